@@ -382,6 +382,33 @@ pub const ALL: &[Entry] = &[
     entry("C5", "an idle cluster: memory and CPU per node", "none"),
     with_goals(
         entry(
+            "C6",
+            "per-user writes on six nodes against three, with 32 groups",
+            "CPU and disk per node ≤ 0.6 × three nodes",
+        ),
+        &[
+            Goal::at_most("CPU / three nodes", 0.6),
+            Goal::at_most("disk / three nodes", 0.6),
+        ],
+    ),
+    with_goals(
+        entry(
+            "C7",
+            "requests and sockets through a node without a replica",
+            "p50 ≤ 2 × a follower",
+        ),
+        &[Goal::at_most("p50 / follower", 2.0)],
+    ),
+    with_goals(
+        entry(
+            "C8",
+            "32 idle groups against a cluster that is not split",
+            "CPU ≤ 2 × one group",
+        ),
+        &[Goal::at_most("CPU / one group", 2.0)],
+    ),
+    with_goals(
+        entry(
             "I1",
             "time to first response: empty, 1,000 tables, 10,000 users",
             "≤ 25 ms; ≤ 60 ms; ≤ 3 s with a million users",

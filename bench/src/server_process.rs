@@ -42,6 +42,16 @@ impl Process {
         cpu_of(self.0.id())
     }
 
+    /// Returns the number of bytes that the process has had the kernel write to disks.
+    pub fn written_bytes(&self) -> Result<u64, Failure> {
+        let counters = std::fs::read_to_string(format!("/proc/{}/io", self.0.id()))?;
+        Ok(counters
+            .lines()
+            .find_map(|line| line.strip_prefix("write_bytes: "))
+            .ok_or("no write_bytes in /proc")?
+            .parse()?)
+    }
+
     pub fn memory(&self) -> Result<Memory, Failure> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
         let kib = |name: &str| -> Result<f64, Failure> {

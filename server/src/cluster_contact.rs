@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::Engine;
-use kalam_engine::cluster::UserRows;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The age of its read index at which a member reports that it is not ready. An election takes much less.
@@ -26,22 +25,16 @@ pub(crate) async fn watch(engine: Arc<Engine>) {
     let Some(cluster) = engine.cluster() else {
         return;
     };
-    let mut user_groups_seen = Instant::now();
+
     loop {
         let started = Instant::now();
         let next = started + CHECK_INTERVAL;
         // Only the age below matters, not why an attempt failed.
-        let catching_up = timeout_at(next, cluster.catch_up_with(UserRows::All, AGE_MAX));
-        if matches!(catching_up.await, Ok(Ok(_))) || !cluster.layout().is_split() {
-            user_groups_seen = started;
-        }
+        let _ = timeout_at(next, cluster.catch_up(AGE_MAX)).await;
         sleep_until(next).await;
         // After a pause of the process, a request may have renewed the read index before this task runs.
         let was_paused = started.elapsed() >= SOCKETS_AGE_MAX;
-        if was_paused
-            || user_groups_seen.elapsed() >= SOCKETS_AGE_MAX
-            || !cluster.is_caught_up(SOCKETS_AGE_MAX)
-        {
+        if was_paused || !cluster.is_caught_up(SOCKETS_AGE_MAX) {
             engine
                 .live()
                 .ask_to_reconnect("this node cannot reach a majority of the cluster");

@@ -96,8 +96,17 @@ pub(crate) fn dispatcher(
         body_limits: body_limits(config),
         scheme: config.scheme(),
     };
+    let sockets = ws::SocketDependencies {
+        engine: Arc::clone(&dependencies.engine),
+        auth: Arc::clone(&dependencies.auth),
+        statements: sql.statements.clone(),
+        metrics: Arc::clone(&dependencies.metrics),
+        lifecycle: dependencies.lifecycle.clone(),
+        exposure: dependencies.exposure,
+    };
+    let sockets = Arc::new(SocketContext::new(sockets, config));
     let (routes, api) =
-        documented_routes(&dependencies, &sql, config, &description).split_for_parts();
+        documented_routes(&dependencies, &sql, &sockets, config, &description).split_for_parts();
     let described = description.set(api).is_ok();
     debug_assert!(described, "the cell was created above");
     let middleware = Arc::new(middleware::Middleware::new(
@@ -121,6 +130,7 @@ pub(crate) fn dispatcher(
     Dispatcher {
         router,
         sql,
+        sockets,
         middleware,
         proxies: config.server.trusted_proxies.clone(),
     }
@@ -137,17 +147,10 @@ fn body_limits(config: &Config) -> BodyLimits {
 fn documented_routes(
     dependencies: &RouteDependencies,
     sql: &sql::SqlState,
+    sockets: &Arc<SocketContext>,
     config: &Config,
     description: &openapi::Description,
 ) -> OpenApiRouter {
-    let sockets = ws::SocketDependencies {
-        engine: Arc::clone(&dependencies.engine),
-        auth: Arc::clone(&dependencies.auth),
-        statements: sql.statements.clone(),
-        metrics: Arc::clone(&dependencies.metrics),
-        lifecycle: dependencies.lifecycle.clone(),
-        exposure: dependencies.exposure,
-    };
     let auth = auth::AuthState {
         auth: Arc::clone(&dependencies.auth),
         metrics: Arc::clone(&dependencies.metrics),
@@ -203,7 +206,7 @@ fn documented_routes(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(ws::upgrade::open))
-                .with_state(Arc::new(SocketContext::new(sockets, config))),
+                .with_state(Arc::clone(sockets)),
         )
 }
 

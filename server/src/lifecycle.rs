@@ -276,10 +276,13 @@ async fn open_single_node(config: &Config) -> Result<Arc<Engine>, Error> {
 
 /// Transfers the leadership if this node has it, so that the cluster need not wait for an election.
 async fn hand_over_leadership(engine: &Engine) {
-    if let Some(cluster) = engine.cluster()
-        && cluster
-            .leader()
-            .is_some_and(|leader| leader.member == cluster.member())
+    let Some(cluster) = engine.cluster() else {
+        return;
+    };
+    cluster.hand_over_user_groups().await;
+    if cluster
+        .leader()
+        .is_some_and(|leader| leader.member == cluster.member())
         && let Err(error) = cluster.transfer_leadership(None).await
     {
         tracing::info!(%error, "stopping as the leader");

@@ -32,6 +32,7 @@ use crate::shutdown::Lifecycle;
 use crate::statement_runner::StatementRunner;
 
 use background_tasks::LoadLimiter;
+pub(crate) use socket::relay::serve_relayed;
 pub(crate) use upgrade::PendingSocket;
 
 /// The state that all sockets of a server share.

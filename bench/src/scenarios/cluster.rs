@@ -1,9 +1,11 @@
 //! Clusters of three nodes on loopback: durable writes (C1, C2), failover (C3), the cost of replication compared with a
-//! single node (C4) and idle nodes (C5). With `--etcd`, a three-node etcd does the same work.
+//! single node (C4) and idle nodes (C5). With `--etcd`, a three-node etcd does the same work. `scale_out` has the
+//! scenarios for split clusters.
 
 mod etcd;
 mod failover;
 mod kalamdb;
+mod scale_out;
 mod single_node_comparison;
 
 use std::time::Duration;
@@ -45,6 +47,7 @@ trait Cluster {
 }
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    scale_out::run(plan).await?;
     if !plan.includes_any(&SCENARIOS) {
         return Ok(());
     }

@@ -8,11 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use kalam_model::{Segment, Timestamp};
+use kalam_engine::Engine;
+use kalam_engine::cluster::UserRows;
+use kalam_model::{RaftGroup, Segment, Timestamp};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{block_on, file_names};
-use kalam_store::{Checkpoint, LastSeqs, Snapshot, Store, Sync, cold_tier, restored_database};
+use kalam_store::{Checkpoint, LastSeqs, Snapshot, Sync, cold_tier, restored_database};
 
 use crate::data_directory::KEYS;
 use crate::error::{Error, at};
@@ -37,14 +40,14 @@ pub(crate) fn next_id(repository: &Repository) -> Result<String, Error> {
 pub(crate) fn copy_files(
     repository: &Repository,
     mut info: BackupInfo,
-    store: &Store,
+    engine: &Engine,
     data: &Path,
     transfer: &Transfer<'_>,
 ) -> Result<Manifest, Error> {
     let new_directories = repository.create_directories()?;
     let marker = Marker::create(repository, &info.id, &info.node)?;
     let previous = previous_files(repository, &info)?;
-    let checkpoint = store.checkpoint()?;
+    let checkpoint = checkpoint(engine)?;
     info.created_at = Timestamp::now();
     info.last_seq = LastSeqs::read(&checkpoint.snapshot)?.highest();
 
@@ -71,6 +74,17 @@ pub(crate) fn copy_files(
     Ok(manifest)
 }
 
+/// Takes a checkpoint that is newer than its snapshots of the groups on other nodes. Its catalog then describes all their rows,
+/// and its topics have the messages that their outboxes have dropped.
+fn checkpoint(engine: &Engine) -> Result<Checkpoint, Error> {
+    let earlier = engine.snapshot();
+    if engine.layout().is_split() {
+        earlier.pin_remote_groups()?;
+        block_on(engine.catch_up_with(UserRows::All, Duration::ZERO))?;
+    }
+    Ok(engine.store().checkpoint_after(&earlier)?)
+}
+
 /// Writes the manifest atomically and durably, which completes the backup.
 pub(crate) fn commit(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
     let name = format!("{}{MANIFEST_SUFFIX}", manifest.info.id);
@@ -92,6 +106,7 @@ enum Origin {
     File(PathBuf),
     Segment(Box<Segment>),
     Upload(Box<UploadedFile>),
+    Group(RaftGroup),
 }
 
 /// Lists the files of a backup, largest first, so that the threads finish at about the same time.
@@ -129,6 +144,13 @@ fn list_sources(checkpoint: &Checkpoint, data: &Path) -> Result<Vec<Source>, Err
             origin: Origin::Upload(Box::new(file)),
         });
     }
+    sources.extend(checkpoint.snapshot.remote_groups().map(|group| Source {
+        kind: FileKind::Group,
+        name: manifest::group_name(group),
+        bytes: 0,
+        fingerprint: None,
+        origin: Origin::Group(group),
+    }));
     for name in KEYS {
         let path = data.join(name);
         if let Some(metadata) = private_files::unless_missing(fs::metadata(&path), &path)? {
@@ -162,7 +184,7 @@ fn previous_files(
             let is_comparable = match file.kind {
                 FileKind::Database => is_same_node,
                 FileKind::Segment | FileKind::Upload => true,
-                FileKind::Key => false,
+                FileKind::Key | FileKind::Group => false,
             };
             is_comparable && file.parts.iter().all(|part| present.contains(&part.file))
         });
@@ -191,6 +213,13 @@ impl Upload<'_> {
                 file.parts.clone()
             }
             (_, Origin::Segment(segment)) => self.copy_segment(source, segment)?,
+            (_, Origin::Group(group)) => {
+                let mut parts = Vec::new();
+                while let Some(bytes) = self.snapshot.next_remote_part(*group)? {
+                    self.add_part(source, &bytes, &mut parts)?;
+                }
+                parts
+            }
             (_, Origin::Upload(file)) => {
                 let mut parts = Vec::new();
                 file.read_verified(PART_BYTES as usize, |bytes| {

@@ -245,7 +245,7 @@ impl Backups {
         let info = self.describe_new_backup(create::next_id(&repository)?, keep)?;
         job.update(|job| job.parameters["backup_id"] = info.id.as_str().into());
         let (node, transfer) = (info.node.clone(), Transfer::of_job(job, store));
-        let manifest = create::copy_files(&repository, info, store, self.data()?, &transfer)
+        let manifest = create::copy_files(&repository, info, &self.engine, self.data()?, &transfer)
             .inspect_err(|_| warn_if_failed(prune::remove_unused(&repository, &node)))?;
         // After a failure, the manifest may still reach a bucket, so its parts stay until the next backup.
         create::commit(&repository, &manifest)?;

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use chrono::{DateTime, NaiveDateTime};
-use kalam_model::{SeqId, Timestamp, UploadId};
+use kalam_model::{RaftGroup, SeqId, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
 
-/// The newest version of the backup format, which adds uploaded files. A backup without them has version 1.
-const VERSION: u32 = 2;
+/// The newest version of the backup format, which adds the Raft groups of other nodes. A backup without them has version 2,
+/// or version 1 if it has no uploaded files either.
+const VERSION: u32 = 3;
 
 /// The format of the time at the start of an id. Ids therefore sort by time.
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%3fZ";
@@ -68,6 +69,8 @@ pub(crate) enum FileKind {
     Segment,
     Key,
     Upload,
+    /// The keys of a user group that the database lacks. Each part is a part of a Raft snapshot.
+    Group,
 }
 
 /// A file in the repository. Several backups can share it.
@@ -105,9 +108,13 @@ impl Manifest {
             info.copied_files += u64::from(copied_bytes > 0);
             info.copied_bytes += copied_bytes;
         }
-        let has_uploads = files.iter().any(|file| file.kind == FileKind::Upload);
+        let version_of = |file: &BackupFile| match file.kind {
+            FileKind::Group => VERSION,
+            FileKind::Upload => 2,
+            FileKind::Database | FileKind::Segment | FileKind::Key => 1,
+        };
         Self {
-            version: if has_uploads { VERSION } else { 1 },
+            version: files.iter().map(version_of).fold(1, u32::max),
             info,
             files,
         }
@@ -175,6 +182,10 @@ impl BackupFile {
 /// Returns the name under which a manifest lists an uploaded file.
 pub(crate) fn upload_name(id: UploadId) -> String {
     format!("upload-{}", id.0)
+}
+
+pub(crate) fn group_name(group: RaftGroup) -> String {
+    format!("group-{}", group.0)
 }
 
 /// Returns a new id for a backup that starts at this time.

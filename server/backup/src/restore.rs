@@ -8,7 +8,7 @@ use std::path::Path;
 use kalam_model::{Scope, UserId};
 use kalam_segment::{FileOptions, file_names};
 use kalam_store::restored_database::{self, Detached};
-use kalam_store::{Store, StoreOptions};
+use kalam_store::{Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
@@ -153,7 +153,33 @@ impl Download<'_> {
             block_cache_bytes: CACHE_BYTES,
             ..StoreOptions::default()
         };
-        Ok(Store::open_checkpoint_copy(&directory, &options)?)
+        let store = Store::open_checkpoint_copy(&directory, &options)?;
+        self.groups(&store)?;
+        Ok(store)
+    }
+
+    /// Adds the user groups that came from other nodes, in place of any incomplete replicas. Detaching the database syncs them.
+    fn groups(&self, store: &Store) -> Result<(), Error> {
+        let layout = raft_groups::layout(&store.snapshot())?;
+        for group in layout.user_groups() {
+            let Some(file) = self
+                .files_of(FileKind::Group)
+                .find(|file| file.name == manifest::group_name(group))
+            else {
+                continue;
+            };
+            let mut batch = store.batch();
+            replicated_keys::clear(&mut batch, layout, group)?;
+            batch.commit(Sync::No)?;
+            for part in &file.parts {
+                self.transfer.check_room(self.target, part.bytes)?;
+                let mut batch = store.batch();
+                replicated_keys::write_part(&mut batch, &self.repository.read_part(part)?)?;
+                batch.commit(Sync::No)?;
+                self.transfer.advance(part.bytes)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the segments and the uploaded files to the storage `local`.

@@ -6,11 +6,15 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{Caller, GroupLayout, MemberId, RaftGroup, Role, Slot, UserId};
+use kalam_model::{
+    ApplyResult, Caller, Command, GroupLayout, MemberId, RaftGroup, Role, Slot, UserId,
+};
 use kalam_store::Snapshot;
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use call::{Call, CallHandler, Target};
 pub use status::{FollowerProgress, RaftRole, ReplicaStatus};
@@ -23,6 +27,9 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// How old the read index of an authentication may be. In return, a change of permissions is acknowledged only when
 /// every member has applied it or this time has passed.
 pub const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The result of a background job's command, and a snapshot of the rows as of that command if one was requested.
+pub type JobResult = (ApplyResult, Option<Snapshot>);
 
 /// A Raft term. A single node always has the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +78,7 @@ pub struct MarkedSnapshot {
 /// [`voter_sets`](Cluster::voter_sets). It succeeds once a majority of the new voters has every file.
 #[derive(Serialize, Deserialize)]
 pub struct PrepareVoters {
+    pub group: RaftGroup,
     pub voters: BTreeSet<MemberId>,
 }
 
@@ -79,6 +87,30 @@ impl Call for PrepareVoters {
 
     type Response = Result<(), String>;
 }
+
+/// The call that a member makes to itself after deleting its replicas of user groups. It succeeds once no file has their data.
+#[derive(Serialize, Deserialize)]
+pub struct EraseGroups {
+    pub groups: BTreeSet<RaftGroup>,
+    /// RocksDB's sequence number after the deletion.
+    pub deleted_at: u64,
+}
+
+impl Call for EraseGroups {
+    const NAME: &'static str = "erase_groups";
+    type Response = Result<(), String>;
+}
+
+/// An authenticated and encrypted byte stream between two members.
+pub trait Tunnel: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Tunnel for T {}
+
+/// A tunnel, and the member at its other end.
+pub type OpenTunnel = (Box<dyn Tunnel>, MemberId);
+
+/// A function that takes over a tunnel and its header. It must not block.
+pub type TunnelHandler = Arc<dyn Fn(Box<dyn Tunnel>, &[u8]) + Send + Sync>;
 
 /// This node's view of its cluster. The futures need no particular runtime, so threads may block on them. A method concerns
 /// the main Raft group unless it says otherwise.
@@ -103,12 +135,16 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Works like [`catch_up`](Self::catch_up), and includes the user groups that own `rows`. With an age of zero,
-    /// those groups also have every definition that the catalog had.
+    /// those groups also have every definition that the catalog had. Groups that this node reads from other nodes are skipped,
+    /// because those reads are always linearizable.
     fn catch_up_with(
         &self,
         rows: UserRows,
         age_max: Duration,
     ) -> BoxFuture<'_, Result<Duration, Error>>;
+
+    /// Brings this node's own replica of a group up to date, even if it does not serve reads yet. Fails if there is none.
+    fn catch_up_in(&self, group: RaftGroup) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Returns whether [`catch_up`](Self::catch_up) would return without waiting.
     fn is_caught_up(&self, age_max: Duration) -> bool;
@@ -119,12 +155,30 @@ pub trait Cluster: Send + Sync {
     /// Returns the layout that this node has applied.
     fn layout(&self) -> GroupLayout;
 
-    /// Returns the Raft state of this node in each user group.
+    /// Returns the leader of a group, as far as this node knows.
+    fn leader_of(&self, group: RaftGroup) -> Option<MemberId>;
+
+    /// Returns the groups that this node leads, each once the node has applied the commands of its earlier terms.
+    fn leading_terms(&self) -> BTreeMap<RaftGroup, Term>;
+
+    /// Submits a job's commands to one group. They have no effect unless this node still leads that group in `term`. Each
+    /// result comes with a snapshot.
+    fn propose_in(
+        &self,
+        group: RaftGroup,
+        term: Term,
+        commands: Vec<Command>,
+    ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>>;
+
+    /// Returns the time since another member last responded. Until the cluster is split, only the leader knows that.
+    fn silence_of(&self, member: MemberId) -> Option<Duration>;
+
+    /// Returns the Raft state of each of this node's replicas of user groups.
     fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus>;
 
     /// Returns every set of voters whose majority must store a new segment file: the voters, both sets during a change,
     /// and on the leader the set that it is about to change to.
-    fn voter_sets(&self) -> Vec<BTreeSet<MemberId>>;
+    fn voter_sets(&self, group: RaftGroup) -> Vec<BTreeSet<MemberId>>;
 
     /// Sends an encoded [`Call`]. Use [`call`](#method.call) instead.
     fn call_encoded(
@@ -136,6 +190,18 @@ pub trait Cluster: Send + Sync {
 
     /// Registers the handler of an encoded [`Call`]. Use [`serve`](#method.serve) instead.
     fn serve_encoded(&self, name: &'static str, handler: CallHandler);
+
+    /// Opens a tunnel to the leader of a user group, whose handler receives `header`.
+    fn open_tunnel(
+        &self,
+        group: RaftGroup,
+        header: Vec<u8>,
+    ) -> BoxFuture<'_, Result<OpenTunnel, Error>>;
+
+    fn serve_tunnels(&self, handler: TunnelHandler);
+
+    /// Hands over the user groups that this node leads, and has other nodes hand none to it, because it is about to stop.
+    fn hand_over_user_groups(&self) -> BoxFuture<'_, ()>;
 
     /// Hands the leadership of this node to the voter `to`, or to the voter that is most up to date. Returns the new
     /// leader.

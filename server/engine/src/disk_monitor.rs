@@ -131,7 +131,14 @@ async fn purge_and_compact(engine: &Engine, compaction: &Arc<Compaction>) -> Res
 /// Returns whether a follower still needs this node's Raft log. The snapshot that it would get instead needs more disk
 /// space than the log.
 fn has_lagging_follower(cluster: &dyn Cluster) -> bool {
-    let status = cluster.status();
-    let mut followers = status.followers.values();
-    followers.any(|follower| follower.matched < status.applied)
+    let mut statuses = cluster
+        .user_group_statuses()
+        .into_values()
+        .chain([cluster.status()]);
+    statuses.any(|status| {
+        status
+            .followers
+            .values()
+            .any(|follower| follower.matched < status.applied)
+    })
 }

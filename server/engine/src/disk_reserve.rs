@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use kalam_model::MemberId;
+use kalam_model::{MemberId, RaftGroup};
 use kalam_store::Store;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -124,7 +124,12 @@ impl DiskReserve {
 
     /// Asks the other voters for their space. A voter that is down, or runs a release without a reserve, has no say.
     async fn least_room_of_voters(&self, cluster: &dyn Cluster, runtime: &Handle) -> u64 {
-        let mut voters = BTreeSet::from_iter(cluster.voter_sets().into_iter().flatten());
+        let mut voters =
+            BTreeSet::from_iter(cluster.voter_sets(RaftGroup::MAIN).into_iter().flatten());
+        if cluster.layout().is_split() {
+            // The main group's learners are voters of user groups.
+            voters.extend(cluster.status().learners);
+        }
         voters.remove(&cluster.member());
         let mut calls = Vec::new();
         for voter in &voters {

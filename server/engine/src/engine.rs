@@ -166,10 +166,11 @@ impl Engine {
         &self.store
     }
 
-    /// Returns a consistent snapshot of all rows, which later commits do not affect (I4).
+    /// Returns a consistent snapshot of all rows, which later commits do not affect (I4). In a split cluster, reading
+    /// the rows of a group on other nodes blocks.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        self.store.snapshot()
+        self.store.cluster_snapshot()
     }
 
     /// Returns the cluster that this node belongs to, or `None` on a single node.

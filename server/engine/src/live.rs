@@ -35,7 +35,7 @@ use std::sync::{Arc, OnceLock};
 use kalam_link_core::UserId;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::object_name::NameError;
-use kalam_model::{Caller, TableId, Timestamp};
+use kalam_model::{Caller, GroupLayout, RaftGroup, TableId, Timestamp};
 use kalam_store::Store;
 
 pub use connection::{Conn, ConnOptions, Identity, Output};
@@ -169,28 +169,45 @@ impl Live {
         }
     }
 
-    /// Publishes that a Raft snapshot has replaced the database's contents. Subscribers have missed the changes that
+    /// Publishes that a Raft snapshot has replaced a group's contents. Subscribers have missed the changes that
     /// the snapshot covers, so their connections are closed. They resume from storage when they reconnect.
-    pub fn snapshot_installed(&self) {
+    pub fn snapshot_installed(&self, layout: GroupLayout, group: RaftGroup) {
         self.state.users.clear();
         self.state.usage.clear();
         self.state.consumers.wake_all();
         self.state.wake_jobs();
         self.registry.derived.run_all();
-        self.ask_to_reconnect("this node had fallen behind its cluster");
+        self.ask_group_to_reconnect(layout, group, "this node had fallen behind its cluster");
     }
 
-    /// Publishes that this node has started or stopped leading its cluster.
+    /// Publishes that this node has started or stopped leading or serving a Raft group.
     pub fn leadership_changed(&self) {
         self.state.wake_jobs();
     }
 
     /// Closes every connection with the code 1013 (try again later).
     pub fn ask_to_reconnect(&self, reason: &'static str) {
+        self.ask_group_to_reconnect(GroupLayout::default(), RaftGroup::MAIN, reason);
+    }
+
+    /// Works like [`ask_to_reconnect`](Self::ask_to_reconnect), for the connections that can read the group's rows.
+    pub fn ask_group_to_reconnect(
+        &self,
+        layout: GroupLayout,
+        group: RaftGroup,
+        reason: &'static str,
+    ) {
         self.registry.visit_connections(|_, connected| {
-            connected
-                .queue
-                .push(outbound_queue::Event::Reconnect { reason });
+            if group.is_main()
+                || connected
+                    .user
+                    .as_ref()
+                    .is_some_and(|user| layout.group_of_user(user) == group)
+            {
+                connected
+                    .queue
+                    .push(outbound_queue::Event::Reconnect { reason });
+            }
         });
     }
 

@@ -12,22 +12,20 @@ mod sync_timer;
 use std::sync::Arc;
 
 use kalam_model::{ApplyResult, Command, GroupId, Rejection};
-use kalam_store::Snapshot;
 use parking_lot::RwLock;
 
 use crate::cluster::{BoxFuture, Cluster, Term};
 use crate::error::Error;
 
 pub use drafter::{DraftTimes, Drafter};
-pub(crate) use job_proposer::JobProposer;
+pub(crate) use job_proposer::{JobProposer, Terms};
 pub(crate) use local::LocalOptions;
 pub use local::LocalProposer;
 
+pub use crate::cluster::JobResult;
+
 /// The future result of a proposed command.
 pub type Proposing<'a> = BoxFuture<'a, Result<ApplyResult, Error>>;
-
-/// The result of a background job's command, and the snapshot that [`PinSnapshots::Yes`] requests.
-pub type JobResult = (ApplyResult, Option<Snapshot>);
 
 /// The choice of whether each result comes with a snapshot of the rows as of its command. Only commands that change no
 /// rows may request one, because several commands share a snapshot.
@@ -46,11 +44,14 @@ pub trait Proposer: Send + Sync {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_>;
 
     /// Returns the term in which this node leads, once the node has applied all commands of earlier terms. A single
-    /// node always leads. In a split cluster, the node must lead every Raft group, and the result is the sum of their terms.
+    /// node always leads. In a split cluster, this is the term of the main group.
     fn leading_term(&self) -> Option<Term>;
 
     /// Submits the commands of a background job, in order. They have no effect unless this node still leads in `term`.
     /// The future needs no async runtime.
+    ///
+    /// In a split cluster, the parts for user groups are sent once the term is confirmed, and can be applied after its end.
+    /// They come without snapshots.
     fn propose_as_leader(
         &self,
         term: Term,

@@ -4,12 +4,13 @@
 //! after [`UNCONFIRMED_MAX`] without a confirmed report. The leader waits longer, for [`SILENCE_MAX`], and then assumes
 //! that the sockets are closed.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::{
-    ApplyResult, Command, GroupId, MemberState, PresenceCommand, SocketId, Timestamp,
+    ApplyResult, Command, GroupId, MemberId, MemberState, PresenceCommand, SocketId, Timestamp,
 };
 use kalam_store::cluster_records::MEMBERS;
 use kalam_store::presence_records;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Call, Cluster};
 use crate::cluster_sockets::SocketReport;
+use crate::concurrency::run_blocking;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::leader_calls::{LeaderError, call_leader};
@@ -184,10 +186,11 @@ async fn delete_rows(engine: &Engine, sockets: &[RangeInclusive<SocketId>]) {
 }
 
 async fn watch_members(engine: &Engine) {
+    let mut searched = BTreeMap::new();
     loop {
         sleep(INTERVAL).await;
         if engine.adopt_socket_term().is_some()
-            && let Err(error) = clean_up_after_members(engine).await
+            && let Err(error) = clean_up_after_members(engine, &mut searched).await
         {
             tracing::warn!(%error, "deleting the presence rows of an unreachable node failed and will be retried");
         }
@@ -195,14 +198,33 @@ async fn watch_members(engine: &Engine) {
 }
 
 /// Releases the leases and deletes the presence rows of the members that have left or are silent.
-async fn clean_up_after_members(engine: &Engine) -> Result<(), Error> {
+/// `searched` has the time at which no node had rows of such a member.
+async fn clean_up_after_members(
+    engine: &Engine,
+    searched: &mut BTreeMap<MemberId, Instant>,
+) -> Result<(), Error> {
     let (reported, term) = (&engine.sockets.reported, engine.proposer.leading_term());
     let members = MEMBERS.all(&engine.snapshot())?;
     for member in members {
         let sockets = [SocketId::up_to_run(member.id, u64::MAX)];
         while member.state == MemberState::Left || reported.silence(member.id) >= SILENCE_MAX {
             reported.remove_workers(|id| id.member == member.id, &engine.state.consumers);
-            let has_rows = !presence_records::groups_with(&engine.snapshot(), &sockets)?.is_empty();
+            let was_searched = searched
+                .get(&member.id)
+                .is_some_and(|at| at.elapsed() < SILENCE_MAX);
+            let snapshot = if was_searched {
+                engine.store().snapshot()
+            } else {
+                engine.snapshot()
+            };
+            let ranges = sockets.clone();
+            let has_rows =
+                !run_blocking(move || Ok(presence_records::groups_with(&snapshot, &ranges)?))
+                    .await?
+                    .is_empty();
+            if !was_searched && !has_rows {
+                searched.insert(member.id, Instant::now());
+            }
             let Some(term) = term.filter(|_| has_rows) else {
                 break;
             };

@@ -129,9 +129,9 @@ impl UsageCache {
             return Ok(());
         }
         // The snapshot is taken under the lock, so each commit is either in it or is added to it.
-        let snapshot = store.snapshot();
+        let (snapshot, scope) = (store.cluster_snapshot(), Scope::User(user.clone()));
         *counts = Counts {
-            measured_seq: LastSeqs::read(&snapshot)?.of(&Scope::User(user.clone())),
+            measured_seq: LastSeqs::read_for(&snapshot, [&scope])?.of(&scope),
             in_flight_bytes: counts.in_flight_bytes,
             is_exact: true,
             removals,

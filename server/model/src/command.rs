@@ -490,7 +490,7 @@ pub enum MetaCommand {
     clippy::large_enum_variant,
     reason = "a result is moved once, and never stored"
 )]
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ApplyResult {
     Written(WriteOutcome),
     /// The request id was seen before, so nothing was written. `answer` is the response stored by the first command.

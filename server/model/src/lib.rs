@@ -13,6 +13,7 @@ pub mod index;
 pub mod member;
 pub mod object_name;
 mod outbox;
+pub mod placement;
 pub mod policy;
 pub mod policy_filter;
 pub mod presence;
@@ -61,6 +62,7 @@ pub use kalam_search::Analyzer;
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use outbox::{OutboxRecord, Relay};
+pub use placement::{Generation, Placement, PlacementChange};
 pub use policy::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, Policy,
     PolicyCommand, PolicyPurpose, RowFilter,

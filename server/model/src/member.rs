@@ -6,6 +6,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::placement::PlacementChange;
+use crate::replication_group::RaftGroup;
+
 /// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
 pub const CLUSTER_LEVEL: u32 = 7;
@@ -122,6 +125,12 @@ pub enum MemberCommand {
     /// Hands the users' slices to new Raft groups. Stale if the cluster is split already, or if the templates of a storage
     /// do not separate the scopes. Needs cluster level 7.
     Split { user_groups: u16 },
+    /// Changes the placement of a user group. Stale unless the placement has this revision.
+    Place {
+        group: RaftGroup,
+        revision: u32,
+        change: PlacementChange,
+    },
 }
 
 /// Returns the number of voters that `members` nodes should have. An even number would tolerate no more failures than

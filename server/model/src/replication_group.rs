@@ -112,9 +112,13 @@ impl GroupLayout {
     #[must_use]
     pub fn group_of(self, scope: &Scope) -> RaftGroup {
         match scope {
-            Scope::User(user) if self.is_split() => self.group_of_slot(Slot::of_user(user)),
+            Scope::User(user) if self.is_split() => self.group_of_user(user),
             _ => RaftGroup::MAIN,
         }
+    }
+
+    pub fn group_of_user(self, user: &UserId) -> RaftGroup {
+        self.group_of_slot(Slot::of_user(user))
     }
 
     /// Returns the group that owns the users' slices and the request records in a slot.

@@ -1,6 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 pub(crate) mod file_access;
+mod route_request;
 mod run_forwarded;
 mod run_request;
 mod slow_query_log;
@@ -105,6 +106,7 @@ impl Executor {
             cache: Arc::new(cache),
         };
         executor.serve_forwarded();
+        executor.serve_routed();
         crate::derived::serve(&executor.state);
         executor
     }
@@ -120,6 +122,9 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
+        if let Some(route) = self.route_of(caller, request, meta) {
+            return Box::pin(self.run_elsewhere(route, caller, request, meta)).await;
+        }
         self.run_request(None, caller, request, meta).await
     }
 

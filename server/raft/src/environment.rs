@@ -81,6 +81,8 @@ pub enum InjectedBug {
     ApplyReadsClock,
     /// The records of a relay are applied whatever their numbers.
     RelayNumbersIgnored,
+    /// The old replica of a group is deleted while it is still a voter.
+    MoveFinishedEarly,
 }
 
 /// A point in time on the environment's monotonic clock.

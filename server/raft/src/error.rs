@@ -65,6 +65,10 @@ pub enum Error {
     )]
     NothingToRecover { member: MemberId },
     #[error(
+        "node {member} has no replica of Raft group {group}, so it lacks the rows of some users: restore a backup instead"
+    )]
+    GroupMissing { member: MemberId, group: u16 },
+    #[error(
         "the disk is full, so this node cannot store the writes of its cluster: free disk space, then start the node \
          again"
     )]

@@ -168,6 +168,17 @@ impl<E: Environment> Log<E> {
         self.wait_for(ticket.unwrap_or_default()).await
     }
 
+    /// Waits until all changes so far are on the disk.
+    pub async fn flush(&self) -> io::Result<()> {
+        let ticket = self.state.lock().last_ticket;
+        self.wait_for(ticket).await
+    }
+
+    /// Returns the index of the last entry, which may not be on the disk yet.
+    pub fn last_index(&self) -> Option<u64> {
+        self.state.lock().last.map(|last| last.index)
+    }
+
     async fn wait_for(&self, ticket: Ticket) -> io::Result<()> {
         let is_settled =
             |progress: &Progress| progress.synced >= ticket || progress.failure.is_some();

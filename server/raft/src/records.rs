@@ -17,6 +17,7 @@ use crate::error::invalid_data;
 use crate::proposal::{Proposal, ProposalId};
 use crate::types::{
     Entry, LeaderId, LogId, Membership, NodeId, Payload, SnapshotMeta, StoredMembership, Vote,
+    member_id,
 };
 
 /// The first byte of every record (I11).
@@ -271,10 +272,13 @@ impl AppliedState {
     }
 
     /// Returns whether the node is a voter or a learner.
-    pub fn includes(&self, node: NodeId) -> bool {
-        self.membership
-            .as_ref()
-            .is_some_and(|(_, membership)| membership.addresses.contains_key(&node))
+    pub fn includes(&self, member: MemberId) -> bool {
+        self.membership.as_ref().is_some_and(|(_, membership)| {
+            membership
+                .addresses
+                .keys()
+                .any(|node| member_id(*node) == member)
+        })
     }
 
     pub fn snapshot_meta(&self) -> io::Result<SnapshotMeta> {

@@ -49,7 +49,10 @@ pub(crate) async fn recover_single<E: Environment>(
     for group in raft_groups::layout(&store.snapshot())?.groups() {
         AppliedState::read(&store.snapshot(), group)?
             .last
-            .ok_or(Error::NothingToRecover { member })?;
+            .ok_or(match group {
+                RaftGroup::MAIN => Error::NothingToRecover { member },
+                RaftGroup(group) => Error::GroupMissing { member, group },
+            })?;
     }
 
     // The marker keeps the database from starting as a member again, since it is about to apply entries that the cluster

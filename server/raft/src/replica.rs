@@ -1,21 +1,30 @@
 //! [`Replica`], a running cluster member. Each submodule adds one of its duties.
 
+mod ask_group_leader;
 mod call;
 mod change_membership;
+mod contacts;
 mod engine_traits;
 mod fast_failover;
-mod follow_main_group;
+mod follow_placement;
+mod idle_groups;
 mod large_writes;
 mod leadership;
 mod log_retention;
 mod membership_plan;
+mod pings;
+mod placement_plan;
 mod prepare_voters;
 mod propose;
 mod read_index;
 mod receive_snapshot;
 mod relay;
+mod remote_source;
+mod replica_lifecycle;
 mod route;
 mod serve;
+mod serve_group;
+mod serving;
 mod status;
 mod user_groups;
 
@@ -25,9 +34,9 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use kalam_engine::Applier;
-use kalam_engine::cluster::{CallHandler, Leader, Term};
+use kalam_engine::cluster::{CallHandler, Leader, Term, TunnelHandler};
 use kalam_engine::live::Live;
-use kalam_model::{MemberId, RaftGroup};
+use kalam_model::{Generation, MemberId, RaftGroup};
 use kalam_store::cluster_records::Identity;
 use kalam_store::{Outbox, Store};
 use openraft::async_runtime::WatchReceiver as _;
@@ -35,6 +44,9 @@ use openraft::{Raft, RaftMetrics};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use self::contacts::Contacts;
+use self::remote_source::RemoteReplicas;
+use self::serving::Serving;
 use crate::environment::{Environment, Instant, instant, run_in};
 use crate::error::Error;
 use crate::log::Log;
@@ -43,7 +55,7 @@ use crate::records::Position;
 use crate::send_queue::SendQueue;
 use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, SharedState, StateMachine};
 use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
-use crate::types::{member_id, node_id};
+use crate::types::{NodeId, member_id, replica_id};
 use crate::watched::Watched;
 use large_writes::Reservations;
 use read_index::Reads;
@@ -55,7 +67,13 @@ pub struct Replica<E: Environment>(Arc<ReplicaState<E>>);
 /// The state that the tasks of one group's replica share. The main group's replica owns those of the user groups.
 pub(crate) struct ReplicaState<E: Environment> {
     group: RaftGroup,
+    pub id: NodeId,
     user_groups: UserGroups<E>,
+    contacts: Arc<Contacts>,
+    serving: Watched<Serving>,
+    is_stopped: Arc<Watched<bool>>,
+    /// The last term whose leadership this node has tried to hand over. It cannot lead in that term again.
+    handed_over: Mutex<Option<Term>>,
     shared: Arc<SharedState>,
     outbox: Arc<Watched<Arc<Outbox>>>,
     environment: Arc<E>,
@@ -89,6 +107,7 @@ pub(crate) struct ReplicaState<E: Environment> {
     /// Signalled when a connection from the leader has closed.
     leader_disconnected: Notify,
     handlers: Mutex<BTreeMap<&'static str, CallHandler>>,
+    tunnel_handler: Mutex<Option<TunnelHandler>>,
 }
 
 impl<E: Environment> Clone for Replica<E> {
@@ -112,8 +131,10 @@ impl<E: Environment> Replica<E> {
     /// Starts Raft and the replica's tasks. Call it in a task of the environment.
     pub(crate) async fn start(setup: ReplicaSetup<E>, applier: Applier) -> Result<Self, Error> {
         let load_applier = applier.user_group_loader();
-        let main = ReplicaState::start(&setup, applier, None).await?;
-        main.spawn(|main| main.start_user_groups(setup, load_applier));
+        let source = RemoteReplicas::attach(&setup.store)?;
+        let main = ReplicaState::start(&setup, applier, 0, None).await?;
+        source.connect(&main);
+        main.spawn(|main| main.run_user_groups(setup, load_applier));
         Ok(Self(main))
     }
 
@@ -134,54 +155,51 @@ impl<E: Environment> ReplicaState<E> {
     async fn start(
         setup: &ReplicaSetup<E>,
         applier: Applier,
+        generation: Generation,
         main: Option<&Self>,
     ) -> Result<Arc<Self>, Error> {
-        let ReplicaSetup {
-            environment,
-            options,
-            identity,
-            store,
-            ..
-        } = setup;
+        let (environment, identity, store) = (&setup.environment, &setup.identity, &setup.store);
         let (group, member) = (applier.group(), identity.member);
-        let (log, shared, command_budget) = match main {
-            Some(main) => (
-                main.log.open_other(group)?,
-                Arc::clone(&main.shared),
-                Arc::clone(&main.command_budget),
-            ),
-            None => (
-                Log::open(environment, store)?,
-                Arc::default(),
-                Arc::new(Semaphore::new(propose::UNANSWERED_BYTES_MAX)),
-            ),
-        };
-        let outputs = Outputs::new(group, member, setup.run, Arc::clone(&setup.live), shared);
+        let log = main.map_or_else(
+            || Log::open(environment, store),
+            |main| main.log.open_other(group),
+        )?;
+        let shared = main
+            .map(|main| Arc::clone(&main.shared))
+            .unwrap_or_default();
+        // To deduplication, each generation is a later run.
+        let (id, run) = (
+            replica_id(member, generation),
+            setup.run + u64::from(generation),
+        );
+        let outputs = Outputs::new(group, member, run, Arc::clone(&setup.live), shared);
         let state_machine =
             StateMachine::start(environment, store, log.clone(), applier, outputs.clone())?;
         let drafts = state_machine.drafts();
-        let peers = Arc::new(Peers::new(
-            Arc::clone(environment),
-            identity.cluster,
-            member,
-            group,
-        ));
-        let transfers = Arc::default();
+        let peers = Peers::new(Arc::clone(environment), identity.cluster, member, group);
+        let (peers, transfers) = (Arc::new(peers), Arc::default());
         let network = RaftNetwork {
             peers: Arc::clone(&peers),
             transfers: Arc::clone(&transfers),
         };
-        let config = Arc::new(options.raft_config()?);
-        let raft = Raft::new(node_id(member), config, network, log.clone(), state_machine)
+        let config = Arc::new(setup.options.raft_config(group)?);
+        let raft = Raft::new(id, config, network, log.clone(), state_machine)
             .await
             .map_err(Error::stopped)?;
         let state = Arc::new(Self {
             group,
+            id,
             user_groups: UserGroups::default(),
+            contacts: main
+                .map(|main| Arc::clone(&main.contacts))
+                .unwrap_or_default(),
+            serving: Watched::default(),
+            is_stopped: outputs.is_stopped,
+            handed_over: Mutex::default(),
             shared: outputs.shared,
             outbox: outputs.outbox,
             environment: Arc::clone(environment),
-            options: options.clone(),
+            options: setup.options.clone(),
             member,
             store: store.clone(),
             live: outputs.live,
@@ -189,9 +207,10 @@ impl<E: Environment> ReplicaState<E> {
             log,
             peers,
             transfers,
-            started_at: instant::<E>(),
+            started_at: main.map_or_else(instant::<E>, |main| main.started_at),
             send_queue: outputs.send_queue,
-            command_budget,
+            command_budget: main
+                .map_or_else(propose::new_budget, |main| Arc::clone(&main.command_budget)),
             resend: Notify::new(),
             drafts,
             reservations: Watched::default(),
@@ -205,6 +224,7 @@ impl<E: Environment> ReplicaState<E> {
             last_append: Mutex::default(),
             leader_disconnected: Notify::new(),
             handlers: Mutex::default(),
+            tunnel_handler: Mutex::default(),
         });
         state.spawn_tasks();
         Ok(state)
@@ -216,15 +236,28 @@ impl<E: Environment> ReplicaState<E> {
         self.spawn(Self::send_proposals);
         self.spawn(Self::expire_proposals);
         self.spawn(Self::confirm_reads);
-        self.spawn(Self::elect_when_leader_exits);
-        self.spawn(Self::retain_log);
+        if self.group.is_main() {
+            self.spawn(Self::elect_when_leader_exits);
+            self.spawn(Self::retain_log);
+        }
     }
 
     fn spawn<F: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
         task: impl FnOnce(Arc<Self>) -> F,
     ) {
-        self.environment.spawn(task(Arc::clone(self)));
+        let (state, task) = (Arc::clone(self), task(Arc::clone(self)));
+        self.environment
+            .spawn(async move { state.until_stopped(task).await.unwrap_or_default() });
+    }
+
+    /// Returns the future's output, or `None` if the group leaves this node first.
+    pub async fn until_stopped<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.is_stopped.wait_until(|is_stopped| *is_stopped), if !self.group.is_main() => None,
+            output = future => Some(output),
+        }
     }
 
     /// Runs an operation that needs timers or sockets, on behalf of a caller on any thread.
@@ -239,7 +272,7 @@ impl<E: Environment> ReplicaState<E> {
         output.unwrap_or(Err(kalam_engine::Error::ShuttingDown))
     }
 
-    /// Returns the time since the replica started.
+    /// Returns the time since the node started.
     pub fn uptime(&self) -> Duration {
         instant::<E>() - self.started_at
     }
@@ -265,11 +298,11 @@ impl<E: Environment> ReplicaState<E> {
     /// Returns a voter or learner.
     fn peer(&self, member: MemberId) -> Option<Peer> {
         self.read_metrics(|metrics| {
-            let node = metrics.membership_config.get_node(&node_id(member))?;
-            Some(Peer {
-                member,
-                address: node.addr.clone(),
-            })
+            let (id, node) = metrics
+                .membership_config
+                .nodes()
+                .find(|(id, _)| member_id(**id) == member)?;
+            Some(Peer::new(*id, node))
         })
     }
 
@@ -279,13 +312,8 @@ impl<E: Environment> ReplicaState<E> {
             let others = metrics
                 .membership_config
                 .nodes()
-                .filter(|(id, _)| **id != node_id(self.member));
-            others
-                .map(|(id, node)| Peer {
-                    member: member_id(*id),
-                    address: node.addr.clone(),
-                })
-                .collect()
+                .filter(|(id, _)| **id != self.id);
+            others.map(|(id, node)| Peer::new(*id, node)).collect()
         })
     }
 

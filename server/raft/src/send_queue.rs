@@ -44,6 +44,8 @@ pub(crate) struct SendQueue {
     state: Mutex<State>,
     /// Signalled when [`next_proposal`](Self::next_proposal) may have something new to return.
     pub ready: Notify,
+    /// Signalled when the queue stops being [idle](Self::is_idle).
+    pub busy: Notify,
 }
 
 #[derive(Default)]
@@ -87,6 +89,7 @@ impl SendQueue {
             run,
             state: Mutex::default(),
             ready: Notify::new(),
+            busy: Notify::new(),
         }
     }
 
@@ -103,6 +106,7 @@ impl SendQueue {
     ) -> oneshot::Receiver<CommandOutcome> {
         let (reply, outcome) = oneshot::channel();
         let mut state = self.state.lock();
+        self.signal_if_idle(&state);
         if !state.is_closed {
             state.queued.push_back(Queued {
                 command,
@@ -181,6 +185,7 @@ impl SendQueue {
     pub fn submit_job(&self, now: Duration) -> (u64, oneshot::Receiver<JobOutcome>) {
         let (reply, outcome) = oneshot::channel();
         let mut state = self.state.lock();
+        self.signal_if_idle(&state);
         state.last_job += 1;
         let number = state.last_job;
         if !state.is_closed {
@@ -242,8 +247,13 @@ impl SendQueue {
 
     /// Returns whether every command of this run has been applied, or never will be.
     pub fn is_idle(&self) -> bool {
-        let state = self.state.lock();
-        state.queued.is_empty() && state.in_flight.is_empty()
+        self.state.lock().is_idle()
+    }
+
+    fn signal_if_idle(&self, state: &State) {
+        if state.is_idle() {
+            self.busy.notify_one();
+        }
     }
 
     pub fn is_closed(&self) -> bool {
@@ -252,6 +262,10 @@ impl SendQueue {
 }
 
 impl State {
+    fn is_idle(&self) -> bool {
+        self.queued.is_empty() && self.in_flight.is_empty() && self.jobs.is_empty()
+    }
+
     fn create_proposal(&mut self, now: Duration) {
         if self.queued.is_empty() || self.in_flight.len() >= IN_FLIGHT_MAX {
             return;

@@ -3,17 +3,19 @@
 //! A Raft snapshot is not built. It is a RocksDB snapshot, which contains its own applied position.
 
 mod apply;
+mod delete_replica;
 mod draft;
 mod install;
 mod marked_snapshots;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt as _};
 use kalam_engine::live::Live;
 use kalam_engine::{Applier, Drafter};
-use kalam_model::{GroupLayout, MemberId, RaftGroup, Timestamp};
+use kalam_model::{GroupLayout, MemberId, Placement, RaftGroup, Timestamp};
 use kalam_store::{Outbox, Snapshot, Store};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -58,6 +60,8 @@ pub(crate) struct Outputs {
     /// The counters of the group's outbox as of that entry.
     pub outbox: Arc<Watched<Arc<Outbox>>>,
     pub shared: Arc<SharedState>,
+    /// Set when the group leaves this node. Nothing is applied afterwards.
+    pub is_stopped: Arc<Watched<bool>>,
 }
 
 impl Outputs {
@@ -81,6 +85,7 @@ impl Outputs {
             marked: Arc::default(),
             outbox,
             shared,
+            is_stopped: Arc::default(),
         }
     }
 }
@@ -89,6 +94,9 @@ impl Outputs {
 #[derive(Default)]
 pub(crate) struct SharedState {
     pub layout: Watched<GroupLayout>,
+    pub placements: Watched<Arc<[Placement]>>,
+    /// The deleted replicas whose data may still be in files, each with RocksDB's sequence number after its deletion.
+    pub unerased: Watched<BTreeMap<RaftGroup, u64>>,
     main_outbox: Arc<Watched<Arc<Outbox>>>,
     /// Held for each job, so that no group commits while another has frozen the store to install a snapshot.
     turn: tokio::sync::Mutex<()>,
@@ -182,18 +190,22 @@ impl<E: Environment> StateMachine<E> {
             state,
             outputs,
             marks: Vec::new(),
+            has_new_placements: group.is_main(),
             expected: None,
             drafter: Drafter::default(),
         };
-        worker.publish_position();
+        worker.publish_position()?;
         let (work, mut queue) = mpsc::channel::<QueuedWork>(1);
         environment.spawn_worker("kalam-apply", async move {
             let shared = Arc::clone(&worker.outputs.shared);
             while let Some((work, done)) = queue.recv().await {
-                let _turn = shared.turn.lock().await;
+                let turn = shared.turn.lock().await;
+                if worker.outputs.is_stopped.get() {
+                    return;
+                }
                 let _ = done.send(match work {
                     Work::Apply(entries) => worker.apply(entries),
-                    Work::Install(snapshot) => worker.install(snapshot).await,
+                    Work::Install(snapshot) => worker.install(snapshot, turn).await,
                     Work::StartDraft(write, finished) => {
                         worker.start_draft(write, finished);
                         Ok(())

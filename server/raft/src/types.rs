@@ -1,11 +1,12 @@
 //! The openraft types of this crate. None of them is stored or sent: `records` has their serialized forms.
 
-use kalam_model::MemberId;
+use kalam_model::{Generation, MemberId};
 use openraft::BasicNode;
 
 use crate::proposal::Proposal;
 
-/// A Raft node id. Its lower 32 bits are the member id, and its upper 32 bits are zero.
+/// A Raft node id. Its lower 32 bits are the member id, and its upper 32 bits are the replica's generation, which is zero
+/// in the main group.
 pub(crate) type NodeId = u64;
 
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
@@ -17,8 +18,17 @@ pub(crate) type Membership = openraft::Membership<NodeId, BasicNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, BasicNode>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, BasicNode>;
 
+/// Returns a member's id in the main group.
 pub(crate) fn node_id(member: MemberId) -> NodeId {
-    member.0.into()
+    replica_id(member, 0)
+}
+
+pub(crate) fn replica_id(member: MemberId, generation: Generation) -> NodeId {
+    NodeId::from(generation) << 32 | NodeId::from(member.0)
+}
+
+pub(crate) const fn generation_of(node: NodeId) -> Generation {
+    (node >> 32) as Generation
 }
 
 pub(crate) const fn member_id(node: NodeId) -> MemberId {

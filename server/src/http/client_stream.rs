@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::response::Response;
+use kalam_engine::cluster::Tunnel;
 use kalam_link_core::ErrorCode;
-use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 
@@ -31,6 +32,8 @@ pub(crate) enum ClientStream {
     Plain(TcpStream),
     /// Boxed, so that a plain connection does not reserve memory for the TLS state.
     Tls(Box<TlsStream<TcpStream>>),
+    /// A WebSocket that another node of the cluster relays.
+    Relayed(Box<BufReader<Box<dyn Tunnel>>>),
 }
 
 /// The routes that a connection may request.
@@ -78,11 +81,12 @@ impl ClientStream {
         Ok((Self::Tls(Box::new(stream)), AllowedRoutes::All))
     }
 
-    /// Returns the TCP connection. With TLS, its bytes are encrypted.
-    pub(crate) fn tcp(&self) -> &TcpStream {
+    /// Returns the TCP connection to the client, if this node has it. With TLS, its bytes are encrypted.
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.get_ref().0,
+            Self::Plain(stream) => Some(stream),
+            Self::Tls(stream) => Some(stream.get_ref().0),
+            Self::Relayed(_) => None,
         }
     }
 
@@ -91,6 +95,7 @@ impl ClientStream {
         match self {
             Self::Plain(stream) => stream.poll_read_ready(cx),
             Self::Tls(stream) => Pin::new(stream).poll_fill_buf(cx).map_ok(|_| ()),
+            Self::Relayed(stream) => Pin::new(stream).poll_fill_buf(cx).map_ok(|_| ()),
         }
     }
 
@@ -111,6 +116,7 @@ impl ClientStream {
                 }
             },
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Relayed(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
         }
     }
 }
@@ -124,6 +130,7 @@ impl AsyncRead for ClientStream {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Relayed(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }
@@ -137,6 +144,7 @@ impl AsyncWrite for ClientStream {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Relayed(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
 
@@ -148,6 +156,7 @@ impl AsyncWrite for ClientStream {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Relayed(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
         }
     }
 
@@ -159,6 +168,7 @@ impl AsyncWrite for ClientStream {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Relayed(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
@@ -166,6 +176,7 @@ impl AsyncWrite for ClientStream {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Relayed(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

@@ -31,7 +31,7 @@ use crate::metrics::Metrics;
 use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
 use crate::tls::Tls;
-use crate::ws::PendingSocket;
+use crate::ws::{PendingSocket, serve_relayed};
 
 /// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
 /// a client that stops reading would keep its result in memory forever.
@@ -150,6 +150,18 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self) {
+        let (permits, metrics) = (Arc::clone(&self.permits), Arc::clone(&self.metrics));
+        let admit = move || {
+            Some(ConnectionGuard::new(
+                Arc::clone(&metrics),
+                Arc::clone(&permits).try_acquire_owned().ok()?,
+            ))
+        };
+        serve_relayed(
+            &self.dispatcher.sockets,
+            self.connections.early.clone(),
+            admit,
+        );
         loop {
             let permit = Arc::clone(&self.permits)
                 .acquire_owned()

@@ -23,11 +23,13 @@ use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
 use super::sql_multipart;
 use crate::config::Proxies;
+use crate::ws::SocketContext;
 
 /// The service that sends each request to the SQL fast path or to the router.
 pub(crate) struct Dispatcher {
     pub(super) router: Router,
     pub(super) sql: SqlState,
+    pub(super) sockets: Arc<SocketContext>,
     pub(super) middleware: Arc<Middleware>,
     pub(super) proxies: Proxies,
 }

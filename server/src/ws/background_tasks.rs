@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kalam_engine::Engine;
+use kalam_engine::cluster::UserRows;
 use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_model::Timestamp;
 use kalam_query::Session;
@@ -202,10 +203,16 @@ impl RunningTasks {
 async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
     if let Some(engine) = &limiter.member
         && job.starts_subscription()
-        && let Err(error) = engine.catch_up_with(job.user_rows(), Duration::ZERO).await
+        && let Err(error) = engine
+            .catch_up_with(UserRows::of(job.user()), Duration::ZERO)
+            .await
     {
         return TaskOutcome::Unavailable(error.to_string());
     }
+    let member = limiter
+        .member
+        .clone()
+        .map(|engine| (engine, job.user().clone()));
     // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
     let started_permit = permit(&limiter.started).await;
     let running_permit = permit(&limiter.running).await;
@@ -220,8 +227,14 @@ async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
         };
         job.run_with(&pause, &Timestamp::now)
     });
-    load.await
-        .map_or(TaskOutcome::Panicked, TaskOutcome::Loaded)
+    let outcome = load
+        .await
+        .map_or(TaskOutcome::Panicked, TaskOutcome::Loaded);
+    // A load reads only this node's replica, which may have been deleted meanwhile.
+    if member.is_some_and(|(engine, user)| engine.store().remote_group_of(&user).is_some()) {
+        return TaskOutcome::Unavailable("the user's rows are now on other nodes".to_owned());
+    }
+    outcome
 }
 
 #[cfg(test)]

@@ -96,6 +96,11 @@ impl Reader {
         &mut self.input
     }
 
+    /// Returns the input that follows the last message.
+    pub(super) fn unparsed(&self) -> &[u8] {
+        &self.input[self.taken..]
+    }
+
     /// Appends bytes that were read elsewhere.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);

@@ -4,10 +4,10 @@
 use kalam_engine::live::Conn;
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::codec::Frame;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The requested options. An absent option leaves the connection as it is.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct RowEncoding {
     pub bytes: Option<BytesEncoding>,
     pub deltas: Option<bool>,

@@ -6,6 +6,7 @@
 
 mod authenticate;
 mod read_messages;
+pub(super) mod relay;
 mod run_queries;
 
 use std::io::{self, IoSlice};
@@ -15,11 +16,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use kalam_engine::Presence;
 use kalam_engine::live::{Conn, Output, Peer};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{Compression, Protocol};
-use kalam_model::Timestamp;
+use kalam_model::{RaftGroup, Timestamp};
 use kalam_query::RoundedParams;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep};
@@ -69,6 +71,8 @@ struct Socket {
     address: IpAddr,
     /// The protocol requested in the query string. It is applied when the client authenticates.
     requested_protocol: Option<Box<Protocol>>,
+    /// The handshake for another node. It is dropped once the socket turns out to stay on this node.
+    handshake: Option<Box<relay::Handshake>>,
     /// The session of the token that authenticated the socket.
     session: Option<Box<str>>,
     /// The API key that authenticated the socket, or the account that requested its token.
@@ -97,6 +101,8 @@ enum SocketEnd {
     Closed,
     /// The connection was lost, or the server stopped waiting for it.
     Gone,
+    /// The user's rows are on other nodes, so the leader of this group takes the socket over.
+    Relayed(RaftGroup),
 }
 
 /// The futures that a socket waits on, besides its stream and its background tasks.
@@ -122,24 +128,7 @@ impl PendingSocket {
     ) -> impl Future<Output = ()> + Send + use<> {
         let mut socket = self.socket(stream);
         socket.reader.feed(read);
-        // An async block stores its captures once. An `async fn` would store its arguments twice.
-        async move {
-            let sockets = Arc::clone(&socket.sockets);
-            let end_reason = socket.run_until_closed(&sockets.lifecycle).await;
-            let timeout = if socket.stopping {
-                SHUTDOWN_CLOSE_TIMEOUT
-            } else {
-                CLOSE_TIMEOUT
-            };
-            let (stream, outbox) = socket.into_stream_and_outbox();
-            if end_reason == SocketEnd::Closed {
-                let finished = tokio::time::timeout(timeout, finish(stream, outbox));
-                tokio::select! {
-                    _ = Box::pin(finished) => {}
-                    () = sockets.lifecycle.aborted() => {}
-                }
-            }
-        }
+        socket.run()
     }
 
     fn socket(self, stream: ClientStream) -> Socket {
@@ -166,6 +155,7 @@ impl PendingSocket {
             address: self.peer.ip(),
             sockets: self.sockets,
             requested_protocol: self.protocol.map(Box::new),
+            handshake: self.handshake,
             session: None,
             grantor: None,
             rounded: None,
@@ -177,7 +167,9 @@ impl PendingSocket {
             stopping: false,
             end_reason: None,
         };
-        if let Some(connection_auth) = self.auth {
+        if let Some(connection_auth) = self.auth
+            && socket.stays_here(&connection_auth)
+        {
             let identity = socket.bind_credentials(connection_auth);
             let requested = socket.requested_protocol.take().map(|requested| *requested);
             socket.conn.upgraded(identity, requested);
@@ -189,11 +181,13 @@ impl PendingSocket {
 /// Flushes the outbox and waits for the peer to close its end. Closing while data is still arriving would reset the
 /// connection, and the peer would lose what it has not read yet.
 async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> {
-    while !outbox.is_empty() {
-        std::future::poll_fn(|cx| poll_write(&mut stream, &mut outbox, cx)).await?;
-    }
+    write_all(&mut stream, &mut outbox).await?;
     stream.shutdown().await?;
-    let stream = stream.tcp();
+    let Some(stream) = stream.tcp() else {
+        return tokio::io::copy(&mut stream, &mut tokio::io::sink())
+            .await
+            .map(drop);
+    };
     let mut discarded = 0;
     while discarded < DISCARD_BYTES_MAX {
         stream.readable().await?;
@@ -204,6 +198,13 @@ async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> 
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
+    }
+    Ok(())
+}
+
+async fn write_all(stream: &mut ClientStream, outbox: &mut Outbox) -> io::Result<()> {
+    while !outbox.is_empty() {
+        std::future::poll_fn(|cx| poll_write(stream, outbox, cx)).await?;
     }
     Ok(())
 }
@@ -225,6 +226,36 @@ fn poll_write(
 }
 
 impl Socket {
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` would store the socket twice"
+    )]
+    fn run(mut self) -> impl Future<Output = ()> + Send {
+        async move {
+            let sockets = Arc::clone(&self.sockets);
+            let end_reason = self.run_until_closed(&sockets.lifecycle).await;
+            let timeout = if self.stopping {
+                SHUTDOWN_CLOSE_TIMEOUT
+            } else {
+                CLOSE_TIMEOUT
+            };
+            let ending = match end_reason {
+                SocketEnd::Gone => return,
+                SocketEnd::Relayed(group) => self.relay(group).boxed(),
+                SocketEnd::Closed => {
+                    let (stream, outbox) = self.into_stream_and_outbox();
+                    tokio::time::timeout(timeout, finish(stream, outbox))
+                        .map(drop)
+                        .boxed()
+                }
+            };
+            tokio::select! {
+                () = ending => {}
+                () = sockets.lifecycle.aborted() => {}
+            }
+        }
+    }
+
     /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks, and
     /// rolls back the open transactions.
     fn into_stream_and_outbox(self) -> (ClientStream, Outbox) {

@@ -18,6 +18,7 @@ use tungstenite::handshake::server::create_response_with_body;
 
 use super::SocketContext;
 use super::row_encoding::RowEncoding;
+use super::socket::relay::Handshake;
 use crate::auth::ConnectionAuth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::config::Scheme;
@@ -35,6 +36,8 @@ pub(crate) struct PendingSocket {
     /// The protocol that the query string requests.
     pub(super) protocol: Option<Protocol>,
     pub(super) encoding: RowEncoding,
+    /// The handshake for another node, if this node may have to relay the socket.
+    pub(super) handshake: Option<Box<Handshake>>,
 }
 
 /// Opens a WebSocket.
@@ -72,9 +75,15 @@ pub(crate) async fn open(
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
         Ok((auth, protocol, encoding)) => {
+            let peer = canonical(peer);
+            let handshake = sockets
+                .auth
+                .is_clustered()
+                .then(|| Handshake::new(peer, &parts.headers, protocol.clone(), encoding));
             let pending = PendingSocket {
+                handshake,
                 sockets,
-                peer: canonical(peer),
+                peer,
                 auth,
                 protocol,
                 encoding,

@@ -5,12 +5,13 @@ mod disk_space;
 mod erasure;
 pub(crate) mod reclaim;
 mod rocksdb_options;
+mod visibility;
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
@@ -33,7 +34,6 @@ use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
-use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
 use crate::write_batch::{Batch, Sync};
@@ -239,9 +239,8 @@ pub trait Reader {
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<StoreState>,
-    /// The snapshot that readers get while the database is [frozen](Self::freeze). Only a database with a Raft log can
-    /// be frozen.
-    frozen: Option<Arc<RwLock<Option<Snapshot>>>>,
+    /// `None` unless the database has a Raft log.
+    visibility: Option<Arc<RwLock<visibility::Visibility>>>,
 }
 
 /// The state that a store shares with its batches and snapshots.
@@ -381,7 +380,7 @@ impl Store {
         options: &StoreOptions,
     ) -> Self {
         Self {
-            frozen: database
+            visibility: database
                 .cf_handle(Family::Raft.name())
                 .map(|_| Arc::default()),
             inner: Arc::new(StoreState {
@@ -479,44 +478,8 @@ impl Store {
         Batch::new(Arc::clone(&self.inner))
     }
 
-    /// Returns a snapshot of the current state of the database, or of the state in which it was
-    /// [frozen](Self::freeze).
-    #[must_use]
-    pub fn snapshot(&self) -> Snapshot {
-        let Some(frozen) = &self.frozen else {
-            return self.latest_snapshot();
-        };
-        let frozen = frozen.read().unwrap_or_else(PoisonError::into_inner);
-        frozen.clone().unwrap_or_else(|| self.latest_snapshot())
-    }
-
-    /// Returns a snapshot of the current state of the database, even if the database is frozen.
-    #[must_use]
-    pub fn latest_snapshot(&self) -> Snapshot {
-        Snapshot::new(Arc::clone(&self.inner))
-    }
-
-    /// Hides all further commits from [`snapshot`](Self::snapshot) until [`unfreeze`](Self::unfreeze) is called.
-    /// Installing a Raft snapshot takes many commits, and no reader may see only some of them.
-    pub fn freeze(&self) {
-        self.set_frozen(Some(self.latest_snapshot()));
-    }
-
-    /// Makes the commits since [`freeze`](Self::freeze) visible atomically.
-    pub fn unfreeze(&self) {
-        self.set_frozen(None);
-    }
-
-    fn set_frozen(&self, snapshot: Option<Snapshot>) {
-        let frozen = self
-            .frozen
-            .as_ref()
-            .expect("only a database with a Raft log is frozen");
-        *frozen.write().unwrap_or_else(PoisonError::into_inner) = snapshot;
-    }
-
     fn families(&self) -> impl Iterator<Item = Family> {
-        Family::all(self.frozen.is_some())
+        Family::all(self.visibility.is_some())
     }
 
     /// Reclaims the disk space of deleted Raft log entries, which also erases their contents. Blocks.

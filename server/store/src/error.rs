@@ -76,6 +76,8 @@ pub enum Error {
     Compaction { message: String },
     #[error("cannot create a checkpoint: {message}")]
     Checkpoint { message: String },
+    #[error("cannot read rows from another node: {0}")]
+    Remote(String),
     #[error("reading from storage failed")]
     Read(#[source] rocksdb::Error),
     #[error("writing to storage failed")]
@@ -130,6 +132,7 @@ impl Error {
                 _ => ErrorCode::StorageUnavailable,
             },
             Self::Files(error) => error.code(),
+            Self::Remote(_) => ErrorCode::ClusterUnavailable,
             Self::Memberships(error) => error.code,
             Self::DiskFull(_) | Self::NoRoom { .. } => ErrorCode::DiskFull,
             Self::CorruptLog { .. }

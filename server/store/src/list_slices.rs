@@ -1,6 +1,8 @@
 //! Lists the slices of a table, page by page, by seeking through their keys. There is no registry of slices, so an idle
 //! user costs no record and no memory.
 
+use std::ops::Range;
+
 use kalam_model::{SLOTS, Scope, SeqId, Slot, TableNumber};
 
 use crate::db::Family;
@@ -41,6 +43,8 @@ pub struct SliceLister {
     /// The key at which the next page starts.
     next: Vec<u8>,
     slot: Slot,
+    /// The slot at which the listing ends.
+    end: Slot,
 }
 
 impl SliceLister {
@@ -58,6 +62,17 @@ impl SliceLister {
             next: space.clone(),
             space,
             slot: Slot(0),
+            end: Slot(SLOTS),
+        }
+    }
+
+    /// Limits a new listing to a range of slots.
+    #[must_use]
+    pub fn within(self, slots: &Range<u16>) -> Self {
+        Self {
+            next: key_encoding::slot_range(&self.space, slots).start,
+            end: Slot(slots.end.min(SLOTS)),
+            ..self
         }
     }
 
@@ -97,7 +112,7 @@ impl SliceLister {
         count_max: u64,
         slices_max: usize,
     ) -> Result<Vec<ListedSlice>, Error> {
-        let end = key_encoding::joined(&self.space, &SLOTS.to_be_bytes());
+        let end = key_encoding::joined(&self.space, &self.end.0.to_be_bytes());
         let mut cursor = snapshot.uncached_cursor(self.family, &self.next..&end);
         cursor.seek(&self.next);
         let (mut page, mut keys) = (Vec::new(), 0);

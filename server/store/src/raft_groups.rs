@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use kalam_model::{GroupId, GroupLayout, RaftGroup, Scope, SeqId, TableNumber};
+use kalam_model::{GroupId, GroupLayout, Placement, RaftGroup, Scope, SeqId, TableNumber};
 
+use crate::cluster_records::MEMBERS;
+use crate::raft_records::RaftKey;
 use crate::system_records::{EmptyKey, LAST_SEQ, Space, TRUNCATIONS};
 use crate::{Batch, Error, Family, Outbox, Reader, Slice, key_encoding};
 
 /// The layout of a cluster that has been split.
 pub const LAYOUT: Space<EmptyKey, GroupLayout> = Space::new(129, "group layout");
+
+const PLACEMENTS: Space<GroupId, Placement> = Space::new(136, "placement");
 
 /// Returns a user group's copy of the ids of the storages that are buckets.
 #[must_use]
@@ -22,6 +26,33 @@ pub fn layout(reader: &impl Reader) -> Result<GroupLayout, Error> {
         return Ok(GroupLayout::default());
     }
     Ok(LAYOUT.get(reader, &EmptyKey)?.unwrap_or_default())
+}
+
+/// Returns the placement of each user group, in the order of the groups.
+pub fn placements(reader: &impl Reader) -> Result<Vec<Placement>, Error> {
+    let members = MEMBERS.all(reader)?;
+    let placement_of = |group: RaftGroup| {
+        Ok(PLACEMENTS
+            .get(reader, &group.data())?
+            .unwrap_or_else(|| Placement::after_split(group, &members)))
+    };
+    layout(reader)?.user_groups().map(placement_of).collect()
+}
+
+pub fn put_placement(batch: &mut Batch, placement: &Placement) {
+    PLACEMENTS.put(batch, &placement.group.data(), placement);
+}
+
+/// Deletes the layout and the placements, which makes the main group the owner of all slices.
+pub fn delete_layout(batch: &mut Batch) -> Result<(), Error> {
+    LAYOUT.delete(batch, &EmptyKey);
+    PLACEMENTS.delete_under(batch, &EmptyKey)
+}
+
+/// Returns whether a scope belongs to a user group whose data the reader does not have.
+pub fn is_stored_elsewhere(reader: &impl Reader, scope: &Scope) -> Result<bool, Error> {
+    let group = layout(reader)?.group_of(scope);
+    Ok(!group.is_main() && LAST_SEQ.get(reader, &group.data())?.is_none())
 }
 
 /// Returns the data group that owns a slice.
@@ -39,12 +70,16 @@ pub fn last_seq(reader: &impl Reader, slice: &Slice) -> Result<SeqId, Error> {
         .unwrap_or_default())
 }
 
-/// Returns whether this node's replicas of all user groups have applied every record in the main group's outbox.
+/// Returns whether this node's replicas of user groups have applied every record in the main group's outbox.
 pub fn are_up_to_date(reader: &impl Reader) -> Result<bool, Error> {
     let end = Outbox::read(reader, RaftGroup::MAIN)?.end();
     for group in layout(reader)?.user_groups() {
-        let has_data = LAST_SEQ.get(reader, &group.data())?.is_some();
-        if !has_data || Outbox::read(reader, group)?.received_from(RaftGroup::MAIN) < end {
+        let is_behind = match LAST_SEQ.get(reader, &group.data())? {
+            Some(_) => Outbox::read(reader, group)?.received_from(RaftGroup::MAIN) < end,
+            // A node that has missed the split still has the group's rows from before it.
+            None => RaftKey::Generation.of(group).get(reader)?.is_none(),
+        };
+        if is_behind {
             return Ok(false);
         }
     }
@@ -73,12 +108,32 @@ pub struct LastSeqs {
 
 impl LastSeqs {
     pub fn read(reader: &impl Reader) -> Result<Self, Error> {
+        Self::read_selected(reader, layout(reader)?, |_| true)
+    }
+
+    /// Reads only the groups that own these scopes, because the others may be on other nodes.
+    pub fn read_for<'a>(
+        reader: &impl Reader,
+        scopes: impl IntoIterator<Item = &'a Scope>,
+    ) -> Result<Self, Error> {
+        let layout = layout(reader)?;
+        let groups = BTreeSet::from_iter(scopes.into_iter().map(|scope| layout.group_of(scope)));
+        Self::read_selected(reader, layout, |group| groups.contains(&group))
+    }
+
+    fn read_selected(
+        reader: &impl Reader,
+        layout: GroupLayout,
+        is_selected: impl Fn(RaftGroup) -> bool,
+    ) -> Result<Self, Error> {
         let read = |group: RaftGroup| {
+            if !is_selected(group) {
+                return Ok(SeqId::ZERO);
+            }
             LAST_SEQ
                 .get(reader, &group.data())
                 .map(Option::unwrap_or_default)
         };
-        let layout = layout(reader)?;
         Ok(Self {
             layout,
             main: read(RaftGroup::MAIN)?,

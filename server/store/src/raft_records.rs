@@ -9,6 +9,8 @@
 //! group | 4               -> last purged entry
 //! group | 5               -> last applied membership
 //! group | 6 | number      -> part of a received snapshot
+//! group | 7               -> generation of this node's replica, or none once it is deleted; absent for generation 0
+//! group | 8               -> marker of a deleted replica whose data may still be in files
 //! ```
 
 use std::ops::{ControlFlow, Range};
@@ -29,6 +31,8 @@ pub enum RaftKey {
     Purged,
     Membership,
     SnapshotPart(u64),
+    Generation,
+    Unerased,
 }
 
 impl RaftKey {
@@ -66,6 +70,8 @@ impl GroupKey {
             RaftKey::Purged => (4, None),
             RaftKey::Membership => (5, None),
             RaftKey::SnapshotPart(number) => (6, Some(number)),
+            RaftKey::Generation => (7, None),
+            RaftKey::Unerased => (8, None),
         };
         let mut key = Vec::with_capacity(11);
         key.extend(self.0.0.to_be_bytes());
@@ -122,6 +128,14 @@ pub fn compact_entries(store: &Store, group: RaftGroup, index: u64) {
 pub fn compact_snapshot_parts(store: &Store, group: RaftGroup) {
     let keys = snapshot_part_keys(group);
     store.compact_raft_log(&keys.start..&keys.end);
+}
+
+/// Deletes the log, the vote and the applied state of one group.
+pub fn delete_replica(batch: &mut Batch, group: RaftGroup) -> Result<(), Error> {
+    batch.clear(
+        Family::Raft,
+        RaftKey::Vote.of(group).encode()..RaftKey::Generation.of(group).encode(),
+    )
 }
 
 /// Deletes the logs and all other records of all groups.

@@ -2,6 +2,7 @@
 //! between databases. Members that have applied the same log entry have the same replicated keys and values (I2).
 
 mod group_ranges;
+pub(crate) mod key_owner;
 
 use crate::cluster_records::{IDENTITY, MEMBER_SNOWFLAKE_WATERMARK, RUN};
 use crate::db::Family;

@@ -3,11 +3,13 @@
 
 mod cursor;
 mod pending_writes;
+mod remote_reads;
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use kalam_segment::StorageRegistry;
 use rocksdb::{DBPinnableSlice, ReadOptions, SnapshotWithThreadMode};
 
@@ -19,6 +21,7 @@ use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
+use crate::remote::RemoteView;
 
 /// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
 /// clone is dropped.
@@ -28,12 +31,15 @@ pub struct Snapshot {
     /// The uncommitted writes of a [batch over the snapshot](crate::Batch::over).
     pending: Option<Arc<PendingWrites>>,
     read_log: Option<ReadLog>,
+    /// The user groups that are read from other nodes.
+    remote: Option<Arc<RemoteView>>,
 }
 
 /// A value that is borrowed from a snapshot.
 pub(crate) enum BorrowedValue<'a> {
     Stored(DBPinnableSlice<'a>),
     Pending(&'a [u8]),
+    Remote(Bytes),
 }
 
 impl Deref for BorrowedValue<'_> {
@@ -43,6 +49,7 @@ impl Deref for BorrowedValue<'_> {
         match self {
             Self::Stored(value) => value,
             Self::Pending(value) => value,
+            Self::Remote(value) => value,
         }
     }
 }
@@ -73,6 +80,7 @@ impl Snapshot {
             }),
             pending: None,
             read_log: None,
+            remote: None,
         }
     }
 
@@ -100,6 +108,7 @@ impl Snapshot {
             pinned: Arc::clone(&self.pinned),
             pending: None,
             read_log: None,
+            remote: self.remote.clone(),
         }
     }
 
@@ -152,12 +161,27 @@ impl Snapshot {
     }
 
     /// Returns the committed value of a key.
-    fn stored(&self, family: Family, key: &[u8]) -> Result<Option<DBPinnableSlice<'_>>, Error> {
+    fn stored(&self, family: Family, key: &[u8]) -> Result<Option<BorrowedValue<'_>>, Error> {
+        match self
+            .remote
+            .as_ref()
+            .filter(|view| view.may_own(family, key))
+        {
+            Some(view) => self.remote_or_local(view, &view.get(family, &[key])?, family, key),
+            None => self.stored_locally(family, key),
+        }
+    }
+
+    fn stored_locally(
+        &self,
+        family: Family,
+        key: &[u8],
+    ) -> Result<Option<BorrowedValue<'_>>, Error> {
         let Pinned { reading, inner, .. } = &*self.pinned;
-        inner
+        let value = inner
             .database
-            .get_pinned_cf_opt(inner.family(family), key, reading)
-            .map_err(Error::Read)
+            .get_pinned_cf_opt(inner.family(family), key, reading);
+        Ok(value.map_err(Error::Read)?.map(BorrowedValue::Stored))
     }
 
     /// Returns the values of several keys, in the order of the keys. One multi-get is cheaper than separate reads.
@@ -166,6 +190,11 @@ impl Snapshot {
         family: Family,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<BorrowedValue<'_>>>, Error> {
+        if let Some(view) = &self.remote
+            && keys.iter().any(|key| view.may_own(family, key))
+        {
+            return self.get_many_remotely(view, family, keys);
+        }
         let Pinned { reading, inner, .. } = &*self.pinned;
         let pending = self.pending_in(family);
         let (database, handle) = (&inner.database, inner.family(family));

@@ -288,6 +288,11 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         Ok(())
     }
 
+    /// Returns the first byte of the keys in the main group's instance.
+    pub(crate) const fn tag(&self) -> u8 {
+        self.tag
+    }
+
     pub(crate) fn key(&self, key: &(impl MetaKey + ?Sized)) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         if !self.group.is_main() {
@@ -299,10 +304,13 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 }
 
+/// The first byte of the keys in a user group's instance of a space.
+pub(crate) const USER_GROUP_TAG: u8 = 130;
+
 /// Returns the bytes that precede the tag in a user group's instance of a space.
 pub(crate) const fn user_group_prefix(group: RaftGroup) -> [u8; 3] {
     let [high, low] = group.0.to_be_bytes();
-    [130, high, low]
+    [USER_GROUP_TAG, high, low]
 }
 
 /// Returns the cursor from which the pages of [`USERS`] start with the first name that is at least `name`.

@@ -256,11 +256,5 @@ fn slice_key(slice: &Slice) -> SliceKey {
     (slice.table(), slice.clone())
 }
 
-/// Returns the prefixes of this module's spaces.
-pub(crate) fn spaces() -> [Vec<u8>; 3] {
-    [
-        UPLOADS.key(&EmptyKey),
-        ATTACHMENTS.key(&EmptyKey),
-        UNATTACHED.key(&EmptyKey),
-    ]
-}
+/// The tags of this module's spaces.
+pub(crate) const SPACE_TAGS: [u8; 3] = [UPLOADS.tag(), ATTACHMENTS.tag(), UNATTACHED.tag()];

@@ -6,6 +6,7 @@ mod forwarding;
 mod operations;
 mod presence;
 mod reads;
+mod remote_groups;
 mod replication;
 mod rust_client;
 mod schema_changes;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::backup::s3_server::S3Server;
 use crate::harness::{Session, TestNode, TestResponse, eventually};
 
-const USER_TABLE: &str = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";
+pub const USER_TABLE: &str = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";
 const ROUTE: &str = "/v1/files/default/docs";
 const INSERT: &str = "INSERT INTO docs (id, f) VALUES ($1, $2)";
 
@@ -25,7 +25,7 @@ const INSERT: &str = "INSERT INTO docs (id, f) VALUES ($1, $2)";
 const KEEP_NOTHING: (&str, &str) = ("KALAMDB_STORAGE_KEEP_REPLACED_HOURS", "0");
 
 /// One user's access to the files of `docs`.
-pub struct FileClient(Session);
+pub struct FileClient(pub Session);
 
 impl FileClient {
     pub async fn of(node: &TestNode, user: &str) -> Self {

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
-use crate::harness::{RESULT_CACHE, TestNode};
+use crate::harness::{RESULT_CACHE, TestNode, eventually};
 use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
@@ -56,13 +56,15 @@ enum Mode {
     /// Rows are flushed after every second INSERT, so updates and deletes hit both hot and cold rows and leave dead
     /// rows behind.
     Mixed,
+    /// Like `Mixed`, but requests start with USE, which keeps them on their node. A node without a replica then reads remotely.
+    Unrouted,
     Compacted,
 }
 
 impl Mode {
     fn settings(self) -> Vec<(&'static str, &'static str)> {
         match self {
-            Self::Hot | Self::Mixed => vec![RESULT_CACHE],
+            Self::Hot | Self::Mixed | Self::Unrouted => vec![RESULT_CACHE],
             Self::Planned => vec![("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")],
             Self::Flushed | Self::Compacted => Vec::new(),
         }
@@ -102,6 +104,34 @@ async fn sql_behaves_the_same_on_a_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i21_sql_behaves_the_same_in_a_split_cluster() {
     check_on_follower(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i22_sql_behaves_the_same_through_a_node_without_a_replica() {
+    check_without_replica(Mode::Mixed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i22_sql_behaves_the_same_with_remote_reads() {
+    check_without_replica(Mode::Unrouted).await;
+}
+
+async fn check_without_replica(mode: Mode) {
+    let mut settings = mode.settings();
+    settings.extend([
+        ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1"),
+        ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"),
+    ]);
+    let mut nodes = Vec::from(TestNode::start_nodes::<4>(&settings).await);
+    let sql = "CLUSTER REBALANCE; SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0";
+    let id = eventually("the placement", async || {
+        nodes[0].sql(ROOT, sql).await["results"][1]["rows"][0][0].as_u64()
+    })
+    .await;
+    check_on(nodes.remove(id as usize - 1), mode).await;
+    for node in nodes {
+        node.stop().await;
+    }
 }
 
 async fn check_on_follower(cluster: &[(&'static str, &'static str)]) {
@@ -169,6 +199,7 @@ async fn run_file(
             node: Arc::clone(node),
             user: user.lock().unwrap().clone(),
             namespace: namespace.to_owned(),
+            mode,
         };
         async move { Ok::<_, RecordError>(session) }
     };
@@ -184,7 +215,9 @@ async fn run_file(
             _ if !matches!(record, Record::Statement { .. } | Record::Query { .. }) => None,
             Mode::Hot | Mode::Planned => None,
             Mode::Flushed => Some("STORAGE FLUSH ALL"),
-            Mode::Mixed => (is_insert && inserts % 2 == 1).then_some("STORAGE FLUSH ALL"),
+            Mode::Mixed | Mode::Unrouted => {
+                (is_insert && inserts % 2 == 1).then_some("STORAGE FLUSH ALL")
+            }
             Mode::Compacted => Some("STORAGE FLUSH ALL; STORAGE COMPACT ALL"),
         };
         if let Record::Statement { connection, .. } | Record::Query { connection, .. } = &record {
@@ -209,6 +242,7 @@ struct Session {
     node: Arc<TestNode>,
     user: String,
     namespace: String,
+    mode: Mode,
 }
 
 /// A SQL error, displayed with its code first so that records can match it.
@@ -239,6 +273,14 @@ impl AsyncDB for Session {
         let mut body = json!({"sql": sql, "namespace_id": self.namespace});
         if let Some(params) = params {
             body["params"] = params;
+        } else if self.mode == Mode::Unrouted
+            && [
+                "SELECT", "WITH", "INSERT", "UPDATE", "DELETE", "BEGIN", "EXECUTE",
+            ]
+            .iter()
+            .any(|word| sql.starts_with(word))
+        {
+            body["sql"] = format!("USE NAMESPACE {}; {sql}", self.namespace).into();
         }
         let response = self.node.post_sql(&self.user, &body).await;
         if response["status"] == "success" {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use serde_json::json;
@@ -17,7 +18,7 @@ use crate::scenarios::single_inserts::insert;
 use crate::server_process::{JWT_SECRET, Process, ServerProcess, reserve_port};
 use crate::table_setup::create_tables;
 
-/// Three running servers, whose database has the benchmark's tables.
+/// Running servers, whose database has the benchmark's tables.
 pub(super) struct KalamCluster {
     pub servers: Vec<ServerProcess>,
     /// A client whose token is valid on every node.
@@ -31,20 +32,40 @@ struct Setup {
     directory: TempDir,
     /// The cluster port of each node, and its reservation.
     ports: Vec<(u16, TcpSocket)>,
+    user_groups: String,
 }
 
 impl KalamCluster {
     pub async fn start(plan: &RunPlan) -> Result<Self, Failure> {
+        Self::with_groups(plan, NODES, 0).await
+    }
+
+    /// Starts a cluster, and waits until its user groups are balanced.
+    pub async fn with_groups(
+        plan: &RunPlan,
+        nodes: usize,
+        user_groups: u16,
+    ) -> Result<Self, Failure> {
         let setup = Setup {
             binary: plan.server.clone(),
             directory: plan.data_directory()?,
-            ports: (0..NODES)
+            user_groups: user_groups.to_string(),
+            ports: (0..nodes)
                 .map(|_| reserve_port())
                 .collect::<Result<_, _>>()?,
         };
-        let servers = try_join_all((0..NODES).map(|node| setup.start(node))).await?;
+        let servers = try_join_all((0..nodes).map(|node| setup.start(node))).await?;
         let mut root = Client::sign_in(servers[0].port).await?;
         create_tables(&mut root).await?;
+        wait_for("balanced groups", async || {
+            let response = root.sql("CLUSTER REBALANCE", json!([])).await.ok()?;
+            response["results"][0]["rows"]
+                .as_array()?
+                .iter()
+                .all(|row| row[2] == true)
+                .then_some(())
+        })
+        .await?;
         Ok(Self {
             servers,
             root,
@@ -75,9 +96,12 @@ impl Setup {
             ("KALAMDB_CLUSTER_ADDRESS", addresses[node].as_str()),
             ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
             ("KALAMDB_CLUSTER_SECRET", JWT_SECRET),
+            ("KALAMDB_CLUSTER_INITIAL_GROUPS", &self.user_groups),
             // Nodes warn of each other while the benchmark starts and kills them.
             ("KALAMDB_LOG_LEVEL", "error"),
         ];
+        // An older server rejects the setting.
+        let settings = Vec::from_iter(settings.into_iter().filter(|(_, value)| *value != "0"));
         let directory = self.directory.path().join(node.to_string());
         ServerProcess::start_with(&self.binary, &directory, "sync", &settings).await
     }
@@ -88,6 +112,10 @@ impl Cluster for KalamCluster {
 
     fn process(&self, node: usize) -> &Process {
         &self.servers[node].process
+    }
+
+    fn cpu(&self) -> Result<Duration, Failure> {
+        self.servers.iter().map(ServerProcess::cpu).sum()
     }
 
     async fn leader(&self) -> Result<usize, Failure> {

@@ -3,9 +3,9 @@
 use kalam_model::{
     ApplyResult, ClusterDef, Member, MemberCommand, MemberId, MemberState, Rejection,
 };
-use kalam_store::Batch;
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
+use kalam_store::{Batch, raft_groups};
 
 use super::ApplyError;
 use super::ddl::missing;
@@ -83,6 +83,20 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
             }]
         }
         MemberCommand::Mark { .. } | MemberCommand::Split { .. } => Vec::new(),
+        MemberCommand::Place {
+            group,
+            revision,
+            change,
+        } => {
+            let current = raft_groups::placements(batch)?
+                .into_iter()
+                .find(|placement| placement.group == group);
+            let changed = current
+                .and_then(|current| current.changed_by(revision, change))
+                .ok_or(Rejection::Stale)?;
+            raft_groups::put_placement(batch, &changed);
+            Vec::new()
+        }
         MemberCommand::RaiseLevel => {
             let joined = members.iter().filter(|member| member.is_joined());
             let level = joined

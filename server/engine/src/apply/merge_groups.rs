@@ -40,7 +40,7 @@ pub(crate) fn merge_groups(store: &Store) -> Result<(), Error> {
         replicated_keys::clear_group_records(&mut batch, group)?;
     }
     main.outbox.delete(&mut batch)?;
-    raft_groups::LAYOUT.delete(&mut batch, &EmptyKey);
+    raft_groups::delete_layout(&mut batch)?;
     main.finish(&mut batch);
     Ok(batch.commit(Sync::Yes)?)
 }

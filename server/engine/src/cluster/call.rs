@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kalam_model::{MemberId, versioned_msgpack};
+use kalam_model::{MemberId, RaftGroup, versioned_msgpack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -28,6 +28,8 @@ pub enum Target {
     /// One member. The call fails with [`Error::MemberUnreachable`] if it could not be delivered, and with
     /// [`Error::OutcomeUnknown`] if the connection breaks after that.
     Member(MemberId),
+    /// The leader of a group. It fails as `Leader` does, except that a call to a user group outlasts a change of the leader.
+    LeaderOf(RaftGroup),
 }
 
 /// A function from the calling member and its encoded request to the encoded response, or to an error message.

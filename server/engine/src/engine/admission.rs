@@ -116,7 +116,11 @@ impl Engine {
         }
         let mut quotas = Vec::new();
         for (user, (quota_bytes, added)) in users {
-            let usage = self.state.usage.of(&user);
+            let usage = match self.store.remote_group_of(&user) {
+                // No commit on this node would update a cached usage.
+                Some(_) => Arc::default(),
+                None => self.state.usage.of(&user),
+            };
             let reserved = usage.reserve(added, quota_bytes);
             quotas.extend(match reserved {
                 Ok(reservation) => Some(reservation),
@@ -168,7 +172,7 @@ impl Engine {
         let (store, cache) = (self.store.clone(), Arc::clone(&self.state.usage));
         let (old_versions, user) = (self.old_versions(command, user), user.clone());
         run_blocking(move || {
-            let (_measuring, snapshot, mut bytes) = (measuring, store.snapshot(), added);
+            let (_measuring, snapshot, mut bytes) = (measuring, store.cluster_snapshot(), added);
             for (slice, seq, included) in old_versions {
                 let removed = match included {
                     None => storage_usage::hot_row_bytes(&snapshot, &slice, seq)?,

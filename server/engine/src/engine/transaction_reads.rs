@@ -36,6 +36,9 @@ impl Overlay {
             }
             checked => checked?,
         }
-        Ok((LastSeqs::read(self.snapshot())?, reads))
+        Ok((
+            LastSeqs::read_for(self.snapshot(), reads.iter().map(Read::scope))?,
+            reads,
+        ))
     }
 }

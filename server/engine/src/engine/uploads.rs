@@ -235,6 +235,7 @@ impl Output {
         if self.guard.engine.cluster().is_none() {
             self.guard.engine.proposer.sync()?;
         }
+        self.guard.engine.cold.begin_upload(&self.guard.place)?;
         Ok(self)
     }
 
@@ -276,13 +277,14 @@ impl UploadGuard {
     }
 
     fn is_attached(&self) -> bool {
-        let record = uploads::get_at(&self.engine.snapshot(), &self.place);
+        let record = uploads::get_at(&self.engine.store.snapshot(), &self.place);
         matches!(record, Ok(Some(upload)) if matches!(upload.state, UploadState::Attached { .. }))
     }
 }
 
 impl Drop for UploadGuard {
     fn drop(&mut self) {
+        self.engine.cold.end_upload(&self.place);
         if self.is_kept || self.is_attached() {
             return;
         }

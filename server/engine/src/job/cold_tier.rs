@@ -11,12 +11,15 @@
 //! There is only one thread, so that no file is written while its directory is being reconciled. The thread sleeps
 //! while nothing is due.
 //!
-//! In a cluster, only the leader runs jobs and changes buckets. Every member maintains its own copy of the directory
+//! In a cluster, each group's leader writes that group's segments, and the main group's leader maintains the buckets.
+//! Every member maintains its own copy of the directory
 //! storages: `peers` calls the other members, `member_calls` serves their calls, and `refill` fetches missing files.
 
 mod disk_room;
+mod erase_groups;
 mod file_maintenance;
 mod flush_policy;
+mod group_jobs;
 mod handles;
 mod job_progress;
 mod lease_check;
@@ -39,11 +42,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use kalam_model::{FileTask, TableNumber, Timestamp, UploadPlace};
+use kalam_model::{
+    FileRecordChange, FileTask, RaftGroup, Scope, SeqId, TableNumber, Timestamp, UploadPlace,
+};
 use kalam_segment::{Probe, Storage, file_names, storage_lease};
-use kalam_store::Store;
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
+use kalam_store::{Store, Sync};
 use parking_lot::Mutex;
 
 pub use job_progress::JobRequest;
@@ -84,12 +89,12 @@ impl ColdTier {
         if let Ok(files) = store.files() {
             files.reopen();
         }
-        let (requests, received) = Requests::new();
+        let (requests, received, urgent) = Requests::new();
         let member = proposer.cluster().map(|cluster| cluster.member());
         let (jobs, closing) = (Arc::new(Jobs::new(member)), Arc::<AtomicBool>::default());
         let waker = requests.clone();
         state.cold_tier_inbox.listen(move || waker.wake());
-        let peers = Peers::connect(&store, proposer, &state)?;
+        let peers = Peers::connect(&store, proposer, &state, &requests)?;
         let proposer = JobProposer::new(Arc::clone(proposer));
         let handles = ColdTierHandles::new(
             store.clone(),
@@ -98,6 +103,7 @@ impl ColdTier {
             peers.clone(),
             options,
             Arc::clone(&closing),
+            urgent,
         )?;
         let leases = LeaseCheck {
             store: store.clone(),
@@ -105,7 +111,7 @@ impl ColdTier {
             requests: requests.clone(),
         };
         if let Some(peers) = &peers {
-            member_calls::serve(peers, &requests, &leases);
+            member_calls::serve(peers, &leases);
         }
         let worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
         let thread = std::thread::Builder::new()
@@ -153,7 +159,14 @@ impl ColdTier {
         let thread_job = job.clone();
         self.requests
             .send(Box::new(move |worker| {
-                worker.begin(thread_job, request, &tables)
+                worker.begin(
+                    thread_job,
+                    group_jobs::GroupJob {
+                        group: RaftGroup::MAIN,
+                        request,
+                        tables,
+                    },
+                )
             }))
             .inspect_err(|error| job.fail(error))?;
         Ok(job)
@@ -191,7 +204,9 @@ impl ColdTier {
         let part = NodePart::TakeLease {
             storage: storage.clone(),
         };
-        peers.ask_leader(&part, &storage, storage_lease::FILE).await
+        peers
+            .ask_leader(RaftGroup::MAIN, &part, &storage, storage_lease::FILE)
+            .await
     }
 
     /// Returns a storage for an upload, if this server or its cluster holds the lease.
@@ -202,6 +217,7 @@ impl ColdTier {
             Some(peers) => {
                 peers
                     .ask_leader(
+                        RaftGroup::MAIN,
                         &NodePart::RequireLease {
                             storage: id.to_owned(),
                         },
@@ -213,6 +229,35 @@ impl ColdTier {
             None => self.leases.require(id).await?,
         }
         Ok(storage)
+    }
+
+    /// Keeps this node's copy of a new upload until [`end_upload`](Self::end_upload) or a restart, even if its group is on
+    /// other nodes or moves there. Blocks.
+    pub(crate) fn begin_upload(&self, place: &UploadPlace) -> Result<(), Error> {
+        let (Scope::User(user), Some(peers)) = (
+            &place.directory.scope,
+            self.peers_if(&place.directory.place.storage, Maintainer::Member)?,
+        ) else {
+            return Ok(());
+        };
+        peers.upload_copies.in_transit.lock().insert(place.id);
+        if self.store.remote_group_of(user).is_some() {
+            let mut batch = self.store.batch();
+            Maintainer::Member.write(
+                &mut batch,
+                &FileRecordChange::PutTask((FileTask::Upload(place.clone()), SeqId::ZERO)),
+            )?;
+            batch.commit(Sync::Yes)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn end_upload(&self, place: &UploadPlace) {
+        if let Some(peers) = &self.peers
+            && peers.upload_copies.in_transit.lock().remove(&place.id)
+        {
+            peers.state.cold_tier_inbox.notify(Vec::new(), true);
+        }
     }
 
     /// Waits until a majority of the voters has a file that this node has received, if each member needs a copy.
@@ -227,6 +272,7 @@ impl ColdTier {
         };
         let replicated = peers
             .ask_leader(
+                peers.group_of(place),
                 &part,
                 &location.storage,
                 &file_names::upload(location, place.id),
@@ -244,11 +290,8 @@ impl ColdTier {
     pub async fn drop_storage(&self, storage: String) -> Result<Vec<String>, Error> {
         let is_search = |task: &FileTask| matches!(task, FileTask::OrphanedUploads { .. });
         let release_orphans = move |worker: &mut ColdTierWorker| {
-            upload_tasks::step_all(
-                &worker.handles,
-                worker.handles.table_maintainer(),
-                is_search,
-            )
+            let maintainer = worker.handles.table_maintainer();
+            upload_tasks::step_all(&mut worker.handles, maintainer, is_search)
         };
         while !self.requests.run(release_orphans).await? {}
         let mut failures = Vec::new();

@@ -1,7 +1,8 @@
 //! The `kalam-index` thread, which builds indexes and sweeps stale entries out of them, one job at a time.
 //!
 //! The pending work is recorded in the database, so a job that a shutdown or crash interrupts starts over at the next
-//! start. In a cluster only the leader works, and a new leader starts over in the same way.
+//! start. In a cluster the main group's leader builds, and a new leader starts over in the same way. Each group's leader
+//! sweeps that group.
 
 mod build;
 mod stale_entries;
@@ -14,8 +15,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection,
-    Scope, TableId, Timestamp,
+    ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState, RaftGroup,
+    Rejection, Scope, TableId, Timestamp,
 };
 use kalam_store::Store;
 use parking_lot::Mutex;
@@ -111,7 +112,7 @@ impl Worker {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
         let mut term = None;
         while self.check_open().is_ok() {
-            let adopted = self.proposer.adopt_term();
+            let adopted = self.proposer.adopt_terms().remove(&RaftGroup::MAIN);
             if std::mem::replace(&mut term, adopted) != adopted {
                 suspended.clear();
             }
@@ -119,12 +120,9 @@ impl Worker {
                 for job in self.jobs.unfinished(JobKind::Index) {
                     job.fail(&Error::NotLeader);
                 }
-                let _ = woken.recv();
-                continue;
             }
-            let worked = self
-                .build_all(&mut suspended)
-                .and_then(|()| self.sweep_if_due(&mut next_sweep_at));
+            let built = term.map_or(Ok(()), |_| self.build_all(&mut suspended));
+            let worked = built.and_then(|()| self.sweep_if_due(&mut next_sweep_at));
             let mut sleep = worked.unwrap_or_else(|error| {
                 if is_interruption(&error) {
                     return RESUME_AFTER;

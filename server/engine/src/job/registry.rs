@@ -187,6 +187,15 @@ impl Job {
             .clone()
     }
 
+    /// Waits until the job has completed, has failed or is cancelled.
+    pub(super) async fn finished(&self) {
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|info| info.finished_at.is_some())
+            .await;
+    }
+
     pub(super) fn read<T>(&self, read: impl FnOnce(&JobInfo) -> T) -> T {
         read(&self.0.borrow())
     }
@@ -302,7 +311,7 @@ impl Jobs {
         }
     }
 
-    /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two.
+    /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two per Raft group.
     pub fn check_capacity(&self) -> Result<(), Error> {
         let unfinished = self
             .list

@@ -2,7 +2,7 @@
 //! idempotent requests, refresh token families, audit records, unattached uploads and the data of dropped users.
 //!
 //! The job reads the clock and proposes commands that contain a cutoff. `apply` only compares data with that cutoff, so
-//! it stays deterministic (I2). In a cluster, only the leader proposes commands, and every member erases purged accounts
+//! it stays deterministic (I2). In a cluster, each group's leader proposes its commands, and every member erases purged accounts
 //! from its own files.
 
 mod erasure;
@@ -24,11 +24,10 @@ use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::{Store, hot_tier, stream_table, uploads};
 use parking_lot::{Condvar, Mutex};
 
-use crate::cluster::Term;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::propose::JobProposer;
+use crate::propose::{JobProposer, Terms};
 
 /// How often the job checks for due work. Expired STREAM rows are hidden even before they are removed.
 const TICK_MS: u64 = 10 * SECOND_MS;
@@ -162,9 +161,8 @@ struct RetentionWorker {
 impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
         self.schedule.erasure.may_be_incomplete |= self.stop.is_woken.swap(false, Ordering::AcqRel);
-        let term = self.proposer.adopt_term();
-        self.schedule.adopt_term(term);
-        if term.is_some() {
+        self.schedule.adopt_terms(self.proposer.adopt_terms());
+        if !self.schedule.terms.is_empty() {
             for command in self.schedule.due(&self.state, &self.store, now_ms)? {
                 if self.stop.is_closing() {
                     return Ok(());
@@ -188,22 +186,27 @@ impl RetentionWorker {
         erased
     }
 
-    /// Proposes a command repeatedly until it has nothing left to remove. Other writes can commit in between.
-    fn propose(&self, command: &Command) -> Result<(), Error> {
-        loop {
-            let applied = self.proposer.propose_blocking(command.clone())?;
-            if applied != ApplyResult::Unfinished || self.stop.is_closing() {
-                return Ok(());
-            }
+    /// Proposes a command repeatedly until it has nothing left to remove. Other writes can commit in between. Returns false if
+    /// a part of the command is left to the leader of another group.
+    fn propose(&self, command: &Command) -> Result<bool, Error> {
+        let parts = command.clone().into_parts(self.proposer.layout());
+        for (group, part) in parts
+            .iter()
+            .filter(|(group, _)| self.proposer.leads(*group))
+        {
+            while self.proposer.propose_in(*group, part.clone())? == ApplyResult::Unfinished
+                && !self.stop.is_closing()
+            {}
         }
+        Ok(parts.iter().all(|(group, _)| self.proposer.leads(*group)))
     }
 }
 
 /// The retention periods, and the time at which each kind of removal is due.
 struct RetentionSchedule {
     is_member: bool,
-    /// The term in which a member leads, for which the times below were planned.
-    term: Option<Term>,
+    /// The terms for which the times below were planned.
+    terms: Terms,
     request_ms: u64,
     audit_ms: u64,
     user_ms: u64,
@@ -227,7 +230,7 @@ impl RetentionSchedule {
     fn new(options: &EngineOptions, now_ms: u64, erased_until: Timestamp) -> Self {
         Self {
             is_member: false,
-            term: None,
+            terms: Terms::new(),
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
             audit_ms: u64::from(options.audit_retention_days) * DAY_MS,
             user_ms: u64::from(options.user_retention_days) * DAY_MS,
@@ -239,9 +242,15 @@ impl RetentionSchedule {
         }
     }
 
-    /// Makes all removals due if the term has changed, because it is unknown how far the previous leader got.
-    fn adopt_term(&mut self, term: Option<Term>) {
-        if self.is_member && std::mem::replace(&mut self.term, term) != term {
+    /// Makes all removals due in a new term, because it is unknown how far the previous leader got.
+    fn adopt_terms(&mut self, terms: Terms) {
+        let previous = std::mem::replace(&mut self.terms, terms);
+        if self.is_member
+            && self
+                .terms
+                .iter()
+                .any(|(group, term)| previous.get(group) != Some(term))
+        {
             self.slow_due_ms = 0;
             self.streams.clear();
             self.topics = topics::Expiry::default();

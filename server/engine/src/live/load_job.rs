@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
-use kalam_model::{Caller, SeqId, Timestamp};
+use kalam_model::{Caller, SeqId, Timestamp, UserId};
 use kalam_store::Snapshot;
 
 pub(crate) use read_batches::BATCH_ROWS_MAX;
@@ -28,7 +28,6 @@ use super::read_snapshot_or_changes::{
 };
 use super::routing::FeedRegistration;
 use super::system_table_subscriptions::is_system_table;
-use crate::cluster::UserRows;
 use crate::error::Error;
 use crate::policies::Permissions;
 
@@ -220,10 +219,10 @@ impl LoadJob {
         matches!(self.task, LoadTask::Subscribe { resync: None, .. })
     }
 
-    /// Returns the per-user rows that the job may read.
+    /// Returns the user whose rows the job may read.
     #[must_use]
-    pub fn user_rows(&self) -> UserRows {
-        UserRows::of(&self.client.caller.user)
+    pub fn user(&self) -> &UserId {
+        &self.client.caller.user
     }
 
     /// Runs the job. Blocks.

@@ -150,8 +150,10 @@ async fn hand_over(engine: Arc<Engine>, request: HandOver) -> Result<Leader, Str
 
 async fn hash_replica(engine: Arc<Engine>, request: HashReplica) -> Result<Checksum, String> {
     let cluster = cluster_of(&engine);
-    let caught_up = cluster.catch_up_with(UserRows::All, Duration::ZERO).await;
-    caught_up.map_err(|error| error.to_string())?;
+    cluster
+        .catch_up_in(request.group)
+        .await
+        .map_err(|error| error.to_string())?;
     let marked = cluster
         .take_marked_snapshot(request.group, request.token)
         .ok_or_else(|| {

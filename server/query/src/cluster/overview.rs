@@ -1,14 +1,15 @@
 //! Combines the members' records and the nodes' reports into one description of the cluster. It needs no majority, so
 //! it also describes a cluster that is down.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Cluster, RaftRole, ReplicaStatus};
-use kalam_model::{GroupLayout, Member, MemberId, MemberState, Timestamp};
+use kalam_model::member::FAULT_TOLERANT_VOTERS;
+use kalam_model::{GroupLayout, Member, MemberId, MemberState, Placement, RaftGroup, Timestamp};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
+use kalam_store::raft_groups;
 use kalam_store::system_records::EmptyKey;
 
 use super::node_ids::own_id;
@@ -43,6 +44,8 @@ pub struct ClusterOverview {
     pub leader_last_log_index: Option<u64>,
     /// The nodes in the order of their ids.
     pub nodes: Vec<NodeOverview>,
+    /// The placement of each user group, as the node that was asked knows it.
+    pub placements: Vec<Placement>,
 }
 
 /// One node of a [`ClusterOverview`].
@@ -112,7 +115,10 @@ impl ClusterOverview {
         let mut reports: Reports = responses.into_iter().flatten().collect();
         reports.insert(own_id, (NodeReport::new(engine, facts), 0));
         let members = MEMBERS.all(&engine.snapshot())?;
-        Ok(Self::combine(cluster_id, own_id, members, &reports))
+        let placements = raft_groups::placements(&engine.snapshot())?;
+        Ok(Self::combine(
+            cluster_id, own_id, members, placements, &reports,
+        ))
     }
 
     /// Returns `healthy`, `degraded` if a member needs attention, or `unhealthy` if there is no leader.
@@ -128,26 +134,38 @@ impl ClusterOverview {
         }
     }
 
-    /// Returns the layout according to the nodes' reports.
+    /// Returns the layout that the placements belong to.
     #[must_use]
     pub fn layout(&self) -> GroupLayout {
-        let reports = self.nodes.iter().filter_map(|node| node.report.as_ref());
-        let last = reports.flat_map(|report| report.user_groups.keys()).max();
-        last.and_then(|group| GroupLayout::split_into(group.0))
-            .unwrap_or_default()
+        GroupLayout::split_into(self.placements.len() as u16).unwrap_or_default()
+    }
+
+    /// Returns the node that reports leading a group, if a majority of its voters has responded.
+    #[must_use]
+    pub fn leader_of(&self, placement: &Placement) -> Option<MemberId> {
+        let replicas = || {
+            self.nodes
+                .iter()
+                .filter_map(|node| Some((node.id, node.replica_in(placement.group)?)))
+        };
+        let (leader, status) = replicas()
+            .filter(|(_, status)| status.role == RaftRole::Leader)
+            .max_by_key(|(_, status)| status.term)?;
+        (replicas()
+            .filter(|(id, _)| status.voters.contains(id))
+            .count()
+            > status.voters.len() / 2)
+            .then_some(leader)
     }
 
     /// Returns the number of Raft groups that a node leads.
     #[must_use]
     pub fn groups_led_by(&self, node: &NodeOverview) -> usize {
-        let statuses = node
-            .report
+        let led = self
+            .placements
             .iter()
-            .flat_map(|report| report.user_groups.values());
-        usize::from(self.leader == Some(node.id))
-            + statuses
-                .filter(|status| self.leader.is_some() && status.role == RaftRole::Leader)
-                .count()
+            .filter(|placement| self.leader_of(placement) == Some(node.id));
+        usize::from(self.leader == Some(node.id)) + led.count()
     }
 
     /// Returns the problems that the nodes' statuses do not show.
@@ -161,6 +179,16 @@ impl ClusterOverview {
             format!(
                 "node {} has left, but remains a voter until it is replaced",
                 node.id
+            )
+        }));
+        let unavailable = self
+            .placements
+            .iter()
+            .filter(|placement| self.leader.is_some() && self.leader_of(placement).is_none());
+        warnings.extend(unavailable.map(|placement| {
+            format!(
+                "group {} has no leader, so the rows of its users are unavailable",
+                placement.group.0
             )
         }));
         let clocks = self.nodes.iter();
@@ -185,6 +213,7 @@ impl ClusterOverview {
             leader: Some(id),
             term: None,
             leader_last_log_index: None,
+            placements: Vec::new(),
             nodes: vec![NodeOverview {
                 id,
                 role: RaftRole::Leader,
@@ -204,6 +233,7 @@ impl ClusterOverview {
         cluster_id: String,
         own_id: MemberId,
         members: Vec<Member>,
+        placements: Vec<Placement>,
         reports: &Reports,
     ) -> Self {
         // The membership and the leader come from the leader if it responded, and else from the most advanced node.
@@ -233,18 +263,52 @@ impl ClusterOverview {
                 .last_log_index
                 .filter(|_| has_majority && newest.role == RaftRole::Leader),
             nodes: Vec::new(),
+            placements,
         };
+        let joined = BTreeSet::from_iter(
+            members
+                .iter()
+                .filter(|member| member.is_joined())
+                .map(|member| member.id),
+        );
         let nodes = members.into_iter();
         overview.nodes = nodes
-            .filter_map(|member| overview.describe(member, newest, reports))
+            .filter_map(|member| overview.describe(member, &joined, newest, reports))
             .collect();
         overview
+    }
+
+    /// Returns whether a user group without this node has too few voters. Until it has them, the node does not protect against
+    /// the loss of another.
+    fn is_needed_by_user_group(&self, node: MemberId, joined: &BTreeSet<MemberId>) -> bool {
+        self.placements.iter().any(|placement| {
+            !placement.voters.contains(&node)
+                && placement.voters.intersection(joined).count() < FAULT_TOLERANT_VOTERS
+        })
+    }
+
+    /// Returns whether a replica that a node should have is missing, is far behind, or is no voter yet.
+    fn lags_in_user_group(&self, node: MemberId, report: &NodeReport, reports: &Reports) -> bool {
+        self.placements
+            .iter()
+            .filter(|placement| placement.target.contains(&node))
+            .any(|placement| {
+                let applied =
+                    |report: &NodeReport| report.user_groups.get(&placement.group)?.applied;
+                let newest = reports
+                    .values()
+                    .filter_map(|(other, _)| applied(other))
+                    .max();
+                !placement.voters.contains(&node)
+                    || applied(report).map(|index| index + LAG_ENTRIES_MAX) < newest
+            })
     }
 
     /// Returns the description of a member, or `None` if it has been removed.
     fn describe(
         &self,
         member: Member,
+        joined: &BTreeSet<MemberId>,
         newest: &ReplicaStatus,
         reports: &Reports,
     ) -> Option<NodeOverview> {
@@ -277,7 +341,7 @@ impl ClusterOverview {
             Some(_)
                 if report
                     .as_ref()
-                    .is_some_and(|report| lags_in_user_group(report, newest, reports)) =>
+                    .is_some_and(|report| self.lags_in_user_group(id, report, reports)) =>
             {
                 NodeStatus::CatchingUp
             }
@@ -296,7 +360,7 @@ impl ClusterOverview {
             status,
             rpc_address: Some(member.address),
             api_address: member.api_address,
-            is_voter: is_voter && (has_left || votes_in_all_user_groups(id, reports)),
+            is_voter: is_voter && (has_left || !self.is_needed_by_user_group(id, joined)),
             is_leaving: has_left,
             lag,
             clock_offset_ms,
@@ -311,28 +375,12 @@ impl NodeOverview {
     pub fn replica(&self) -> Option<&ReplicaStatus> {
         self.report.as_ref()?.replica.as_ref()
     }
-}
 
-/// Returns whether the user groups have followed the main group in making a node a voter. Until then, the node does not
-/// protect against the loss of another.
-fn votes_in_all_user_groups(node: MemberId, reports: &Reports) -> bool {
-    let mut statuses = Vec::from_iter(reports.values().flat_map(|(report, _)| &report.user_groups));
-    statuses.sort_by_key(|(group, status)| (*group, Reverse(status.committed)));
-    statuses.dedup_by_key(|(group, _)| *group);
-    statuses
-        .iter()
-        .all(|(_, newest)| newest.voters.contains(&node))
-}
-
-/// Returns whether one of a node's user groups is missing, is far behind, or does not have the main group's voters yet.
-fn lags_in_user_group(report: &NodeReport, main: &ReplicaStatus, reports: &Reports) -> bool {
-    let mut others = reports.values().flat_map(|(other, _)| &other.user_groups);
-    others.any(|(group, other)| {
-        report.user_groups.get(group).is_none_or(|own| {
-            own.voters != main.voters
-                || own.applied.map(|index| index + LAG_ENTRIES_MAX) < other.applied
-        })
-    })
+    /// Returns the Raft state that the node has reported for a user group.
+    #[must_use]
+    pub fn replica_in(&self, group: RaftGroup) -> Option<&ReplicaStatus> {
+        self.report.as_ref()?.user_groups.get(&group)
+    }
 }
 
 /// Returns whether `status` is that of a leader that has recently heard from the node.

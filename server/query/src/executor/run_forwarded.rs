@@ -33,9 +33,13 @@ impl Executor {
         let deadline = Instant::now() + Duration::from_millis(call.timeout_ms);
         // The sender has already caught up for this statement, and a leader has every committed entry. The leader may
         // not have applied all of them yet, though.
+        let rows = match (&call.action, &call.statements[..]) {
+            (ForwardedAction::Write(_), [statement]) => UserRows::reachable_by(&statement.caller),
+            _ => UserRows::All,
+        };
         self.state
             .engine
-            .catch_up_with(UserRows::All, Duration::ZERO)
+            .catch_up_with(rows, Duration::ZERO)
             .await?;
         let mut scripts = Vec::with_capacity(call.statements.len());
         for ForwardedStatement { namespace, sql, .. } in &call.statements {

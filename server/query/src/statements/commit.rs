@@ -25,7 +25,7 @@ use std::time::Duration;
 use kalam_engine::first_stale_read;
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, ErrorCode, Read, Rejection, RowKey, Scope, Timestamp, WriteCommand,
+    ApplyResult, ErrorCode, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp, WriteCommand,
 };
 use kalam_store::{LastSeqs, Slice};
 
@@ -92,7 +92,7 @@ pub(crate) async fn run(
     for number in 0..attempts_max {
         if retries.should_forward(env, unit) {
             drop((turn.take(), std::mem::take(&mut retries.locks)));
-            match Box::pin(forwarding::write(env, unit, key)).await {
+            match Box::pin(forwarding::write(env, retries.group, unit, key)).await {
                 Err(error) if is_unknown_to_leader(env, &error) => retries.may_forward = false,
                 outcome => return outcome,
             }
@@ -134,7 +134,7 @@ pub(crate) async fn run(
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
         };
-        single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
+        retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
         match propose(env, command, writes_presence).await? {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed { outcome, answer } => {
@@ -189,6 +189,8 @@ struct Retries {
     /// The number of those that violated a unique index.
     duplicates: u32,
     may_forward: bool,
+    /// The group that has rejected the last attempt.
+    group: RaftGroup,
     /// The last SHARED slice that a serializable attempt read completely and a concurrent write then changed.
     changed_scan: Option<Slice>,
 }
@@ -201,6 +203,7 @@ impl Retries {
             rejections: 0,
             duplicates: 0,
             may_forward: !env.is_forwarded,
+            group: RaftGroup::MAIN,
             changed_scan: None,
         }
     }
@@ -210,9 +213,9 @@ impl Retries {
         let engine = &env.state.engine;
         self.rejections >= REJECTIONS_BEFORE_FORWARDING
             && self.may_forward
-            && engine.cluster().is_some_and(|cluster| {
-                cluster.leader().map(|leader| leader.member) != Some(cluster.member())
-            })
+            && engine
+                .cluster()
+                .is_some_and(|cluster| cluster.leader_of(self.group) != Some(cluster.member()))
             && (!unit.needs_upgraded_leader() || has_level_3(env))
     }
 

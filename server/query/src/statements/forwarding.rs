@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kalam_engine::Error::OutcomeUnknown;
 use kalam_engine::cluster::{Target, UserRows};
-use kalam_model::{ErrorCode, IndexDef, TableId};
+use kalam_model::{ErrorCode, IndexDef, RaftGroup, TableId};
 
 use super::commit::CommitUnit;
 use crate::error::Error;
@@ -38,9 +38,10 @@ pub(crate) async fn utility(
     result.ok_or_else(|| Error::internal("a forwarded statement returned no result"))
 }
 
-/// Runs a write on the leader. A write without an idempotency key gets one, so that the call can be repeated.
+/// Runs a write on the leader of its group. A write without an idempotency key gets one, so that the call can be repeated.
 pub(crate) async fn write(
     env: &StatementEnv<'_>,
+    group: RaftGroup,
     unit: CommitUnit<'_>,
     key: Option<&RequestKey>,
 ) -> Result<Vec<StatementResult>, Error> {
@@ -68,12 +69,12 @@ pub(crate) async fn write(
             ForwardedCall::new(env, ForwardedAction::Replay { key, journal }, own())
         }
     };
-    match send(env, Target::Leader, &call).await {
+    match send(env, Target::LeaderOf(group), &call).await {
         Err(error) if is_interruption(&error) => {}
         outcome => return outcome,
     }
     // The interrupted call can still commit, so a later error does not prove that nothing was written.
-    let repeated = send_until_complete(env, call).await;
+    let repeated = send_until_complete(env, group, call).await;
     repeated.map_err(|_| OutcomeUnknown.into())
 }
 
@@ -88,21 +89,22 @@ pub(crate) async fn wait_for_index(
         index: index.clone(),
     };
     let call = ForwardedCall::new(env, action, vec![ForwardedStatement::of(env)]);
-    match send_until_complete(env, call).await {
+    match send_until_complete(env, RaftGroup::MAIN, call).await {
         // That code would tell the client that nothing has happened, but the index exists.
         Err(error) if error.code() == ErrorCode::LeaderNotAvailable => Err(OutcomeUnknown.into()),
         outcome => outcome.map(drop),
     }
 }
 
-/// Sends an idempotent call to the leader, and repeats it after each interruption.
+/// Sends an idempotent call to a group's leader, and repeats it after each interruption.
 async fn send_until_complete(
     env: &StatementEnv<'_>,
+    group: RaftGroup,
     mut call: ForwardedCall,
 ) -> Result<Vec<StatementResult>, Error> {
     for _ in 0..REPEATS_MAX {
         call.timeout_ms = remaining_ms(env);
-        match send(env, Target::Leader, &call).await {
+        match send(env, Target::LeaderOf(group), &call).await {
             Err(error) if is_interruption(&error) && remaining_ms(env) > 0 => {}
             outcome => return outcome,
         }

@@ -64,6 +64,7 @@ pub(super) const GROUPS: SystemTable = SystemTable {
         ("state", DataType::Text),
         ("current_leader", DataType::BigInt),
         ("millis_since_quorum_ack", DataType::BigInt),
+        ("placement", DataType::Text),
     ],
     rows: Rows::All(replica_rows),
 };
@@ -122,25 +123,47 @@ fn node_rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 
 fn replica_rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let overview = &gather(context)?;
-    let of_group = |group| {
+    let mut rows = Vec::from_iter(
         overview
             .nodes
             .iter()
-            .map(move |node| replica_row(overview, node, group))
-    };
-    Ok(overview.layout().groups().flat_map(of_group).collect())
+            .map(|node| replica_row(overview, node, RaftGroup::MAIN, "placed")),
+    );
+    for placement in &overview.placements {
+        for node in overview
+            .nodes
+            .iter()
+            .filter(|node| placement.replicas.contains_key(&node.id))
+        {
+            let stage = match (
+                placement.target.contains(&node.id),
+                placement.voters.contains(&node.id),
+            ) {
+                (true, true) => "placed",
+                (true, false) => "incoming",
+                (false, _) => "outgoing",
+            };
+            rows.push(replica_row(overview, node, placement.group, stage));
+        }
+    }
+    Ok(rows)
 }
 
 /// Returns a row of `system.cluster_groups`, which shows each replica's own view.
-fn replica_row(overview: &ClusterOverview, node: &NodeOverview, group: RaftGroup) -> Vec<Value> {
+fn replica_row(
+    overview: &ClusterOverview,
+    node: &NodeOverview,
+    group: RaftGroup,
+    placement: &str,
+) -> Vec<Value> {
     let (group_type, slots, replica) = if group.is_main() {
         ("main", 0..SLOTS, node.replica())
     } else {
-        let replica = node
-            .report
-            .as_ref()
-            .and_then(|report| report.user_groups.get(&group));
-        ("user", overview.layout().slots_of(group), replica)
+        (
+            "user",
+            overview.layout().slots_of(group),
+            node.replica_in(group),
+        )
     };
     let field = |read: fn(&ReplicaStatus) -> Option<u64>| optional(replica.and_then(read));
     let (state, leader) = match replica {
@@ -164,6 +187,7 @@ fn replica_row(overview: &ClusterOverview, node: &NodeOverview, group: RaftGroup
         text(state),
         leader.map_or(Value::Null, |leader| number(leader.0)),
         field(|replica| replica.quorum_silence_ms),
+        text(placement),
     ]
 }
 

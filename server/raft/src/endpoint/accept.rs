@@ -1,6 +1,7 @@
 //! Checks the first frame of an incoming connection, and serves the connection or passes it to the replica.
 
 use std::io;
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::records::AppliedState;
 use crate::replica::ReplicaState;
 use crate::transport::Connection;
 use crate::transport::messages::{FormingRequest, Hello, NodeKind, Refusal, Response};
-use crate::types::node_id;
+use crate::types::{NodeId, member_id, replica_id};
 
 /// The time limit for the first frame.
 const HELLO_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -58,10 +59,18 @@ impl<E: Environment> Endpoint<E> {
                 from,
                 to,
                 purpose,
-            } => match self.replica_for(cluster, group, to) {
+                generation,
+            } => match self.replica_for(
+                cluster,
+                group,
+                replica_id(to, generation.map_or(0, NonZero::get)),
+            ) {
                 Ok(replica) => {
                     connection.send(&Response::Ok(())).await?;
-                    replica.serve(from, purpose, connection).await
+                    replica
+                        .until_stopped(replica.serve(from, purpose, connection))
+                        .await
+                        .unwrap_or(Ok(()))
                 }
                 Err(refusal) => connection.send(&Response::<()>::Err(refusal)).await,
             },
@@ -72,8 +81,8 @@ impl<E: Environment> Endpoint<E> {
         &self,
         cluster: ClusterId,
         group: RaftGroup,
-        member: MemberId,
-    ) -> Response<&Arc<ReplicaState<E>>> {
+        id: NodeId,
+    ) -> Response<Arc<ReplicaState<E>>> {
         match self.identity.get() {
             None => Err(Refusal::failed(
                 "the node at this address has an empty data directory",
@@ -81,7 +90,7 @@ impl<E: Environment> Endpoint<E> {
             Some(own) if own.cluster != cluster => Err(Refusal::failed(
                 "the node at this address belongs to another cluster",
             )),
-            Some(own) if own.member != member => Err(Refusal::failed(format!(
+            Some(own) if own.member != member_id(id) => Err(Refusal::failed(format!(
                 "the node at this address is node {}",
                 own.member
             ))),
@@ -89,6 +98,7 @@ impl<E: Environment> Endpoint<E> {
                 .replica
                 .get()
                 .and_then(|replica| replica.state().running_replica(group))
+                .filter(|replica| replica.id == id)
                 .ok_or(Refusal::Starting),
         }
     }
@@ -117,7 +127,7 @@ impl<E: Environment> Endpoint<E> {
         let record = MEMBERS.get(&snapshot, &member).map_err(io::Error::other)?;
         Ok(
             record.is_some_and(|record| record.state == MemberState::Left)
-                && !AppliedState::read(&snapshot, RaftGroup::MAIN)?.includes(node_id(member)),
+                && !AppliedState::read(&snapshot, RaftGroup::MAIN)?.includes(member),
         )
     }
 }

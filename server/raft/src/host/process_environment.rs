@@ -22,8 +22,8 @@ use crate::proposal::Proposal;
 /// part of a stack takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
-/// A worker thread has at most one task per Raft group.
-const TASKS_PER_WORKER_MAX: usize = GroupLayout::USER_GROUPS_MAX as usize + 1;
+/// At most two tasks per Raft group wait for a worker thread: its state machine, and the deletion of its replica.
+const TASKS_PER_WORKER_MAX: usize = 2 * GroupLayout::USER_GROUPS_MAX as usize + 1;
 
 openraft::declare_raft_types!(
     /// The openraft types of a real process.

@@ -143,6 +143,7 @@ fn i11_the_messages_that_open_a_connection_keep_their_format() {
         (Purpose::Snapshot, &b"\xa8Snapshot"[..]),
     ] {
         let hello = Hello::Member {
+            generation: None,
             cluster,
             group: RaftGroup::MAIN,
             from,

@@ -5,14 +5,14 @@ use std::io;
 use bytes::Bytes;
 use kalam_engine::Error;
 use kalam_engine::cluster::{Leader, Target};
-use kalam_model::MemberId;
+use kalam_model::{MemberId, RaftGroup};
 
 use super::ReplicaState;
 use super::propose::RETRY_PAUSE;
 use crate::environment::{Environment, timeout};
 use crate::send_queue::LEADER_WAIT_MAX;
 use crate::transport::RequestError;
-use crate::transport::messages::{Refusal, Request, Response};
+use crate::transport::messages::{GroupRequest, Refusal, Request, Response};
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) async fn call(
@@ -33,7 +33,19 @@ impl<E: Environment> ReplicaState<E> {
                     },
                 })
             }
-            Target::Leader => self.call_leader(name, request).await,
+            Target::Leader | Target::LeaderOf(RaftGroup::MAIN) => {
+                self.call_leader(name, request).await
+            }
+            Target::LeaderOf(group) => {
+                self.ask_group_leader(
+                    group,
+                    GroupRequest::Call {
+                        name: name.to_owned(),
+                        request,
+                    },
+                )
+                .await
+            }
         }
     }
 
@@ -113,10 +125,7 @@ impl<E: Environment> ReplicaState<E> {
         if is_for_leader && self.leading_term.get().is_none() {
             return Err(Refusal::NotLeader);
         }
-        if is_for_leader {
-            // The call may start a job, which needs the user groups too. They follow a new leader within moments.
-            self.wait_until_leading_all().await;
-        }
+
         let handler = self
             .handlers
             .lock()

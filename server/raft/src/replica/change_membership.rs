@@ -20,7 +20,7 @@ use crate::types::{member_id, node_id};
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the leader checks whether the planned voters have the segment files.
-const FILES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const FILES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time after which an unfinished step is planned again.
 pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn reconcile_membership(self: &Arc<Self>) {
         let mut last_obstacle = None;
         loop {
-            let obstacle = self.prepare_voters(self.planned_voters()).await.err();
+            let obstacle = self.prepare_voters(self, self.planned_voters()).await.err();
             if let Some(reason) = &obstacle {
                 if obstacle != last_obstacle {
                     tracing::info!(
@@ -66,20 +66,9 @@ impl<E: Environment> ReplicaState<E> {
         }
     }
 
-    /// Plans the main group's next step. No node loses its vote or is removed while a user group still has other voters.
+    /// Plans the main group's next step.
     fn next_step(&self, view: &ClusterView) -> Option<Step> {
-        let have_followed = || {
-            self.running_replicas()
-                .filter(|replica| replica.joint_voters() == view.voters)
-                .count()
-                == self.layout().groups().len()
-        };
         match view.next_step()? {
-            Step::SetVoters(_) | Step::RemoveLearner(_)
-                if view.voters.len() == 1 && !have_followed() =>
-            {
-                None
-            }
             Step::Propose(MemberCommand::FinishForming)
                 if self.options.initial_layout.is_split() && !self.layout().is_split() =>
             {
@@ -100,7 +89,7 @@ impl<E: Environment> ReplicaState<E> {
         }
     }
 
-    pub(super) async fn take_step(self: &Arc<Self>, step: Step) -> io::Result<()> {
+    async fn take_step(self: &Arc<Self>, step: Step) -> io::Result<()> {
         let change = match &step {
             Step::AddLearner { id, address } => {
                 ChangeMembers::AddNodes([(node_id(*id), BasicNode::new(address))].into())
@@ -110,22 +99,13 @@ impl<E: Environment> ReplicaState<E> {
                 ChangeMembers::ReplaceAllVoters(voters.iter().copied().map(node_id).collect())
             }
             Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([node_id(*id)].into()),
-            Step::Propose(command) => {
-                let command = Command::Meta(MetaCommand::Member(command.clone()));
-                return match self.propose(command).await.map_err(io::Error::other)? {
-                    ApplyResult::Rejected(rejection) => {
-                        Err(io::Error::other(format!("{rejection:?}")))
-                    }
-                    _ => Ok(()),
-                };
-            }
+            Step::Propose(command) => return self.propose_member_command(command.clone()).await,
         };
         self.raft
             .change_membership(change, true)
             .await
             .map_err(io::Error::other)?;
         match step {
-            _ if !self.group.is_main() => {}
             Step::AddLearner { id, address } => {
                 tracing::info!(node = id.0, address, "added a node as a learner");
             }
@@ -139,31 +119,47 @@ impl<E: Environment> ReplicaState<E> {
         Ok(())
     }
 
-    pub(super) fn cluster_view(&self) -> io::Result<ClusterView> {
+    pub(super) async fn propose_member_command(
+        self: &Arc<Self>,
+        command: MemberCommand,
+    ) -> io::Result<()> {
+        match self
+            .propose(Command::Meta(MetaCommand::Member(command)))
+            .await
+            .map_err(io::Error::other)?
+        {
+            ApplyResult::Rejected(rejection) => Err(io::Error::other(format!("{rejection:?}"))),
+            _ => Ok(()),
+        }
+    }
+
+    fn cluster_view(&self) -> io::Result<ClusterView> {
         let (snapshot, status) = (self.store.snapshot(), self.status());
         let cluster = CLUSTER
             .get(&snapshot, &EmptyKey)
             .map_err(io::Error::other)?;
-        let mut ready = self.ready_nodes();
-        for replica in self
-            .running_replicas()
-            .skip(1)
-            .filter(|replica| replica.is_leader())
-        {
-            ready = &ready & &replica.ready_nodes();
-        }
+        let mut storing = self.contacts.with_user_data(self.uptime());
+        storing.extend(
+            self.shared
+                .placements
+                .get()
+                .iter()
+                .flat_map(|placement| placement.replicas.keys()),
+        );
+        storing.extend(self.has_user_data().then_some(self.member));
         Ok(ClusterView {
             cluster: cluster.ok_or_else(|| io::Error::other("the cluster has no record"))?,
             members: MEMBERS.all(&snapshot).map_err(io::Error::other)?,
             leader: self.member,
             voters: self.joint_voters(),
-            ready,
+            ready: self.ready_nodes(),
+            storing,
             learners: status.learners,
         })
     }
 
     /// Returns this leader, and the nodes that respond to it and have caught up.
-    fn ready_nodes(&self) -> BTreeSet<MemberId> {
+    pub(super) fn ready_nodes(&self) -> BTreeSet<MemberId> {
         let status = self.status();
         let needed = status
             .committed

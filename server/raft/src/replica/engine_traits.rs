@@ -1,17 +1,22 @@
 //! Implements the engine's `Proposer` and `Cluster` traits by delegating to the other modules of `replica`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use kalam_engine::cluster::{
-    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, ReplicaStatus, Target, Term, UserRows,
+    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, OpenTunnel, ReplicaStatus, Target,
+    Term, Tunnel, TunnelHandler, UserRows,
 };
 use kalam_engine::{Error, JobResult, PinSnapshots, Proposer, Proposing};
 use kalam_model::{Command, GroupId, GroupLayout, MemberId, RaftGroup};
 
 use super::Replica;
-use super::route::{JobEntries, sum_of};
-use crate::environment::Environment;
+use crate::send_queue::LEADER_WAIT_MAX;
+use crate::transport::messages::GroupRequest;
+
+use crate::environment::{Environment, run_in};
 
 impl<E: Environment> Proposer for Replica<E> {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_> {
@@ -22,21 +27,17 @@ impl<E: Environment> Proposer for Replica<E> {
     }
 
     fn leading_term(&self) -> Option<Term> {
-        self.0.leading_terms().as_deref().map(sum_of)
+        self.0.confirmed_term()
     }
 
-    /// Every result comes with a snapshot, because a job's entry ends its commit anyway.
+    /// Every result of the main group comes with a snapshot, because a job's entry ends its commit anyway.
     fn propose_as_leader(
         &self,
         term: Term,
         commands: Vec<Command>,
         _: PinSnapshots,
     ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>> {
-        let job = JobEntries::new(self.0.layout(), commands);
-        Box::pin(
-            self.0
-                .run(move |state| async move { state.route_job(term, job).await }),
-        )
+        Box::pin(self.0.route_job(term, commands))
     }
 
     fn cluster(&self) -> Option<&dyn Cluster> {
@@ -54,13 +55,12 @@ impl<E: Environment> Proposer for Replica<E> {
     fn close(&self) {
         self.0.environment.shut_down();
         for replica in self.0.running_replicas() {
-            replica.leading_term.set(None);
-            replica.send_queue.close();
-            replica.reads.close();
+            replica.fail_requests();
         }
         // The handlers refer to the engine, which refers to this replica.
         let handlers = std::mem::take(&mut *self.0.handlers.lock());
-        drop(handlers);
+        let tunnel_handler = self.0.tunnel_handler.lock().take();
+        drop((handlers, tunnel_handler));
     }
 }
 
@@ -89,6 +89,25 @@ impl<E: Environment> Cluster for Replica<E> {
         Box::pin(self.0.catch_up_with(rows, age_max))
     }
 
+    fn catch_up_in(&self, group: RaftGroup) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.0.catch_up(Duration::ZERO).await?;
+            if !group.is_main() {
+                let replica = self.0.replica(group).await?.ok_or(Error::Lagging)?;
+                replica
+                    .until_stopped(replica.catch_up(Duration::ZERO))
+                    .await
+                    .ok_or(Error::Lagging)??;
+                self.0
+                    .wait_until_relayed(&replica, LEADER_WAIT_MAX)
+                    .await
+                    .then_some(())
+                    .ok_or(Error::Lagging)?;
+            }
+            Ok(())
+        })
+    }
+
     fn is_caught_up(&self, age_max: Duration) -> bool {
         self.0.confirmed_age(age_max).is_some()
     }
@@ -101,16 +120,56 @@ impl<E: Environment> Cluster for Replica<E> {
         self.0.layout()
     }
 
-    fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus> {
+    fn leader_of(&self, group: RaftGroup) -> Option<MemberId> {
+        self.0.leader_of(group)
+    }
+
+    fn leading_terms(&self) -> BTreeMap<RaftGroup, Term> {
         self.0
             .running_replicas()
-            .skip(1)
-            .map(|replica| (replica.group, replica.user_group_status()))
+            .iter()
+            .filter_map(|replica| Some((replica.group, replica.confirmed_term()?)))
             .collect()
     }
 
-    fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
-        self.0.voter_sets()
+    fn propose_in(
+        &self,
+        group: RaftGroup,
+        term: Term,
+        commands: Vec<Command>,
+    ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>> {
+        Box::pin(self.0.propose_job_in(group, term, commands))
+    }
+
+    fn silence_of(&self, member: MemberId) -> Option<Duration> {
+        match self.0.contacts.times(member) {
+            Some(times) => Some(self.0.uptime().saturating_sub(times.sent_after?)),
+            None => self
+                .0
+                .status()
+                .followers
+                .get(&member)?
+                .silence_ms
+                .map(Duration::from_millis),
+        }
+    }
+
+    fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus> {
+        self.0
+            .user_replicas()
+            .iter()
+            .map(|replica| (replica.group, replica.status()))
+            .collect()
+    }
+
+    /// Without a replica the voters are unknown, so the result is a set that has no majority.
+    fn voter_sets(&self, group: RaftGroup) -> Vec<BTreeSet<MemberId>> {
+        let known = self
+            .0
+            .running_replica(group)
+            .map(|replica| replica.voter_sets())
+            .filter(|sets| !sets.is_empty());
+        known.unwrap_or_else(|| vec![BTreeSet::new()])
     }
 
     fn call_encoded(
@@ -131,12 +190,46 @@ impl<E: Environment> Cluster for Replica<E> {
         self.0.handlers.lock().insert(name, handler);
     }
 
-    fn transfer_leadership(&self, to: Option<MemberId>) -> BoxFuture<'_, Result<Leader, Error>> {
+    fn open_tunnel(
+        &self,
+        group: RaftGroup,
+        header: Vec<u8>,
+    ) -> BoxFuture<'_, Result<OpenTunnel, Error>> {
         Box::pin(self.0.run(move |state| async move {
-            let leader = state.transfer_leadership(to).await?;
-            state.wait_for_handover(leader.member).await;
-            Ok(leader)
+            let ((), peer, connection) = state
+                .open_exchange(
+                    group,
+                    GroupRequest::Tunnel {
+                        header: header.into(),
+                    },
+                )
+                .await?;
+            Ok((
+                Box::new(connection.into_stream()) as Box<dyn Tunnel>,
+                peer.member,
+            ))
         }))
+    }
+
+    fn serve_tunnels(&self, handler: TunnelHandler) {
+        *self.0.tunnel_handler.lock() = Some(handler);
+    }
+
+    fn hand_over_user_groups(&self) -> BoxFuture<'_, ()> {
+        let state = Arc::clone(&self.0);
+        Box::pin(
+            run_in(&*self.0.environment, async move {
+                state.hand_over_user_groups().await
+            })
+            .map(drop),
+        )
+    }
+
+    fn transfer_leadership(&self, to: Option<MemberId>) -> BoxFuture<'_, Result<Leader, Error>> {
+        Box::pin(
+            self.0
+                .run(move |state| async move { state.transfer_leadership(to).await }),
+        )
     }
 
     fn start_election(&self) -> BoxFuture<'_, Result<(), Error>> {
@@ -156,10 +249,11 @@ impl<E: Environment> Cluster for Replica<E> {
 
     fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.0.run(|state| async move {
-            for replica in Vec::from_iter(state.running_replicas()) {
+            for replica in state.running_replicas() {
                 replica
-                    .purge_log(u64::MAX)
+                    .until_stopped(replica.purge_log(u64::MAX))
                     .await
+                    .transpose()
                     .map_err(|error| Error::StorageUnavailable {
                         reason: error.to_string(),
                     })?;

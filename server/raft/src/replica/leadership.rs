@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join;
 use kalam_engine::Error;
 use kalam_engine::cluster::{Leader, Term};
 use kalam_model::MemberId;
@@ -12,7 +13,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
-use crate::types::{member_id, node_id};
+use crate::types::member_id;
 
 /// How long a transfer waits for its target to catch up, and then for the target to be elected.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -75,7 +76,7 @@ impl<E: Environment> ReplicaState<E> {
 
     async fn lead(self: &Arc<Self>, term: Term) {
         // A new leader first appends a blank entry. Once that is applied, so are the entries of all earlier terms.
-        let own = (term.0, node_id(self.member));
+        let own = (term.0, self.id);
         self.applied
             .wait_until(|applied| {
                 applied.is_some_and(|applied| (applied.term, applied.leader) >= own)
@@ -84,7 +85,7 @@ impl<E: Environment> ReplicaState<E> {
         self.leading_term.set(Some(term));
         self.live.leadership_changed();
         if self.group.is_main() {
-            self.reconcile_membership().await;
+            join(self.reconcile_membership(), self.place_user_groups()).await;
         }
         std::future::pending().await
     }
@@ -117,6 +118,7 @@ impl<E: Environment> ReplicaState<E> {
                 let ready = followers.filter(|(member, progress)| {
                     candidates.contains(member)
                         && self.is_responsive(progress)
+                        && !self.contacts.is_stopping(*member)
                         && progress.matched >= status.last_log_index
                 });
                 if let Some((member, _)) = ready.max_by_key(|(_, progress)| progress.matched) {
@@ -134,9 +136,11 @@ impl<E: Environment> ReplicaState<E> {
         let target = timeout::<E, _>(TRANSFER_WAIT_MAX, choosing)
             .await
             .ok_or_else(not_ready)?;
+        let id = self.peer(target).ok_or_else(not_ready)?.id;
+        *self.handed_over.lock() = Some(current.term);
         self.raft
             .trigger()
-            .transfer_leader(node_id(target))
+            .transfer_leader(id)
             .await
             .map_err(|_| Error::ShuttingDown)?;
         let elected = self

@@ -1,5 +1,6 @@
 //! Purges the applied log when it exceeds its limits, or on request.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,25 +14,40 @@ use crate::environment::{Environment, sleep};
 /// How often the log is checked against its limits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The log of an idle user group can only exceed its age, so it is checked less often.
+const ROUNDS_PER_IDLE_CHECK: u64 = 12;
+
 /// How long a purge waits for each of openraft's steps.
 const PURGE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl<E: Environment> ReplicaState<E> {
+    /// Runs on the main group's replica, for all replicas of this node.
     pub(super) async fn retain_log(self: Arc<Self>) {
-        loop {
+        let mut checked = BTreeMap::new();
+        for round in 0_u64.. {
             sleep::<E>(CHECK_INTERVAL).await;
-            self.marked.expire(self.environment.now());
-            let purging = async {
-                let applied = self.applied.get().map_or(0, |applied| applied.index);
-                let bytes_max = self.options.log_bytes_max / self.layout().groups().len() as u64;
-                match self.log.purge_target(applied, bytes_max).await? {
-                    Some(index) => self.purge_log(index).await,
-                    None => Ok(()),
+            let replicas = self.running_replicas();
+            let bytes_max = self.options.log_bytes_max / replicas.len() as u64;
+            for replica in replicas {
+                replica.marked.expire(self.environment.now());
+                let applied = replica.applied.get().map_or(0, |applied| applied.index);
+                let is_idle = !replica.group.is_main()
+                    && checked.insert(replica.group, applied) == Some(applied);
+                if (!is_idle || round % ROUNDS_PER_IDLE_CHECK == 0)
+                    && let Some(Err(error)) = replica
+                        .until_stopped(replica.enforce_log_limits(applied, bytes_max))
+                        .await
+                {
+                    tracing::warn!(%error, "purging the Raft log failed and will be retried");
                 }
-            };
-            if let Err(error) = purging.await {
-                tracing::warn!(%error, "purging the Raft log failed and will be retried");
             }
+        }
+    }
+
+    async fn enforce_log_limits(&self, applied: u64, bytes_max: u64) -> io::Result<()> {
+        match self.log.purge_target(applied, bytes_max).await? {
+            Some(index) => self.purge_log(index).await,
+            None => Ok(()),
         }
     }
 

@@ -28,6 +28,8 @@ pub(super) struct ClusterView {
     pub learners: BTreeSet<MemberId>,
     /// The nodes that respond and have caught up, including the leader.
     pub ready: BTreeSet<MemberId>,
+    /// The nodes that must stay until their user groups have moved, and they have erased their replicas.
+    pub storing: BTreeSet<MemberId>,
 }
 
 impl ClusterView {
@@ -41,7 +43,7 @@ impl ClusterView {
         } in &self.members
         {
             match state {
-                MemberState::Left if self.learners.contains(id) => {
+                MemberState::Left if self.learners.contains(id) && !self.storing.contains(id) => {
                     return Some(Step::RemoveLearner(*id));
                 }
                 MemberState::Joined { .. }
@@ -67,36 +69,6 @@ impl ClusterView {
         }
         let level = self.joined().map(|member| member.level).min()?;
         (level > self.cluster.level).then_some(Step::Propose(MemberCommand::RaiseLevel))
-    }
-
-    /// Returns the next step that gives a user group the voters and learners of the main group.
-    pub fn next_step_towards(
-        &self,
-        voters: &BTreeSet<MemberId>,
-        learners: &BTreeSet<MemberId>,
-    ) -> Option<Step> {
-        let current = match self.voters.as_slice() {
-            [current] => current,
-            joint => return joint.last().cloned().map(Step::SetVoters),
-        };
-        let (wanted, present) = (voters | learners, current | &self.learners);
-        if let Some(&id) = wanted.difference(&present).next() {
-            let address = self
-                .members
-                .iter()
-                .find(|member| member.id == id)?
-                .address
-                .clone();
-            return Some(Step::AddLearner { id, address });
-        }
-        if current != voters && voters.intersection(&self.ready).count() > voters.len() / 2 {
-            return Some(Step::SetVoters(voters.clone()));
-        }
-        self.learners
-            .difference(&wanted)
-            .next()
-            .copied()
-            .map(Step::RemoveLearner)
     }
 
     fn joined(&self) -> impl Iterator<Item = &Member> {
@@ -161,6 +133,7 @@ mod tests {
             voters: vec![ids(voters)],
             learners: &all - &ids(voters),
             ready: &all - &ids(down),
+            storing: BTreeSet::new(),
         };
         assert_eq!(
             view.next_step(),

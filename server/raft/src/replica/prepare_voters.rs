@@ -23,7 +23,8 @@ impl<E: Environment> ReplicaState<E> {
     /// Announces the planned voters to flushes, and checks that their majority has the files of earlier flushes. The
     /// error says why the change must wait.
     pub(super) async fn prepare_voters(
-        self: &Arc<Self>,
+        &self,
+        main: &Arc<Self>,
         planned: Option<BTreeSet<MemberId>>,
     ) -> Result<(), String> {
         self.next_voters.lock().clone_from(&planned);
@@ -33,7 +34,13 @@ impl<E: Environment> ReplicaState<E> {
         if !has_files(&self.store.snapshot()).map_err(|error| error.to_string())? {
             return Ok(());
         }
-        let (replica, request) = (Replica(Arc::clone(self)), PrepareVoters { voters });
+        let (replica, request) = (
+            Replica(Arc::clone(main)),
+            PrepareVoters {
+                group: self.group,
+                voters,
+            },
+        );
         let cluster: &dyn Cluster = &replica;
         let response = cluster.call(Target::Member(self.member), &request).await;
         response.map_err(|error| error.to_string())?

@@ -8,17 +8,17 @@ use futures::future::join_all;
 use kalam_engine::cluster::{Leader, PERMISSIONS_AGE_MAX, Term};
 use kalam_engine::{Error, JobResult};
 use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
 use crate::proposal::{Commands, Proposal, ProposalId, Sender};
 use crate::send_queue::CommandOutcome;
 use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, Request};
-use crate::types::{LeaderId, node_id};
+use crate::types::LeaderId;
 
 /// The maximum total size of the commands that have no result yet. Further callers wait.
-pub(super) const UNANSWERED_BYTES_MAX: usize = 128 << 20;
+const UNANSWERED_BYTES_MAX: usize = 128 << 20;
 
 /// The least that a command counts towards [`UNANSWERED_BYTES_MAX`], which also bounds the number of commands.
 const COMMAND_BYTES_MIN: usize = 4 << 10;
@@ -32,6 +32,10 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The pause before another attempt to reach the same leader.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) fn new_budget() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(UNANSWERED_BYTES_MAX))
+}
 
 impl<E: Environment> ReplicaState<E> {
     pub async fn propose(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
@@ -115,6 +119,7 @@ impl<E: Environment> ReplicaState<E> {
         term: Term,
         commands: Commands,
     ) -> Result<Vec<JobResult>, Error> {
+        self.renew_lease().await;
         let (number, outcome) = self.send_queue.submit_job(self.uptime());
         if self.leading_term.get() != Some(term) {
             return Err(Error::NotLeader);
@@ -126,7 +131,7 @@ impl<E: Environment> ReplicaState<E> {
         };
         let leader = LeaderId {
             term: term.0,
-            node_id: node_id(self.member),
+            node_id: self.id,
         };
         self.raft
             .write(proposal)
@@ -156,6 +161,7 @@ impl<E: Environment> ReplicaState<E> {
                 () = self.leader_changed(leader) => {}
             }
         }
+        self.renew_lease().await;
         let proposal = Proposal {
             at: self.time_of_entry(Some(member), &commands),
             sender: Sender::Member(member, id),
@@ -218,6 +224,9 @@ impl<E: Environment> ReplicaState<E> {
 
     pub(super) async fn expire_proposals(self: Arc<Self>) {
         loop {
+            if self.send_queue.is_idle() {
+                self.send_queue.busy.notified().await;
+            }
             sleep::<E>(EXPIRY_INTERVAL).await;
             if self.send_queue.expire(self.uptime()) {
                 self.resend.notify_one();

@@ -29,6 +29,8 @@ pub(super) struct Reads {
 struct ReadState {
     /// The time at which the newest read index that this node has applied was requested.
     confirmed: Option<Duration>,
+    /// The time from which the age counts until there is a read index.
+    first_wanted: Option<Duration>,
     /// Whether a new read index was requested because the confirmed one is getting old.
     is_refreshing: bool,
     waiting: Vec<WaitingRead>,
@@ -62,6 +64,23 @@ impl<E: Environment> ReplicaState<E> {
             self.reads.wanted.notify_one();
         }
         Some(age)
+    }
+
+    /// Records that this replica has everything that was committed before `time`, if that is known. Requests a read index if
+    /// the newest one is older than `age_max`, and returns its age.
+    pub(super) fn refresh_read_index(&self, time: Option<Duration>, age_max: Duration) -> Duration {
+        let mut state = self.reads.state.lock();
+        state.confirmed = state.confirmed.max(time);
+        let now = self.uptime();
+        let age = now.saturating_sub(
+            state
+                .confirmed
+                .unwrap_or(*state.first_wanted.get_or_insert(now)),
+        );
+        if age > age_max && !std::mem::replace(&mut state.is_refreshing, true) {
+            self.reads.wanted.notify_one();
+        }
+        age
     }
 
     pub async fn catch_up(&self, age_max: Duration) -> Result<Duration, Error> {
@@ -110,7 +129,7 @@ impl<E: Environment> ReplicaState<E> {
             let mut state = self.reads.state.lock();
             state.is_refreshing = false;
             if outcome == Confirmation::Applied {
-                state.confirmed = Some(asked_at);
+                state.confirmed = state.confirmed.max(Some(asked_at));
             }
             drop(state);
             let now = self.uptime();
@@ -162,13 +181,17 @@ impl<E: Environment> ReplicaState<E> {
         )
         .await;
         if response.is_none() {
-            self.peers.close_idle(member);
+            self.peers.close_idle(&peer);
         }
         response?.ok()
     }
 
     /// Returns the read index if a majority confirms that this node is the leader.
     pub(super) async fn read_index(&self) -> Option<u64> {
+        // The heartbeats of a leader that cannot receive would keep its followers from electing another.
+        if !self.group.is_main() && !self.hears_majority() {
+            return None;
+        }
         let linearizer = self
             .raft
             .get_read_linearizer(ReadPolicy::ReadIndex)

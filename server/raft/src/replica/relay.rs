@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::Command;
+use kalam_model::{Command, RaftGroup};
 use kalam_store::Outbox;
 
 use super::ReplicaState;
@@ -71,6 +71,7 @@ impl<E: Environment> ReplicaState<E> {
             end: relay.first + relay.records.len() as u64,
         };
         let commands = Commands::join(&[Command::Relay(relay).encode()]);
+        receiver.renew_lease().await;
         let proposal = Proposal {
             at: receiver.time_of_entry(None, &commands),
             sender,
@@ -90,11 +91,22 @@ impl<E: Environment> ReplicaState<E> {
         receiver: &Arc<Self>,
         wait_max: Duration,
     ) -> bool {
-        let (from, end) = (self.group, self.outbox.get().end());
+        receiver
+            .wait_until_received(self.group, self.outbox.get().end(), wait_max)
+            .await
+    }
+
+    /// Waits until this replica has applied `end` records of another group. Returns false if that takes longer than `wait_max`.
+    pub(super) async fn wait_until_received(
+        self: &Arc<Self>,
+        from: RaftGroup,
+        end: u64,
+        wait_max: Duration,
+    ) -> bool {
         let has_all = move |outbox: &Arc<Outbox>| outbox.received_from(from) >= end;
-        let wait = move |receiver: Arc<Self>| async move {
-            Ok(timeout::<E, _>(wait_max, receiver.outbox.wait_until(has_all)).await)
+        let wait = move |state: Arc<Self>| async move {
+            Ok(timeout::<E, _>(wait_max, state.outbox.wait_until(has_all)).await)
         };
-        has_all(&receiver.outbox.get()) || matches!(receiver.run(wait).await, Ok(Some(_)))
+        has_all(&self.outbox.get()) || matches!(self.run(wait).await, Ok(Some(_)))
     }
 }

@@ -10,27 +10,36 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use kalam_engine::cluster::Term;
 use kalam_engine::{Error, JobResult};
-use kalam_model::{ApplyResult, Command, GroupLayout, PresenceCommand, RaftGroup, Rejection};
-use kalam_store::presence_records;
+use kalam_model::{ApplyResult, Command, PresenceCommand, RaftGroup, Rejection, SocketId};
 
 use super::ReplicaState;
 use super::propose::may_change_permissions;
 use crate::environment::Environment;
 use crate::proposal::Commands;
 use crate::send_queue::LEADER_WAIT_MAX;
+use crate::transport::messages::GroupRequest;
 
 /// How long an applied command waits for its outbox records. They are still delivered afterwards.
-const RELAY_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(super) const RELAY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) async fn route(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
+        self.record_presence_write(&command);
         let may_be_relayed =
             may_change_permissions(&command) || matches!(command, Command::AllUsers { .. });
+        let closed = closed_sockets(&command);
         let result = if self.layout().is_split() {
             Box::pin(self.propose_to_owners(command)).await?
         } else {
             self.propose_before_split(command).await?
         };
+        for socket in closed
+            .iter()
+            .flatten()
+            .filter(|_| result != ApplyResult::Unfinished)
+        {
+            self.user_groups.presence_scopes.lock().remove(socket);
+        }
         if may_be_relayed && self.layout().is_split() {
             Box::pin(self.wait_for_user_groups()).await?;
         }
@@ -59,24 +68,20 @@ impl<E: Environment> ReplicaState<E> {
     }
 
     async fn propose_to_owners(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
-        let concerned = self.groups_of_closed_sockets(&command)?;
+        let closed = closed_sockets(&command);
         let mut parts = command.into_parts(self.layout());
-        parts.retain(|(group, _)| {
-            concerned
-                .as_ref()
-                .is_none_or(|groups| groups.contains(group))
-        });
-        let proposals = parts.into_iter().map(|(group, part)| async move {
-            let (replica, awaits_relay) = (
-                self.current_replica(group).await?,
-                has_awaited_records(&part),
-            );
-            let result = replica.propose(part).await?;
-            if awaits_relay && !group.is_main() {
-                replica.wait_until_relayed(self, RELAY_WAIT_MAX).await;
-            }
-            Ok::<_, Error>(result)
-        });
+        if let Some(sockets) = &closed {
+            let written = self.user_groups.presence_scopes.lock();
+            let scopes = sockets
+                .iter()
+                .filter_map(|socket| written.get(socket))
+                .flatten();
+            let groups = BTreeSet::from_iter(scopes.map(|scope| self.layout().group_of(scope)));
+            parts.retain(|(group, _)| groups.contains(group));
+        }
+        let proposals = parts
+            .into_iter()
+            .map(|(group, part)| self.propose_to(group, part));
         let results = join_all(proposals)
             .await
             .into_iter()
@@ -87,128 +92,178 @@ impl<E: Environment> ReplicaState<E> {
             .unwrap_or(ApplyResult::Done))
     }
 
-    /// Returns the groups that may have presence rows of the sockets, if the command closes single sockets of this node.
-    fn groups_of_closed_sockets(
-        &self,
-        command: &Command,
-    ) -> Result<Option<BTreeSet<RaftGroup>>, Error> {
-        let Command::Presence(PresenceCommand::End { sockets, .. }) = command else {
-            return Ok(None);
-        };
-        if sockets.iter().any(|range| range.start() != range.end()) {
-            return Ok(None);
+    /// Remembers where a socket has presence rows, so that closing it concerns only those groups.
+    fn record_presence_write(&self, command: &Command) {
+        if let Command::Presence(PresenceCommand::Write { socket, write }) = command {
+            let mut written = self.user_groups.presence_scopes.lock();
+            written
+                .entry(*socket)
+                .or_default()
+                .extend(write.writes.iter().map(|write| write.scope.clone()));
         }
-        // The queues are checked first: a write that has left its queue has its records.
-        let busy = BTreeSet::from_iter(
-            self.running_replicas()
-                .filter(|replica| !replica.send_queue.is_idle())
-                .map(|replica| replica.group),
-        );
-        Ok(Some(
-            &busy | &presence_records::groups_with(&self.store.snapshot(), sockets)?,
-        ))
     }
 
-    /// Returns a group's replica once it has the definitions that this node's catalog has.
-    async fn current_replica(self: &Arc<Self>, group: RaftGroup) -> Result<&Arc<Self>, Error> {
-        let replica = self.replica(group).await?;
-        let is_current = group.is_main() || self.wait_until_relayed(replica, LEADER_WAIT_MAX).await;
-        is_current.then_some(replica).ok_or(Error::NoLeader)
+    /// Proposes a command through this node's replica of a group, or else through the group's leader.
+    async fn propose_to(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        command: Command,
+    ) -> Result<ApplyResult, Error> {
+        if group.is_main() {
+            return self.propose(command).await;
+        }
+        let definitions = self.outbox.get().end();
+        if let Some(replica) = self
+            .replica_with(group, definitions, LEADER_WAIT_MAX)
+            .await?
+        {
+            return self.propose_through(&replica, command).await;
+        }
+        let request = GroupRequest::Propose {
+            definitions,
+            command: command.encode().into(),
+        };
+        let result = self
+            .run(|main| async move { main.ask_group_leader(group, request).await })
+            .await?;
+        // The group may have arrived meanwhile. Reads on this node must then see the command.
+        self.catch_up_if_serving(group, Duration::ZERO)
+            .await
+            .map_err(|_| Error::OutcomeUnknown)?;
+        Ok(result)
+    }
+
+    pub(super) async fn propose_through(
+        self: &Arc<Self>,
+        replica: &Arc<Self>,
+        command: Command,
+    ) -> Result<ApplyResult, Error> {
+        let awaits_relay = has_awaited_records(&command);
+        let result = match replica.propose(command).await {
+            Err(Error::ShuttingDown) if replica.is_stopped.get() => return Err(Error::NoLeader),
+            result => result?,
+        };
+        if awaits_relay {
+            replica.wait_until_relayed(self, RELAY_WAIT_MAX).await;
+        }
+        Ok(result)
     }
 
     async fn wait_for_user_groups(self: &Arc<Self>) -> Result<(), Error> {
-        let waits = self.layout().user_groups().map(|group| async move {
-            let replica = self.replica(group).await.ok()?;
-            self.wait_until_relayed(replica, RELAY_WAIT_MAX)
+        let (outbox, groups) = (self.outbox.get(), self.layout().user_groups());
+        let waits = groups.map(|group| {
+            let (definitions, confirmed) = (outbox.end(), outbox.confirmed_by(group));
+            async move {
+                if self
+                    .replica_with(group, definitions, RELAY_WAIT_MAX)
+                    .await?
+                    .is_some()
+                    || confirmed >= definitions
+                {
+                    return Ok(());
+                }
+                self.run(|main| async move {
+                    main.ask_group_leader(group, GroupRequest::Wait { definitions })
+                        .await
+                })
                 .await
-                .then_some(())
+            }
         });
-        join_all(waits)
+        try_join_all(waits)
             .await
-            .into_iter()
-            .collect::<Option<()>>()
-            .ok_or(Error::OutcomeUnknown)
+            .map(drop)
+            .map_err(|_| Error::OutcomeUnknown)
     }
 
-    /// Proposes a job's commands, unless `term` is no longer the sum of the groups' terms. Each group gets one entry. The
-    /// main group comes last, because its entry may delete the task that the others carry out.
+    /// Proposes the commands of a job that runs on the main group's leader. The main group comes last, because its entry may
+    /// delete the task that the others carry out.
     pub(super) async fn route_job(
         self: &Arc<Self>,
         term: Term,
-        job: JobEntries,
+        commands: Vec<Command>,
     ) -> Result<Vec<JobResult>, Error> {
-        let JobEntries {
-            layout,
-            commands,
-            mut entries,
-        } = job;
-        let terms = &self
-            .leading_terms()
-            .filter(|terms| sum_of(terms) == term)
-            .ok_or(Error::NotLeader)?;
-        let propose = |(group, (positions, commands)): (RaftGroup, (Vec<usize>, Commands))| async move {
-            let replica = self.current_replica(group).await?;
-            let results = replica
-                .propose_as_leader(terms[usize::from(group.0)], commands)
-                .await?;
-            if !group.is_main() {
-                replica.wait_until_relayed(self, RELAY_WAIT_MAX).await;
+        let (layout, mut results) = (
+            self.layout(),
+            vec![(ApplyResult::Done, None); commands.len()],
+        );
+        let mut parts = BTreeMap::<RaftGroup, (Vec<usize>, Vec<Command>)>::new();
+        for (position, command) in commands.into_iter().enumerate() {
+            for (group, part) in command.into_parts(layout) {
+                parts.entry(group).or_default().extend([(position, part)]);
             }
-            Ok::<_, Error>(positions.into_iter().zip(results))
-        };
-        let main_entry = entries.remove_entry(&RaftGroup::MAIN);
-        let mut parts = try_join_all(entries.into_iter().map(propose)).await?;
-        parts.extend(try_join_all(main_entry.map(propose)).await?);
+        }
+        let main_part = parts.remove(&RaftGroup::MAIN);
+        if !parts.is_empty() {
+            self.catch_up(Duration::ZERO).await?;
+            (self.confirmed_term() == Some(term))
+                .then_some(())
+                .ok_or(Error::NotLeader)?;
+        }
+        let proposals = parts
+            .into_iter()
+            .map(|(group, (positions, commands))| async move {
+                let mut results = Vec::new();
+                for command in commands {
+                    results.push((self.propose_to(group, command).await?, None));
+                }
+                Ok::<_, Error>(positions.into_iter().zip(results))
+            });
+        let mut outcomes = try_join_all(proposals).await?;
+        if let Some((positions, commands)) = main_part {
+            outcomes.push(
+                positions
+                    .into_iter()
+                    .zip(self.propose_job_in(RaftGroup::MAIN, term, commands).await?),
+            );
+        }
         // A job must not mistake the rejections that the split has caused for real ones.
         if self.layout() != layout {
             return Err(Error::NotLeader);
         }
-        let mut results = vec![(ApplyResult::Done, None); commands];
-        for (position, result) in parts.into_iter().flatten() {
+        for (position, result) in outcomes.into_iter().flatten() {
             if precedence(&result.0) >= precedence(&results[position].0) {
                 results[position] = result;
             }
         }
         Ok(results)
     }
-}
 
-/// The encoded commands of a background job.
-pub(super) struct JobEntries {
-    layout: GroupLayout,
-    commands: usize,
-    /// Each group's parts, and the position of the command that each part is from.
-    entries: BTreeMap<RaftGroup, (Vec<usize>, Commands)>,
-}
-
-impl JobEntries {
-    pub fn new(layout: GroupLayout, commands: Vec<Command>) -> Self {
-        let (count, mut parts) = (
-            commands.len(),
-            BTreeMap::<RaftGroup, (Vec<usize>, Vec<Vec<u8>>)>::new(),
-        );
-        for (position, command) in commands.into_iter().enumerate() {
-            for (group, part) in command.into_parts(layout) {
-                parts
-                    .entry(group)
-                    .or_default()
-                    .extend([(position, part.encode())]);
+    /// Proposes a job's commands as one entry of a group that this node leads in `term`.
+    pub(super) async fn propose_job_in(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        term: Term,
+        commands: Vec<Command>,
+    ) -> Result<Vec<JobResult>, Error> {
+        let commands = Commands::join(&Vec::from_iter(commands.iter().map(Command::encode)));
+        self.run(|main| async move {
+            if group.is_main() {
+                return main.propose_as_leader(term, commands).await;
             }
-        }
-        let entries = parts
-            .into_iter()
-            .map(|(group, (positions, parts))| (group, (positions, Commands::join(&parts))));
-        Self {
-            layout,
-            commands: count,
-            entries: entries.collect(),
-        }
+            let replica = main
+                .replica_with(group, main.outbox.get().end(), LEADER_WAIT_MAX)
+                .await?
+                .ok_or(Error::NotLeader)?;
+            let results = replica
+                .until_stopped(replica.propose_as_leader(term, commands))
+                .await
+                .ok_or(Error::NotLeader)??;
+            replica.wait_until_relayed(&main, RELAY_WAIT_MAX).await;
+            Ok(results)
+        })
+        .await
     }
 }
 
-/// Returns a number that changes whenever one of the terms does, because terms only increase.
-pub(super) fn sum_of(terms: &[Term]) -> Term {
-    Term(terms.iter().map(|term| term.0).sum())
+/// Returns the sockets if the command closes single sockets, which only their own node does.
+fn closed_sockets(command: &Command) -> Option<Vec<SocketId>> {
+    let Command::Presence(PresenceCommand::End { sockets, .. }) = command else {
+        return None;
+    };
+    sockets
+        .iter()
+        .map(|range| (range.start() == range.end()).then_some(*range.start()))
+        .collect()
 }
 
 /// Returns false for a write that has neither topic messages nor a job's step.

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use kalam_model::MemberId;
 use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
@@ -13,14 +14,14 @@ use super::ReplicaState;
 use crate::environment::Environment;
 use crate::transport::Connection;
 use crate::transport::messages::{
-    AppendRequest, AppendResponse, ForwardedProposal, Purpose, Refusal, Request, Response,
-    VoteReply,
+    AppendRequest, AppendResponse, ForwardedProposal, GroupRequest, Purpose, Refusal, Request,
+    Response, VoteReply,
 };
 
 impl<E: Environment> ReplicaState<E> {
     /// Serves a connection from `member` until it closes or fails.
     pub async fn serve(
-        &self,
+        self: &Arc<Self>,
         member: MemberId,
         purpose: Purpose,
         mut connection: Connection<E::Stream>,
@@ -28,6 +29,9 @@ impl<E: Environment> ReplicaState<E> {
         match purpose {
             Purpose::Requests => loop {
                 let request = connection.receive().await?;
+                if let Request::Group(group, GroupRequest::Tunnel { header }) = request {
+                    return self.accept_tunnel(group, &header, connection).await;
+                }
                 self.serve_request(member, request, &mut connection).await?;
             },
             Purpose::Append => {
@@ -45,36 +49,39 @@ impl<E: Environment> ReplicaState<E> {
                 let (id, commands) = connection.receive::<ForwardedProposal>().await?;
                 self.append(member, id, commands).await?;
             },
+            Purpose::Ping => self.receive_pings(member, connection).await,
             Purpose::Snapshot => self.receive_snapshot(connection).await,
         }
     }
 
     async fn serve_request(
-        &self,
+        self: &Arc<Self>,
         member: MemberId,
         request: Request,
         connection: &mut Connection<E::Stream>,
     ) -> io::Result<()> {
+        let reply = |vote: Result<_, _>| vote.map(VoteReply::new::<E>).map_err(Refusal::failed);
         match request {
             Request::Vote(candidacy) => {
-                let vote = async {
-                    self.raft
-                        .vote(candidacy.into_raft::<E>())
-                        .await
-                        .map(VoteReply::new::<E>)
-                        .map_err(Refusal::failed)
-                };
-                respond::<E, _>(connection, vote).await
+                respond::<E, _>(
+                    connection,
+                    self.raft.vote(candidacy.into_raft::<E>()).map(reply),
+                )
+                .await
+            }
+            Request::PreVote(_) if self.has_active_leader() => {
+                connection
+                    .send(&Response::<()>::Err(Refusal::failed(
+                        "the group has a leader",
+                    )))
+                    .await
             }
             Request::PreVote(candidacy) => {
-                let vote = async {
-                    self.raft
-                        .pre_vote(candidacy.into_raft::<E>())
-                        .await
-                        .map(VoteReply::new::<E>)
-                        .map_err(Refusal::failed)
-                };
-                respond::<E, _>(connection, vote).await
+                respond::<E, _>(
+                    connection,
+                    self.raft.pre_vote(candidacy.into_raft::<E>()).map(reply),
+                )
+                .await
             }
             Request::TransferLeader { from, to, last } => {
                 let request = TransferLeaderRequest::new(from.into(), to, last.map(Into::into));
@@ -98,6 +105,10 @@ impl<E: Environment> ReplicaState<E> {
                     Ok(())
                 };
                 respond::<E, _>(connection, applied).await
+            }
+            Request::Group(group, request) => {
+                self.serve_group_request(member, group, request, connection)
+                    .await
             }
             Request::Draft(request) => {
                 respond::<E, _>(connection, self.serve_draft(member, request)).await
@@ -142,7 +153,7 @@ impl<E: Environment> ReplicaState<E> {
 }
 
 /// Sends the response that `handler` returns. The handler is cancelled if the other node closes the connection.
-async fn respond<E: Environment, T: Serialize>(
+pub(super) async fn respond<E: Environment, T: Serialize>(
     connection: &mut Connection<E::Stream>,
     handler: impl Future<Output = Response<T>>,
 ) -> io::Result<()> {

@@ -8,29 +8,9 @@ use openraft::{Instant as _, LogIdOptionExt as _, ServerState};
 
 use super::ReplicaState;
 use crate::environment::{Environment, Instant};
-use crate::types::{member_id, node_id};
+use crate::types::member_id;
 
 impl<E: Environment> ReplicaState<E> {
-    /// Works like [`status`](Self::status), but lists the old voters until a change is committed. The group needs them until then.
-    pub(super) fn user_group_status(&self) -> ReplicaStatus {
-        let voters = self.read_metrics(|metrics| {
-            let oldest = metrics
-                .committed_membership_config
-                .get_joint_config()
-                .first();
-            oldest
-                .into_iter()
-                .flatten()
-                .copied()
-                .map(member_id)
-                .collect()
-        });
-        ReplicaStatus {
-            voters,
-            ..self.status()
-        }
-    }
-
     pub fn status(&self) -> ReplicaStatus {
         let silence_ms = |since: &SerdeInstant<Instant<E>>| {
             u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
@@ -41,7 +21,7 @@ impl<E: Environment> ReplicaState<E> {
                 .replication
                 .iter()
                 .flatten()
-                .filter(|(id, _)| **id != node_id(self.member));
+                .filter(|(id, _)| **id != self.id);
             let followers = followers.map(|(id, matched)| {
                 let heard = metrics
                     .heartbeat
@@ -51,7 +31,12 @@ impl<E: Environment> ReplicaState<E> {
                     member_id(*id),
                     FollowerProgress {
                         matched: matched.index(),
-                        silence_ms: heard.map(silence_ms),
+                        silence_ms: if self.group.is_main() {
+                            heard.map(silence_ms)
+                        } else {
+                            self.ping_silence(*id)
+                                .map(|silence| silence.as_millis() as u64)
+                        },
                     },
                 )
             });

@@ -1,37 +1,42 @@
-//! Starts this node's replicas of the user groups once the cluster is split, and combines the states of all its replicas.
-//! The methods are those of the main group's replica, unless they take it as an argument.
+//! This node's replicas of the user groups, and the reads that catch up with them. The methods are those of the main group's replica.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{select_all, try_join, try_join_all};
+use futures::future::{try_join, try_join_all};
+use kalam_engine::Error;
 use kalam_engine::cluster::{Leader, Term, UserRows};
-use kalam_engine::{Applier, Error};
-use kalam_model::{GroupLayout, MemberId, RaftGroup};
-use kalam_store::Snapshot;
+use kalam_model::{GroupLayout, RaftGroup, Scope, SocketId};
+use parking_lot::{Mutex, RwLock};
 
-use super::{ReplicaSetup, ReplicaState};
-use crate::environment::{Environment, timeout};
+use super::ReplicaState;
+use super::serving::Serving;
+use crate::environment::Environment;
 use crate::send_queue::LEADER_WAIT_MAX;
 use crate::watched::Watched;
 
-/// How long an operation waits for the user groups to follow the main group's new leader. It is below the time that a
-/// member waits for the confirmation of a socket report.
-const HANDOVER_WAIT_MAX: Duration = Duration::from_millis(1_500);
-
-/// The replicas of the user groups.
+/// The running replicas of user groups.
 pub(super) struct UserGroups<E: Environment> {
-    /// In the order of their numbers.
-    replicas: OnceLock<Vec<Arc<ReplicaState<E>>>>,
-    /// The outcome of starting them.
-    started: Watched<Option<Result<(), String>>>,
+    pub replicas: RwLock<BTreeMap<RaftGroup, Arc<ReplicaState<E>>>>,
+    /// Whether the replicas whose data was on the disk have been started.
+    pub has_started: Watched<bool>,
+    /// Whether this node is shutting down.
+    pub is_stopping: Watched<bool>,
+    /// The reason why a replica has failed.
+    pub failure: Watched<Option<String>>,
+    /// The scopes in which each socket of this node has written presence rows.
+    pub presence_scopes: Mutex<BTreeMap<SocketId, BTreeSet<Scope>>>,
 }
 
 impl<E: Environment> Default for UserGroups<E> {
     fn default() -> Self {
         Self {
-            replicas: OnceLock::new(),
-            started: Watched::default(),
+            replicas: RwLock::default(),
+            has_started: Watched::default(),
+            is_stopping: Watched::default(),
+            failure: Watched::default(),
+            presence_scopes: Mutex::default(),
         }
     }
 }
@@ -41,94 +46,77 @@ impl<E: Environment> ReplicaState<E> {
         self.shared.layout.get()
     }
 
-    /// Waits for the split, and then starts the replicas.
-    pub(super) async fn start_user_groups(
-        self: Arc<Self>,
-        setup: ReplicaSetup<E>,
-        load_applier: impl Fn(&Snapshot, RaftGroup) -> Result<Applier, Error> + Sync,
-    ) {
-        let layout = self
-            .shared
-            .layout
-            .wait_until(|layout| layout.is_split())
-            .await;
-        let starting = async {
-            let mut replicas = Vec::new();
-            for group in layout.user_groups() {
-                let applier = load_applier(&self.store.snapshot(), group)?;
-                let replica = Self::start(&setup, applier, Some(&self)).await?;
-                replica.spawn(|replica| replica.lead_user_group(Arc::clone(&self)));
-                replicas.push(replica);
-            }
-            self.user_groups.replicas.get_or_init(|| replicas);
-            Ok::<_, crate::Error>(())
-        };
-        self.user_groups
-            .started
-            .set(Some(starting.await.map_err(|error| error.to_string())));
-        self.live.leadership_changed();
+    pub(super) fn user_replicas(&self) -> Vec<Arc<Self>> {
+        self.user_groups.replicas.read().values().cloned().collect()
     }
 
-    /// Performs the duties of a user group's leader in every term in which this node leads.
-    async fn lead_user_group(self: Arc<Self>, main: Arc<Self>) {
-        loop {
-            let term = self.leading_term.wait_until(Option::is_some).await;
-            tokio::select! {
-                biased;
-                _ = self.leading_term.wait_until(|other| *other != term) => {}
-                () = self.relay_to(&main) => {}
-                () = main.relay_to(&self) => {}
-                () = self.follow_main_group(&main) => {}
-            }
+    /// Returns this replica, and then those of user groups.
+    pub(super) fn running_replicas(self: &Arc<Self>) -> Vec<Arc<Self>> {
+        std::iter::once(Arc::clone(self))
+            .chain(self.user_replicas())
+            .collect()
+    }
+
+    pub fn running_replica(self: &Arc<Self>, group: RaftGroup) -> Option<Arc<Self>> {
+        if group.is_main() {
+            return Some(Arc::clone(self));
         }
+        self.user_groups.replicas.read().get(&group).cloned()
     }
 
-    /// Returns this replica, and those of the user groups if they have started.
-    pub(super) fn running_replicas(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(
-            self.user_groups
-                .replicas
-                .get()
-                .into_iter()
-                .flatten()
-                .map(Arc::as_ref),
-        )
-    }
-
-    pub fn running_replica(self: &Arc<Self>, group: RaftGroup) -> Option<&Arc<Self>> {
-        match usize::from(group.0).checked_sub(1) {
-            Some(index) => self.user_groups.replicas.get()?.get(index),
-            None => Some(self),
-        }
-    }
-
-    /// Returns the replica of a group in the current layout, once it has started.
-    pub(super) async fn replica(self: &Arc<Self>, group: RaftGroup) -> Result<&Arc<Self>, Error> {
-        if self.running_replica(group).is_none() {
+    /// Works like [`running_replica`](Self::running_replica), but waits for the start of the replicas after a split or a restart.
+    pub(super) async fn replica(
+        self: &Arc<Self>,
+        group: RaftGroup,
+    ) -> Result<Option<Arc<Self>>, Error> {
+        if !group.is_main() && !self.user_groups.has_started.get() {
             self.run(|main| async move {
-                Ok(main.user_groups.started.wait_until(Option::is_some).await)
+                Ok(main
+                    .user_groups
+                    .has_started
+                    .wait_until(|has_started| *has_started)
+                    .await)
             })
             .await?;
         }
-        self.running_replica(group).ok_or(Error::ShuttingDown)
+        Ok(self.running_replica(group))
     }
 
-    /// Returns the term of each group if this node leads all of them.
-    pub(super) fn leading_terms(&self) -> Option<Vec<Term>> {
-        let confirmed = |replica: &Self| {
-            replica.leading_term.get().filter(|&term| {
-                replica.leader.get()
+    /// Returns a user group's replica once it has applied this many records of the main group, or `None` if it does not serve.
+    pub(super) async fn replica_with(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        definitions: u64,
+        wait_max: Duration,
+    ) -> Result<Option<Arc<Self>>, Error> {
+        let Some(replica) = self
+            .replica(group)
+            .await?
+            .filter(|replica| replica.serving.get() == Serving::Yes)
+        else {
+            return Ok(None);
+        };
+        match replica
+            .while_serving(replica.wait_until_received(RaftGroup::MAIN, definitions, wait_max))
+            .await
+        {
+            Some(true) => Ok(Some(replica)),
+            Some(false) => Err(Error::NoLeader),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the term in which this replica leads, once it has applied the entries of all earlier terms.
+    pub(super) fn confirmed_term(&self) -> Option<Term> {
+        let is_usable = self.group.is_main() || self.serving.get() == Serving::Yes;
+        self.leading_term.get().filter(|&term| {
+            is_usable
+                && self.leader.get()
                     == Some(Leader {
                         member: self.member,
                         term,
                     })
-            })
-        };
-        let terms: Vec<Term> = self
-            .running_replicas()
-            .map(confirmed)
-            .collect::<Option<_>>()?;
-        (terms.len() == self.layout().groups().len()).then_some(terms)
+        })
     }
 
     /// Returns the user groups that own the rows.
@@ -153,60 +141,56 @@ impl<E: Environment> ReplicaState<E> {
                 return Ok(age);
             }
         }
-        let mut replicas = Vec::new();
-        for group in self.groups_of(rows) {
-            replicas.push(self.replica(group).await?);
-        }
-        let user_groups = try_join_all(replicas.iter().map(|replica| replica.catch_up(age_max)));
+        let groups = self.groups_of(rows);
+        let user_groups = try_join_all(
+            groups
+                .iter()
+                .map(|group| self.catch_up_if_serving(*group, age_max)),
+        );
         let (age, ages) = try_join(self.catch_up(age_max), user_groups).await?;
-        if age_max.is_zero() {
-            for replica in replicas {
-                let is_settled = self.wait_until_relayed(replica, LEADER_WAIT_MAX).await
+        for replica in groups
+            .into_iter()
+            .filter(|_| age_max.is_zero())
+            .filter_map(|group| self.running_replica(group))
+        {
+            let settling = async {
+                self.wait_until_relayed(&replica, LEADER_WAIT_MAX).await
                     && (rows != UserRows::All
-                        || replica.wait_until_relayed(self, LEADER_WAIT_MAX).await);
-                is_settled.then_some(()).ok_or(Error::Lagging)?;
+                        || replica.wait_until_relayed(self, LEADER_WAIT_MAX).await)
+            };
+            if replica.while_serving(settling).await == Some(false) {
+                return Err(Error::Lagging);
             }
         }
         Ok(ages.into_iter().fold(age, Duration::max))
     }
 
-    /// Waits briefly until the user groups are led by `member`, so that this node can stop without causing elections.
-    pub(super) async fn wait_for_handover(&self, member: MemberId) {
-        let handed_over = async {
-            for replica in Vec::from_iter(self.running_replicas().skip(1)) {
-                replica
-                    .leader
-                    .wait_until(|leader| leader.is_some_and(|leader| leader.member == member))
-                    .await;
-            }
-        };
-        timeout::<E, _>(HANDOVER_WAIT_MAX, handed_over).await;
-    }
-
-    /// Waits briefly until this node leads every group.
-    pub(super) async fn wait_until_leading_all(&self) {
-        let leading = async {
-            for replica in Vec::from_iter(self.running_replicas().skip(1)) {
-                replica.leading_term.wait_until(Option::is_some).await;
-            }
-        };
-        timeout::<E, _>(HANDOVER_WAIT_MAX, leading).await;
+    /// Catches up with a user group, unless this node reads it from another node.
+    pub(super) async fn catch_up_if_serving(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        age_max: Duration,
+    ) -> Result<Duration, Error> {
+        match self.replica(group).await? {
+            Some(replica) => replica
+                .while_serving(replica.catch_up(age_max))
+                .await
+                .unwrap_or(Ok(Duration::ZERO)),
+            None => Ok(Duration::ZERO),
+        }
     }
 
     /// Waits until one of this node's replicas has stopped, or has failed to start.
     pub async fn failure_of_any_group(&self) -> crate::Error {
-        let started = tokio::select! {
+        tokio::select! {
             biased;
-            error = self.failure() => return error,
-            started = self.user_groups.started.wait_until(Option::is_some) => started,
-        };
-        if let Some(Err(reason)) = started {
-            return crate::Error::stopped(reason);
+            error = self.failure() => error,
+            reason = self.user_groups.failure.wait_until(Option::is_some) => {
+                if self.store.is_out_of_space() {
+                    return crate::Error::DiskFull;
+                }
+                crate::Error::stopped(reason.unwrap_or_default())
+            }
         }
-        let failures = Vec::from_iter(
-            self.running_replicas()
-                .map(|replica| Box::pin(replica.failure())),
-        );
-        select_all(failures).await.0
     }
 }

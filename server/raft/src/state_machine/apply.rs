@@ -8,13 +8,13 @@ use std::sync::Arc;
 use kalam_engine::cluster::MarkedSnapshot;
 use kalam_engine::{Applier, Draft, Drafter};
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
-use kalam_store::{Batch, Store};
+use kalam_store::{Batch, Store, raft_groups};
 
 use super::{ExpectedWrite, Outputs};
 use crate::environment::{Environment, InjectedBug};
 use crate::proposal::{Proposal, Sender};
 use crate::records::{AppliedState, MembershipRecord, Position};
-use crate::types::{Entry, Payload, node_id};
+use crate::types::{Entry, Payload, member_id, node_id};
 
 /// The state of one group's task on the `kalam-apply` thread.
 pub(super) struct Worker<E> {
@@ -25,6 +25,8 @@ pub(super) struct Worker<E> {
     pub outputs: Outputs,
     /// The token and log index of each `MemberCommand::Mark` in the current commit.
     pub marks: Vec<(u64, u64)>,
+    /// Whether the placements may have changed since they were published.
+    pub has_new_placements: bool,
     /// The write whose draft `drafter` has.
     pub expected: Option<ExpectedWrite>,
     pub drafter: Drafter,
@@ -43,7 +45,7 @@ impl<E: Environment> Worker<E> {
         let mut entries = entries.into_iter().peekable();
         while entries.len() > 0 {
             let own = self.commit_some(&mut entries)?;
-            self.publish_position();
+            self.publish_position()?;
             for OwnResults {
                 sender,
                 results,
@@ -65,12 +67,18 @@ impl<E: Environment> Worker<E> {
     }
 
     /// Tells the replica how far the group has come. The entry comes last, so its waiters see the rest.
-    pub fn publish_position(&self) {
+    pub fn publish_position(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.has_new_placements) {
+            let placements =
+                raft_groups::placements(&self.store.latest_snapshot()).map_err(io::Error::other)?;
+            self.outputs.shared.placements.set(placements.into());
+        }
         if self.applier.group().is_main() {
             self.outputs.shared.layout.set(self.applier.layout());
         }
         self.outputs.outbox.set(Arc::clone(self.applier.outbox()));
         self.outputs.applied.set(self.state.last);
+        Ok(())
     }
 
     /// Applies entries in one commit, and publishes the commit.
@@ -133,9 +141,12 @@ impl<E: Environment> Worker<E> {
             Payload::Normal(proposal) => self.apply_proposal(batch, position, &proposal, draft),
             Payload::Membership(membership) => {
                 let membership = MembershipRecord::from(&membership);
-                self.state
-                    .proposals
-                    .retain(|member, _| membership.addresses.contains_key(&node_id(*member)));
+                // A member can return to a user group, and its old proposals must still be skipped then.
+                if self.applier.group().is_main() {
+                    self.state
+                        .proposals
+                        .retain(|member, _| membership.addresses.contains_key(&node_id(*member)));
+                }
                 self.state.membership = Some((position, membership));
                 self.state.write_membership(batch, self.applier.group());
                 Ok(None)
@@ -151,7 +162,7 @@ impl<E: Environment> Worker<E> {
         draft: Option<Draft>,
     ) -> io::Result<Option<OwnResults>> {
         let origin = match proposal.sender {
-            Sender::Job { .. } | Sender::Relay { .. } => position.leader,
+            Sender::Job { .. } | Sender::Relay { .. } => member_id(position.leader),
             Sender::Member(member, id) => {
                 let last = self
                     .state
@@ -163,11 +174,11 @@ impl<E: Environment> Worker<E> {
                     || self
                         .environment
                         .injects(InjectedBug::ProposalNumbersIgnored);
-                if !is_next || !self.state.includes(node_id(member)) {
+                if !is_next || !self.state.includes(member) {
                     return Ok(None);
                 }
                 self.state.proposals.insert(member, id);
-                node_id(member)
+                member
             }
         };
         let results = match draft {
@@ -184,7 +195,7 @@ impl<E: Environment> Worker<E> {
             results,
             index: position.index,
         };
-        Ok((origin == node_id(self.outputs.member)).then_some(own))
+        Ok((origin == self.outputs.member).then_some(own))
     }
 
     fn apply_commands(
@@ -201,6 +212,7 @@ impl<E: Environment> Worker<E> {
         let (mut results, was_split) = (Vec::new(), self.applier.layout().is_split());
         for mut command in proposal.commands.decode()? {
             command.set_write_time(time);
+            self.has_new_placements |= matches!(command, Command::Meta(MetaCommand::Member(_)));
             if let Command::Meta(MetaCommand::Member(MemberCommand::Mark { token })) = &command {
                 self.marks.push((*token, position.index));
             }

@@ -5,11 +5,12 @@
 
 use std::io;
 
-use kalam_model::{RaftGroup, Scope};
+use kalam_model::{Generation, GroupLayout, RaftGroup};
 use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::{self, RaftKey};
 use kalam_store::{Store, cluster_records, raft_groups, replicated_keys};
 use serde::{Deserialize, Serialize};
+use tokio::sync::MutexGuard;
 
 use super::SnapshotData;
 use super::apply::Worker;
@@ -75,24 +76,35 @@ impl StagedSnapshot {
         store: &Store,
         group: RaftGroup,
     ) -> io::Result<()> {
+        self.delete_old_keys(environment, store, group)?;
+        (0..self.parts).try_for_each(|number| write_part(environment, store, group, number))?;
+        self.finish(environment, store, group).await
+    }
+
+    fn layout(&self) -> GroupLayout {
+        self.state.split.unwrap_or_default().layout
+    }
+
+    fn delete_old_keys(
+        &self,
+        environment: &impl Environment,
+        store: &Store,
+        group: RaftGroup,
+    ) -> io::Result<()> {
         // A node that has missed the split keeps its users' rows and files until their own groups' snapshots replace them.
-        let layout = self.state.split.unwrap_or_default().layout;
-        let owns = |scope: &Scope| layout.group_of(scope) == group;
-        file_records::queue_all_tasks(store, &owns, |batch| environment.commit(batch))?;
+        queue_file_tasks(environment, store, self.layout(), group)?;
         let mut batch = store.batch();
-        replicated_keys::clear(&mut batch, layout, group).map_err(io::Error::other)?;
-        environment.commit(batch)?;
-        for number in 0..self.parts {
-            let mut batch = store.batch();
-            let part = RaftKey::SnapshotPart(number)
-                .of(group)
-                .get(&batch)
-                .map_err(io::Error::other)?;
-            let part = part.ok_or_else(|| invalid_data("a part of a snapshot is missing"))?;
-            replicated_keys::write_part(&mut batch, &part).map_err(io::Error::other)?;
-            environment.commit(batch)?;
-        }
-        file_records::queue_all_tasks(store, &owns, |batch| environment.commit(batch))?;
+        replicated_keys::clear(&mut batch, self.layout(), group).map_err(io::Error::other)?;
+        environment.commit(batch)
+    }
+
+    async fn finish(
+        &self,
+        environment: &impl Environment,
+        store: &Store,
+        group: RaftGroup,
+    ) -> io::Result<()> {
+        queue_file_tasks(environment, store, self.layout(), group)?;
         let mut batch = store.batch();
         cluster_records::use_format_of_level(&mut batch).map_err(io::Error::other)?;
         self.state.write_position(&mut batch, group);
@@ -101,6 +113,34 @@ impl StagedSnapshot {
         raft_records::delete_snapshot_parts(&mut batch, group).map_err(io::Error::other)?;
         environment.commit_synced(batch).await
     }
+}
+
+/// Has the cold tier check every directory and upload that the group has now.
+pub(super) fn queue_file_tasks(
+    environment: &impl Environment,
+    store: &Store,
+    layout: GroupLayout,
+    group: RaftGroup,
+) -> io::Result<()> {
+    file_records::queue_all_tasks(store, &|scope| layout.group_of(scope) == group, |batch| {
+        environment.commit(batch)
+    })
+}
+
+fn write_part(
+    environment: &impl Environment,
+    store: &Store,
+    group: RaftGroup,
+    number: u64,
+) -> io::Result<()> {
+    let mut batch = store.batch();
+    let part = RaftKey::SnapshotPart(number)
+        .of(group)
+        .get(&batch)
+        .map_err(io::Error::other)?;
+    let part = part.ok_or_else(|| invalid_data("a part of a snapshot is missing"))?;
+    replicated_keys::write_part(&mut batch, &part).map_err(io::Error::other)?;
+    environment.commit(batch)
 }
 
 fn discard_parts(
@@ -143,7 +183,11 @@ async fn finish_in_group(
 }
 
 impl<E: Environment> Worker<E> {
-    pub async fn install(&mut self, snapshot: SnapshotData) -> io::Result<()> {
+    pub async fn install(
+        &mut self,
+        snapshot: SnapshotData,
+        mut turn: MutexGuard<'_, ()>,
+    ) -> io::Result<()> {
         let group = self.applier.group();
         let staged = self.stage(snapshot, group)?;
         let mut batch = self.store.batch();
@@ -156,10 +200,35 @@ impl<E: Environment> Worker<E> {
             parts = staged.parts,
             "installing a snapshot"
         );
-        self.store.freeze();
-        staged
-            .replace_keys(&*self.environment, &self.store, group)
-            .await?;
+        let (environment, store, layout) = (&*self.environment, &self.store, staged.layout());
+        if self.state.last.is_none()
+            && records::read::<Option<Generation>>(
+                &store.snapshot(),
+                RaftKey::Generation.of(group),
+            )?
+            .is_some()
+        {
+            // The group is moving here, and has neither keys nor readers yet. The other groups continue between its parts.
+            for number in 0..staged.parts {
+                write_part(environment, store, group, number)?;
+                let lock = MutexGuard::mutex(&turn);
+                drop(turn);
+                tokio::task::yield_now().await;
+                turn = lock.lock().await;
+                if self.outputs.is_stopped.get() {
+                    return Err(io::Error::other("the replica has stopped"));
+                }
+            }
+            staged.finish(environment, store, group).await?;
+        } else {
+            store.freeze();
+            staged.replace_keys(environment, store, group).await?;
+        }
+        if group.is_main() && !self.applier.layout().is_split() {
+            layout
+                .user_groups()
+                .for_each(|group| store.set_remote(layout, group, true));
+        }
         // The catalog is published first, because it must know the schema version of every visible row.
         let effects = self
             .applier
@@ -167,9 +236,10 @@ impl<E: Environment> Worker<E> {
             .map_err(io::Error::other)?;
         self.outputs.live.committed(effects);
         self.store.unfreeze();
-        self.outputs.live.snapshot_installed();
+        self.outputs.live.snapshot_installed(layout, group);
         self.state = staged.state;
-        self.publish_position();
+        self.has_new_placements = true;
+        self.publish_position()?;
         if let Some(last) = self.state.proposals.get(&self.outputs.member) {
             self.outputs.send_queue.skip_up_to(*last);
         }

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use crate::records;
@@ -58,6 +58,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Waits until the connection closes. Use it only while no message is expected.
     pub async fn closed(&mut self) {
         self.0.next().await;
+    }
+
+    /// Returns the stream, including the bytes that have arrived after the last message.
+    pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Unpin + use<S> {
+        let parts = self.0.into_parts();
+        let (reader, writer) = tokio::io::split(parts.io);
+        tokio::io::join(
+            io::Cursor::new(parts.read_buf.to_vec()).chain(reader),
+            writer,
+        )
     }
 
     /// Returns whether an idle connection is still open, as far as is known.

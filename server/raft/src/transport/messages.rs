@@ -1,10 +1,13 @@
 //! The messages that nodes exchange. They are encoded as `records` describes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::num::NonZero;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kalam_model::{ClusterId, MemberId, RaftGroup, Timestamp};
+use kalam_engine::cluster::Term;
+use kalam_model::{ClusterId, Generation, MemberId, RaftGroup, Timestamp};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
 };
@@ -29,6 +32,9 @@ pub(crate) enum Hello {
         from: MemberId,
         to: MemberId,
         purpose: Purpose,
+        /// The generation of the receiver's replica. A later replica must not respond in place of a deleted one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        generation: Option<NonZero<Generation>>,
     },
 }
 
@@ -43,6 +49,8 @@ pub(crate) enum Purpose {
     Propose,
     /// A [`SnapshotHeader`], the parts as `Some(bytes)`, and `None`. The response is the receiver's vote.
     Snapshot,
+    /// [`Ping`]s, without responses.
+    Ping,
 }
 
 pub(crate) type Response<T> = Result<T, Refusal>;
@@ -117,6 +125,58 @@ pub(crate) enum Request {
     },
     /// An `Option<DraftSlot>`, which is `Some` for a reservation.
     Draft(DraftRequest),
+    /// A request on a connection of the main group, which the receiver refuses unless it leads this user group.
+    Group(RaftGroup, GroupRequest),
+}
+
+/// A request to the leader of a user group from any member. `definitions` is the number of the main group's outbox records that
+/// the group must have applied first.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum GroupRequest {
+    /// The `ApplyResult` of an encoded command.
+    Propose { definitions: u64, command: Bytes },
+    /// `()`.
+    Wait { definitions: u64 },
+    /// The number of those records in a new snapshot. Each following `Some(RemoteRead)` gets a `Page`, until `None` releases
+    /// the snapshot.
+    Pin { definitions: u64 },
+    /// The handler's response, as `Bytes`.
+    Call { name: String, request: Bytes },
+    /// `()`. The connection is a byte stream afterwards.
+    Tunnel { header: Bytes },
+}
+
+/// The message that each node of a split cluster sends to every other node once per heartbeat interval.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Ping {
+    pub stamp: Stamp,
+    /// The stamp of each node's last ping. The rest of this ping describes a later moment.
+    pub echoes: BTreeMap<MemberId, Stamp>,
+    /// In the order of their groups.
+    pub replicas: Vec<ReplicaReport>,
+    pub is_stopping: bool,
+    /// Whether the node's disk may have data of a user group.
+    pub has_user_data: bool,
+}
+
+/// A moment on one node's monotonic clock.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub run: u64,
+    pub uptime: Duration,
+}
+
+/// The state of a node's replica of a user group.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ReplicaReport {
+    pub group: RaftGroup,
+    pub id: NodeId,
+    /// The term of the leader that the replica knows.
+    pub term: Option<Term>,
+    /// Whether the replica is that leader, has contact with a majority, and is not handing over.
+    pub is_leading: bool,
+    pub last_index: Option<u64>,
+    pub applied: Option<u64>,
 }
 
 /// A step in drafting a large write.

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::{ClusterId, MemberId, RaftGroup};
+use openraft::BasicNode;
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -13,6 +15,7 @@ use serde::de::DeserializeOwned;
 use super::connection::Connection;
 use super::messages::{FormingRequest, Hello, Purpose, Refusal, Request, Response};
 use crate::environment::{Environment, timeout};
+use crate::types::{NodeId, generation_of, member_id};
 
 /// The time limit for opening a connection, including the TLS handshake.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -24,7 +27,18 @@ const IDLE_CONNECTIONS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub member: MemberId,
+    pub id: NodeId,
     pub address: String,
+}
+
+impl Peer {
+    pub fn new(id: NodeId, node: &BasicNode) -> Self {
+        Self {
+            member: member_id(id),
+            id,
+            address: node.addr.clone(),
+        }
+    }
 }
 
 /// The reason why a request has no response.
@@ -46,7 +60,7 @@ pub(crate) struct Peers<E: Environment> {
     pub group: RaftGroup,
     cluster: ClusterId,
     member: MemberId,
-    states: Mutex<BTreeMap<MemberId, PeerState<E>>>,
+    states: Mutex<BTreeMap<NodeId, PeerState<E>>>,
 }
 
 struct PeerState<E: Environment> {
@@ -92,10 +106,11 @@ impl<E: Environment> Peers<E> {
             from: self.member,
             to: peer.member,
             purpose,
+            generation: NonZero::new(generation_of(peer.id)),
         };
         let connected = open(&*self.environment, &peer.address, &hello).await;
         let mut states = self.states.lock();
-        let state = states.entry(peer.member).or_default();
+        let state = states.entry(peer.id).or_default();
         let (node, address) = (peer.member.0, &peer.address);
         match (
             &connected,
@@ -124,7 +139,7 @@ impl<E: Environment> Peers<E> {
 
     /// Returns an idle connection for requests, or opens one.
     pub async fn take_connection(&self, peer: &Peer) -> io::Result<Connection<E::Stream>> {
-        match self.take_idle(peer.member) {
+        match self.take_idle(peer) {
             Some(connection) => Ok(connection),
             None => self.connect(peer, Purpose::Requests).await,
         }
@@ -145,25 +160,30 @@ impl<E: Environment> Peers<E> {
             .receive::<Response<T>>()
             .await
             .map_err(RequestError::Interrupted)?;
+        self.put_back(peer, connection);
+        response.map_err(RequestError::Refused)
+    }
+
+    /// Pools a connection whose last exchange is complete.
+    pub fn put_back(&self, peer: &Peer, connection: Connection<E::Stream>) {
         let mut states = self.states.lock();
-        let idle = &mut states.entry(peer.member).or_default().idle;
+        let idle = &mut states.entry(peer.id).or_default().idle;
         if idle.len() < IDLE_CONNECTIONS_MAX {
             idle.push(connection);
         }
-        response.map_err(RequestError::Refused)
     }
 
     /// Closes the idle connections to a member that has stopped responding. After a network failure they can look open
     /// although the other side has forgotten them.
-    pub fn close_idle(&self, member: MemberId) {
-        if let Some(state) = self.states.lock().get_mut(&member) {
+    pub fn close_idle(&self, peer: &Peer) {
+        if let Some(state) = self.states.lock().get_mut(&peer.id) {
             state.idle.clear();
         }
     }
 
-    fn take_idle(&self, member: MemberId) -> Option<Connection<E::Stream>> {
+    fn take_idle(&self, peer: &Peer) -> Option<Connection<E::Stream>> {
         let mut states = self.states.lock();
-        let idle = &mut states.get_mut(&member)?.idle;
+        let idle = &mut states.get_mut(&peer.id)?.idle;
         std::iter::from_fn(|| idle.pop())
             .find_map(|mut connection| connection.is_open().then_some(connection))
     }

@@ -23,7 +23,7 @@ use super::peers::{Peer, Peers};
 use super::send_snapshot::SnapshotTransfers;
 use crate::environment::{Environment, timeout};
 use crate::state_machine::SnapshotData;
-use crate::types::{NodeId, Vote, entry_bytes, member_id};
+use crate::types::{NodeId, Vote, entry_bytes};
 
 /// The maximum number of append requests without a response on one connection. Responses are small, so this many always
 /// fit into the socket's buffer, and sending cannot deadlock with the follower's responses.
@@ -46,10 +46,7 @@ impl<E: Environment> RaftNetworkFactory<E::Types> for RaftNetwork<E> {
         Client {
             peers: Arc::clone(&self.peers),
             transfers: Arc::clone(&self.transfers),
-            peer: Peer {
-                member: member_id(target),
-                address: node.addr.clone(),
-            },
+            peer: Peer::new(target, node),
             appends: None,
         }
     }
@@ -213,7 +210,7 @@ impl<E: Environment, S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + U
                 Some((Ok(result), pipeline))
             }
             Err(error) => {
-                self.client.peers.close_idle(self.client.peer.member);
+                self.client.peers.close_idle(&self.client.peer);
                 Some((Err(NetworkError::new(&error).into()), None))
             }
         }

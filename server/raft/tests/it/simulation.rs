@@ -42,14 +42,16 @@ const SEEDS_LONG: Range<u64> = 0..1_000;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// The events that a range of at least as many seeds as [`SEEDS`] must contain, or its checks would prove little.
-const REQUIRED_EVENTS: [&str; 14] = [
+const REQUIRED_EVENTS: [&str; 17] = [
     "acknowledged write",
     "commit lost in a power cut",
     "crash during a snapshot installation",
+    "group moved to a node",
     "leadership transfer",
     "linearizable read",
     "member joined",
     "member left",
+    "replica deleted",
     "resumed subscription",
     "revocation checked",
     "segment added",
@@ -57,6 +59,7 @@ const REQUIRED_EVENTS: [&str; 14] = [
     "split under faults",
     "unanswered write",
     "wiped disk",
+    "write through a node without a replica",
 ];
 
 /// A deliberately injected bug.
@@ -90,6 +93,7 @@ impl Bug {
             Self::PositionInSeparateCommit => [Fault::PowerCutOfAll, Fault::PowerCut],
             Self::InstallMarkerNotWritten => [Fault::PartitionWithPurge; 2],
             Self::ReadJoinsEarlierRequest => [Fault::SlowDisk; 2],
+            Self::InApply(InjectedBug::MoveFinishedEarly) => [Fault::MemberChange; 2],
             _ => return None,
         };
         std::env::var_os("KALAMDB_LONG_TESTS")
@@ -227,5 +231,13 @@ fn i21_a_relayed_record_that_is_applied_twice_is_detected() {
     assert_detected(
         Bug::InApply(InjectedBug::RelayNumbersIgnored),
         &[Check::AtMostOnce, Check::FreshReads],
+    );
+}
+
+#[test]
+fn i22_deleting_a_replica_that_is_still_a_voter_is_detected() {
+    assert_detected(
+        Bug::InApply(InjectedBug::MoveFinishedEarly),
+        &[Check::Recovery, Check::Durability],
     );
 }

@@ -39,6 +39,7 @@ impl Socket {
         connection_auth: Result<ConnectionAuth, RequestError>,
     ) {
         match connection_auth {
+            Ok(connection_auth) if !self.stays_here(&connection_auth) => {}
             Ok(connection_auth) => {
                 let identity = self.bind_credentials(connection_auth);
                 self.conn.authenticated(identity);

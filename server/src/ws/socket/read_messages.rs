@@ -20,6 +20,11 @@ impl Socket {
         if self.needs_input {
             match self.poll_read(cx) {
                 Poll::Pending => return false,
+                // The node that relays the socket is shutting down.
+                Poll::Ready(Ok(0)) if self.stream.tcp().is_none() => {
+                    self.stopping = true;
+                    return true;
+                }
                 Poll::Ready(Err(_) | Ok(0)) => {
                     self.end_reason = Some(SocketEnd::Gone);
                     return true;
@@ -73,13 +78,16 @@ impl Socket {
         }
     }
 
-    fn handle_message(&mut self, frame: &Frame) {
+    pub(super) fn handle_message(&mut self, frame: &Frame) {
         self.sockets.metrics.socket_message_in();
         match decode_client_with_transaction(frame, self.conn.serialization()) {
             Ok((mut message, transaction)) => {
                 self.transaction = transaction;
                 self.rounded = rounded(&mut message, frame);
                 if let ClientMessage::Authenticate(authenticate) = &mut message {
+                    if let Some(handshake) = &mut self.handshake {
+                        handshake.record_message(frame);
+                    }
                     let requested = self.requested_protocol.take().map(|requested| *requested);
                     authenticate.protocol = authenticate.protocol.take().or(requested);
                     match RowEncoding::of_message(frame) {

@@ -176,7 +176,9 @@ pub async fn write_manifest(
     }
 
     let mut unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
-    if maintainer != Maintainer::SingleNode {
+    if maintainer != Maintainer::SingleNode
+        && !raft_groups::is_stored_elsewhere(snapshot, &directory.scope)?
+    {
         // Another node may still add a segment that is pending in the snapshot, or that was started after it.
         let last_seq = raft_groups::last_seq(snapshot, &slice)?;
         let pending = system_records::PENDING_SEGMENTS.get(snapshot, &slice)?;
@@ -230,7 +232,7 @@ fn manifest(
 }
 
 /// Returns the records of files that are about to be replaced. A purged user's files get the time zero, which makes them
-/// due for deletion immediately.
+/// due for deletion immediately. So do the files of a group that has left this node.
 pub fn replaced_records(
     snapshot: &Snapshot,
     directory: &SliceDirectory,
@@ -245,7 +247,11 @@ pub fn replaced_records(
     let is_purged = account
         .as_ref()
         .is_some_and(|account| account.purged_at.is_some());
-    let at = if is_purged { Timestamp::default() } else { now };
+    let at = if is_purged || raft_groups::is_stored_elsewhere(snapshot, &directory.scope)? {
+        Timestamp::default()
+    } else {
+        now
+    };
     let user = account.map(|account| account.id);
     let record = |name: &SeqId| ReplacedFile {
         name: *name,

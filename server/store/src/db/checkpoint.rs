@@ -45,6 +45,11 @@ impl Store {
     /// Creates a checkpoint. Commits wait only while the files are listed. A database has one checkpoint at a time.
     /// Blocks.
     pub fn checkpoint(&self) -> Result<Checkpoint, Error> {
+        self.checkpoint_after(&self.snapshot())
+    }
+
+    /// Works like [`checkpoint`](Self::checkpoint). Its snapshot also has the remote groups of `earlier`, which its files lack.
+    pub fn checkpoint_after(&self, earlier: &Snapshot) -> Result<Checkpoint, Error> {
         let directory = self
             .directory()
             .ok_or_else(|| checkpoint_error("the database is in memory"))?;
@@ -59,7 +64,7 @@ impl Store {
         };
         let database = &self.inner.database;
         database.disable_file_deletions().map_err(Error::Read)?;
-        let filled = checkpoint.fill(directory);
+        let filled = checkpoint.fill(directory, earlier);
         database.enable_file_deletions().map_err(Error::Read)?;
         filled.map(|()| checkpoint)
     }
@@ -119,22 +124,24 @@ impl Checkpoint {
     }
 
     /// Lists and links the files of the database in `source`. RocksDB must not delete files meanwhile.
-    fn fill(&mut self, source: &Path) -> Result<(), Error> {
+    fn fill(&mut self, source: &Path, earlier: &Snapshot) -> Result<(), Error> {
         {
             let gate = &self.store.inner.commit_gate;
             let _paused = gate.write().unwrap_or_else(PoisonError::into_inner);
             self.files = self.store.live_files()?;
-            self.snapshot = self.store.latest_snapshot();
+            self.snapshot = self.store.latest_snapshot().with_pins_of(earlier);
         }
         let has_raft = self.store.families().any(|family| family == Family::Raft);
         for group in raft_groups::layout(&self.snapshot)?
             .groups()
-            .filter(|_| has_raft)
+            .filter(|group| has_raft && earlier.remote_groups().all(|remote| remote != *group))
         {
             let is_missing =
                 !group.is_main() && RaftKey::Applied.of(group).get(&self.snapshot)?.is_none();
             if is_missing || RaftKey::Installing.of(group).get(&self.snapshot)?.is_some() {
-                return Err(checkpoint_error("this node is installing a Raft snapshot"));
+                return Err(checkpoint_error(
+                    "this node is installing a Raft snapshot or deleting a replica",
+                ));
             }
         }
         self.link_files(source)

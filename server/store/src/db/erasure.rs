@@ -47,8 +47,8 @@ impl Store {
             let (database, family) = (&self.inner.database, self.inner.family(family));
             database.compact_range_cf_opt(family, start, end, &options);
         };
-        for slot in slots {
-            let range = key_encoding::prefix_range(&slot.0.to_be_bytes());
+        for run in Vec::from_iter(slots).chunk_by(|slot, next| slot.0 + 1 == next.0) {
+            let range = key_encoding::slot_range(&[], &(run[0].0..run[run.len() - 1].0 + 1));
             for family in [
                 Family::Rows,
                 Family::Keys,

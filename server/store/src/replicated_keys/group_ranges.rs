@@ -7,14 +7,12 @@ use std::ops::{ControlFlow, Range};
 
 use kalam_model::{GroupLayout, RaftGroup, Scope, TableNumber};
 
+use super::key_owner::{GROUP_SPACES, SLICE_SPACES, TABLE_AND_SLICE_SPACES};
 use crate::key_encoding::{
     self, BUCKET_BYTES, SCOPE_SHARED, TABLE_BYTES, prefix_end, prefix_range, slot_range,
 };
-use crate::system_records::{
-    self, DEAD, DIRECTORIES, EmptyKey, INDEX_COPIES, LAST_SEQ, PENDING_SEGMENTS, RESUME_FLOOR,
-    SCHEMAS, SEGMENTS, SWEEPS, TABLE_FLOORS, TRUNCATIONS,
-};
-use crate::{Error, Family, Reader, topic, uploads};
+use crate::system_records::{self, DIRECTORIES, EmptyKey, MetaKey as _};
+use crate::{Error, Family, Reader};
 
 /// Ranges of keys that do not overlap.
 pub(super) type Ranges = Vec<(Family, Range<Vec<u8>>)>;
@@ -52,31 +50,19 @@ pub(super) fn of_user_groups(
 }
 
 /// Returns the prefixes of the system records whose keys name the user group.
-pub(super) fn prefixes_of_group(group: RaftGroup) -> [Vec<u8>; 7] {
-    let id = &group.data();
-    [
-        SCHEMAS.key(id),
-        LAST_SEQ.key(id),
-        RESUME_FLOOR.key(id),
-        TABLE_FLOORS.key(id),
-        INDEX_COPIES.key(id),
-        topic::COPIES.key(id),
-        system_records::user_group_prefix(group).to_vec(),
-    ]
+pub(super) fn prefixes_of_group(group: RaftGroup) -> Vec<Vec<u8>> {
+    let mut prefixes = Vec::from(GROUP_SPACES.map(|tag| vec![tag]));
+    prefixes
+        .iter_mut()
+        .for_each(|prefix| group.data().push_to(prefix));
+    prefixes.push(system_records::user_group_prefix(group).to_vec());
+    prefixes
 }
 
 /// Returns the prefixes of system records that a slice follows. In some spaces, such a prefix ends with a table number.
 fn prefixes_of_slices(reader: &impl Reader) -> Result<Vec<Vec<u8>>, Error> {
-    let mut prefixes = vec![
-        SEGMENTS.key(&EmptyKey),
-        DEAD.key(&EmptyKey),
-        PENDING_SEGMENTS.key(&EmptyKey),
-        SWEEPS.key(&EmptyKey),
-    ];
-    for space in uploads::spaces()
-        .into_iter()
-        .chain([TRUNCATIONS.key(&EmptyKey)])
-    {
+    let mut prefixes = Vec::from(SLICE_SPACES.map(|tag| vec![tag]));
+    for space in TABLE_AND_SLICE_SPACES.map(|tag| [tag]) {
         let mut rest = prefix_range(&space);
         while let Some((mut key, _)) = reader.first(Family::Meta, &rest.start..&rest.end)? {
             key.truncate(space.len() + size_of::<TableNumber>());

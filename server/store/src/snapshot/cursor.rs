@@ -12,6 +12,7 @@ use crate::db::reclaim::garbage::MarkerCounter;
 use crate::db::{Database, Family};
 use crate::error::Error;
 use crate::hot_tier::Direction;
+use crate::remote::RemoteCursors;
 
 /// A key and its value, borrowed from the cursor.
 pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
@@ -40,7 +41,7 @@ impl Cursor {
             })
         });
         Self {
-            stored: StoredCursor::new(&snapshot.pinned, options, family, range),
+            stored: StoredCursor::new(snapshot, options, family, range),
             merge,
         }
     }
@@ -66,19 +67,15 @@ impl Cursor {
     /// Returns the current key and value, or `None` if the cursor is outside the range.
     #[inline]
     pub(crate) fn item(&self) -> Result<Option<Item<'_>>, Error> {
-        let iterator = &self.stored.iterator;
+        let stored = self.stored.item();
         if let Some(merge) = &self.merge
             && merge.is_on_pending
             && let Some((key, Some(value))) = &merge.pending
         {
             // After a failed read, an earlier stored key may be missing.
-            iterator.status().map_err(Error::Read)?;
-            return Ok(Some((&key[..], &value[..])));
+            return stored.map(|_| Some((&key[..], &value[..])));
         }
-        match iterator.item() {
-            Some(item) => Ok(Some(item)),
-            None => iterator.status().map(|()| None).map_err(Error::Read),
-        }
+        stored
     }
 
     fn seek_towards(&mut self, direction: Direction, key: &[u8]) {
@@ -102,16 +99,23 @@ struct StoredCursor {
     /// The iterator borrows from `pinned`. It is declared first, so that it is dropped first.
     iterator: DBRawIteratorWithThreadMode<'static, Database>,
     counter: MarkerCounter<Vec<u8>>,
+    /// `None` unless other nodes may have keys of the range.
+    remote: Option<Box<RemoteCursors>>,
     pinned: Arc<Pinned>,
 }
 
 impl StoredCursor {
     fn new(
-        pinned: &Arc<Pinned>,
+        snapshot: &Snapshot,
         mut options: ReadOptions,
         family: Family,
         range: Range<&[u8]>,
     ) -> Self {
+        let pinned = &snapshot.pinned;
+        let remote = snapshot
+            .remote
+            .as_ref()
+            .and_then(|view| RemoteCursors::new(view, family, &range));
         options.set_iterate_lower_bound(range.start);
         options.set_iterate_upper_bound(range.end);
         let counter = MarkerCounter::new(family, range.start.to_vec()..range.end.to_vec());
@@ -128,20 +132,56 @@ impl StoredCursor {
         Self {
             iterator,
             counter,
+            remote,
             pinned: Arc::clone(pinned),
         }
+    }
+
+    #[inline]
+    fn item(&self) -> Result<Option<Item<'_>>, Error> {
+        let local = self.iterator.item();
+        if local.is_none() {
+            self.iterator.status().map_err(Error::Read)?;
+        }
+        match &self.remote {
+            None => Ok(local),
+            Some(remote) => Ok(remote.item()?.or(local)),
+        }
+    }
+
+    /// Returns the current key, or `None` at the end or after an error.
+    fn key(&self) -> Option<&[u8]> {
+        Some(self.item().ok()??.0)
     }
 
     fn seek(&mut self, direction: Direction, key: &[u8]) {
         let garbage = &self.pinned.inner.garbage;
         self.counter
             .seek(garbage, &mut self.iterator, direction, key);
+        if let Some(remote) = &mut self.remote {
+            remote.seek(direction, key);
+        }
+        self.settle_remote(direction);
     }
 
     #[inline]
     fn step(&mut self, direction: Direction) {
         let garbage = &self.pinned.inner.garbage;
-        self.counter.step(garbage, &mut self.iterator, direction);
+        if !self.remote.as_mut().is_some_and(|remote| remote.step()) {
+            self.counter.step(garbage, &mut self.iterator, direction);
+        }
+        self.settle_remote(direction);
+    }
+
+    #[inline]
+    fn settle_remote(&mut self, direction: Direction) {
+        if let Some(remote) = &mut self.remote {
+            while self.iterator.item().is_some_and(|item| remote.hides(item)) {
+                self.counter
+                    .step(&self.pinned.inner.garbage, &mut self.iterator, direction);
+            }
+            remote.settle(self.iterator.key());
+        }
     }
 
     /// Moves past a range that contains the current key.
@@ -150,7 +190,7 @@ impl StoredCursor {
             Direction::Forward => self.seek(direction, &range.end),
             Direction::Reverse => {
                 self.seek(direction, &range.start);
-                if self.iterator.key() == Some(range.start.as_slice()) {
+                if self.key() == Some(range.start.as_slice()) {
                     self.step(direction);
                 }
             }
@@ -194,7 +234,7 @@ impl Merge {
     /// Passes deleted and overwritten keys, and decides which side has the current item.
     fn settle(&mut self, stored: &mut StoredCursor) {
         loop {
-            let stored_key = stored.iterator.key();
+            let stored_key = stored.key();
             if let Some(range) = stored_key.and_then(|key| self.writes.deleted_range(key)) {
                 stored.skip(self.direction, range);
                 continue;

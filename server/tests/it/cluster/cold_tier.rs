@@ -42,7 +42,7 @@ async fn respond(node: &ClusterProcess, sql: &str) -> Value {
 }
 
 /// Runs idempotent statements that must succeed, and returns the rows of the last one.
-async fn run(node: &ClusterProcess, statements: &[&str]) -> Value {
+pub(super) async fn run(node: &ClusterProcess, statements: &[&str]) -> Value {
     let mut rows = Value::Null;
     for sql in statements {
         let mut response = respond(node, sql).await;
@@ -73,7 +73,7 @@ async fn wait_for_voters(node: &ClusterProcess, count: u64) {
 }
 
 /// Returns the contents of all files under a directory, by their relative paths.
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let (path, name) = (entry.path(), PathBuf::from(entry.file_name()));

@@ -5,6 +5,7 @@
 
 #[cfg(target_os = "linux")]
 mod isolated_nodes;
+mod moves;
 mod subscriber;
 mod workload;
 

@@ -1,7 +1,7 @@
 //! Runs a cluster, either as real processes that can be killed ([`TestCluster`]) or in-process
 //! ([`TestNode::start_cluster`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::process::{Child, ExitStatus, Stdio};
@@ -70,9 +70,13 @@ fn member_settings(
 }
 
 impl TestNode {
-    /// Starts a cluster of three in-process nodes with the ids 1 to 3. Node 1 leads unless there was an election.
     pub async fn start_cluster(settings: &[(&str, &str)]) -> [Self; 3] {
-        let peers = [(); 3].map(|()| unused_address());
+        Self::start_nodes(settings).await
+    }
+
+    /// Starts a cluster of in-process nodes with the ids 1 to N. Node 1 leads unless there was an election.
+    pub async fn start_nodes<const N: usize>(settings: &[(&str, &str)]) -> [Self; N] {
+        let peers = [(); N].map(|()| unused_address());
         let starting = peers.iter().map(|address| {
             Self::start_in(
                 tempfile::tempdir().unwrap(),
@@ -115,6 +119,23 @@ impl TestCluster {
                 .position(|node| node.is_running() && node.id() == Some(id))
         })
         .await
+    }
+
+    /// Starts five nodes and one user group, which is on the first three. The fourth node leads the main group.
+    pub async fn with_gateway(settings: &[(&str, &str)]) -> Self {
+        let settings = [settings, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]].concat();
+        let mut cluster = Self::start(5, &settings).await;
+        let replicas = cluster[0].wait_until_balanced().await.remove(&1).unwrap();
+        cluster
+            .nodes
+            .sort_by_key(|node| !replicas.contains(&node.id().unwrap()));
+
+        let transfer = format!("CLUSTER TRANSFER LEADER {}", cluster[3].id().unwrap());
+        eventually("the transfer", async || {
+            (cluster[3].sql(&transfer).await["results"][0]["rows"][0][2] == true).then_some(())
+        })
+        .await;
+        cluster
     }
 
     /// Returns the index of a running node that is not the leader.
@@ -303,7 +324,20 @@ impl ClusterProcess {
         self.sql_ok(sql).await["results"][0]["rows"].take()
     }
 
-    /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes, in every Raft group.
+    /// Waits until no user group moves, and each has its preferred leader. Returns the nodes of each.
+    pub async fn wait_until_balanced(&self) -> BTreeMap<u64, BTreeSet<u64>> {
+        eventually("balanced groups", async || {
+            let response = self.sql("CLUSTER REBALANCE; SELECT group_id::INT, node_id::INT FROM system.cluster_groups WHERE group_id > 0").await;
+            let mut groups = BTreeMap::<u64, BTreeSet<u64>>::new();
+            for row in response["results"][1]["rows"].as_array()? {
+                groups.entry(row[0].as_u64()?).or_default().insert(row[1].as_u64()?);
+            }
+            response["results"][0]["rows"].as_array()?.iter().all(|row| row[2] == true).then_some(groups)
+        })
+        .await
+    }
+
+    /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes, and on up to three of them in each user group.
     pub async fn assert_replicas_agree(&self, count: usize) {
         let statuses = eventually("a response from every replica", async || {
             let response = self.sql("CLUSTER CHECK").await;
@@ -317,7 +351,10 @@ impl ClusterProcess {
             .await[0][0]
             .as_u64()
             .unwrap();
-        assert_eq!(statuses, vec![Value::from("ok"); count * groups as usize]);
+        assert_eq!(
+            statuses,
+            vec![Value::from("ok"); count + count.min(3) * (groups as usize - 1)]
+        );
     }
 }
 

@@ -14,6 +14,7 @@ import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import { count } from "~/lib/format";
 import { useRows } from "~/lib/query-hooks";
+import { Groups } from "./groups";
 import { type ClusterNode, canLead, healthOf, STANDALONE } from "./nodes";
 
 const STATUS_TONES: Record<string, Tone> = { active: "good", offline: "bad" };
@@ -88,6 +89,7 @@ function Nodes({ nodes }: { nodes: ClusterNode[] }): ReactNode {
           columns={COLUMNS}
         />
       </Section>
+      <Groups />
       {dialog}
     </div>
   );
@@ -115,6 +117,7 @@ const COLUMNS: Record<string, (node: ClusterNode) => ReactNode> = {
   ),
   "lag (entries)": ({ replication_lag: lag }) =>
     lag === null ? "–" : count(lag),
+  "groups led": (node) => node.groups_leading,
   term: (node) => node.current_term ?? "–",
   version: (node) => node.version ?? "–",
   uptime: (node) => node.uptime_human ?? "–",

@@ -12,6 +12,8 @@ export interface ClusterNode {
   is_leader: boolean;
   is_voter: boolean;
   is_leaving: boolean;
+  groups_leading: string;
+  total_groups: string;
   current_term: string | null;
   replication_lag: string | null;
   catchup_progress_pct: string | null;
@@ -39,7 +41,11 @@ export function healthOf(nodes: ClusterNode[]): Health {
       tone: "bad",
       detail: `${counted} Reads and writes fail until ${majority} can reach each other and elect a leader.`,
     };
-  const spare = active - majority;
+  // A user group has three voters, which can be any of the nodes.
+  const isSplit = nodes.some((node) => Number(node.total_groups) > 1);
+  const down = nodes.filter((node) => node.status === "offline").length;
+  const spare = Math.min(active - majority, isSplit ? 1 - down : active);
+  const failure = isSplit ? "Some or all rows can become" : "The cluster becomes";
   return {
     ...(nodes.every(isActive)
       ? { name: "Healthy", tone: "good" }
@@ -47,7 +53,7 @@ export function healthOf(nodes: ClusterNode[]): Health {
     detail:
       spare > 0
         ? `${counted} The cluster stays available if ${spare} of them ${spare === 1 ? "fails" : "fail"}.`
-        : `${counted} The cluster becomes unavailable if one of them fails.`,
+        : `${counted} ${failure} unavailable if one of them fails.`,
   };
 }
 

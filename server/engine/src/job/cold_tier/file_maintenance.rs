@@ -78,18 +78,7 @@ impl MaintenancePass {
             self.remove_replaced(handles, maintainer)?;
             return Ok(Vec::new());
         }
-        let page = maintainer.tasks().next_page(
-            &handles.store.snapshot(),
-            &mut self.cursor,
-            CONCURRENCY,
-        )?;
-        if page.is_empty() {
-            (self.stage, self.cursor, self.cutoff) = (
-                Stage::ReplacedFiles,
-                Vec::new(),
-                Timestamp::now().minus_ms(handles.keep_replaced_ms(maintainer)),
-            );
-        }
+        let page = self.next_tasks(handles, maintainer)?;
         let (mut slices, mut purged, mut changes) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
         for requested in page {
             match &requested.0 {
@@ -163,6 +152,26 @@ impl MaintenancePass {
         let failures = reconcile_slices_as(handles, maintainer, &slices)?;
         self.failure = self.failure.take().or(failures.into_values().next());
         Ok(slices.into_iter().collect())
+    }
+
+    /// Returns the next page of tasks. After the last, the pass continues with the replaced files.
+    fn next_tasks(
+        &mut self,
+        handles: &ColdTierHandles,
+        maintainer: Maintainer,
+    ) -> Result<Vec<(FileTask, SeqId)>, Error> {
+        let page = maintainer.tasks().next_page(
+            &handles.store.snapshot(),
+            &mut self.cursor,
+            CONCURRENCY,
+        )?;
+        if page.is_empty() {
+            (self.stage, self.cursor) = (Stage::ReplacedFiles, Vec::new());
+            self.cutoff = Timestamp::now().minus_ms(handles.keep_replaced_ms(maintainer));
+        } else {
+            handles.catch_up_with_tasks(maintainer)?;
+        }
+        Ok(page)
     }
 
     /// Expires the replaced files in a purged user's directories. Returns false if a directory is left for a later
@@ -263,6 +272,7 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
     let [(FileTask::DroppedTable(table), position)] = first[..] else {
         return Ok(true);
     };
+    handles.catch_up_with_tasks(maintainer)?;
     if clear_dropped_slices(handles, table)? {
         handles.commit(
             maintainer,
@@ -283,7 +293,7 @@ fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Re
         Instant::now(),
     );
     loop {
-        let page = lister.next_page(&handles.store.snapshot())?;
+        let page = lister.next_page(&handles.store.cluster_snapshot())?;
         if page.is_empty() {
             return Ok(true);
         }
@@ -307,7 +317,7 @@ fn one_manifest_tasks(
     table: TableNumber,
     position: SeqId,
 ) -> Result<Vec<FileRecordChange>, Error> {
-    let (snapshot, mut tasks) = (handles.store.snapshot(), Vec::new());
+    let (snapshot, mut tasks) = (handles.snapshot_for(maintainer), Vec::new());
     let Some(found) = SliceLister::new(table, SlicesWith::Segments)
         .next_page(&snapshot)?
         .pop()

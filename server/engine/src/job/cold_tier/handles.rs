@@ -1,21 +1,25 @@
 //! The handles that all parts of the cold tier thread share, and this node's role in maintaining each storage.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kalam_model::{Command, FileRecordChange};
-use kalam_segment::Storage;
+use futures::future::{Either, select};
+use kalam_model::{Command, FileRecordChange, GroupLayout, RaftGroup, Scope};
+use kalam_segment::{Storage, block_on};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
 use kalam_store::{LastSeqs, Snapshot, Store, Sync};
+use tokio::sync::mpsc;
 
 use super::leases::Leases;
 use super::peers::Peers;
-use crate::cluster::Term;
+use super::requests::UrgentRequest;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::propose::{JobProposer, expect_done};
+use crate::propose::{JobProposer, Terms, expect_done};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -33,8 +37,10 @@ pub(super) struct ColdTierHandles {
     pub leases: Leases,
     /// The last sequence numbers as of at least an hour ago.
     pub hour_old_seqs: LastSeqs,
-    /// The term in which this node leads.
-    term: Option<Term>,
+    /// The layout and the terms for which work is planned.
+    pub layout: GroupLayout,
+    terms: Terms,
+    urgent: mpsc::Receiver<UrgentRequest>,
     keep_replaced_ms: u64,
     closing: Arc<AtomicBool>,
 }
@@ -47,11 +53,14 @@ impl ColdTierHandles {
         peers: Option<Arc<Peers>>,
         options: &EngineOptions,
         closing: Arc<AtomicBool>,
+        urgent: mpsc::Receiver<UrgentRequest>,
     ) -> Result<Self, Error> {
         storage_owner::take_unowned(&store)?;
         Ok(Self {
             leases: Leases::new(&store)?,
-            term: proposer.adopt_term(),
+            layout: proposer.layout(),
+            terms: proposer.adopt_terms(),
+            urgent,
             hour_old_seqs: LastSeqs::default(),
             keep_replaced_ms: u64::from(options.keep_replaced_hours) * HOUR_MS,
             store,
@@ -70,18 +79,70 @@ impl ColdTierHandles {
         }
     }
 
-    /// Adopts the current term. Returns true if this node has started or stopped leading, or leads in another term.
-    pub fn adopt_term(&mut self) -> bool {
-        let term = self.proposer.adopt_term();
-        std::mem::replace(&mut self.term, term) != term
+    /// Adopts the current terms. Returns the groups that this node has started or stopped leading, or leads in another term.
+    /// A split counts as a new term of the main group.
+    pub fn adopt_terms(&mut self) -> BTreeSet<RaftGroup> {
+        let terms = std::mem::replace(&mut self.terms, self.proposer.adopt_terms());
+        let layout = std::mem::replace(&mut self.layout, self.proposer.layout());
+        let groups = terms.keys().chain(self.terms.keys()).copied();
+        groups
+            .filter(|group| terms.get(group) != self.terms.get(group) || layout != self.layout)
+            .collect()
     }
 
-    pub const fn is_leader(&self) -> bool {
-        self.term.is_some()
+    /// Returns whether this node leads the main group.
+    pub fn is_leader(&self) -> bool {
+        self.terms.contains_key(&RaftGroup::MAIN)
+    }
+
+    pub fn led_groups(&self) -> impl ExactSizeIterator<Item = RaftGroup> {
+        self.terms.keys().copied()
+    }
+
+    /// Returns whether this node writes the segments of a scope.
+    pub fn leads(&self, scope: &Scope) -> bool {
+        self.terms.contains_key(&self.layout.group_of(scope))
+    }
+
+    pub fn serve_urgent_requests(&mut self) {
+        while let Ok(request) = self.urgent.try_recv() {
+            request(self);
+        }
+    }
+
+    /// Blocks on a call to other nodes, and serves the urgent requests meanwhile.
+    pub fn wait_for_peers<T>(&mut self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        loop {
+            let request = match block_on(select(call.as_mut(), pin!(self.urgent.recv()))) {
+                Either::Left((output, _)) => return output,
+                Either::Right((request, _)) => request,
+            };
+            match request {
+                Some(request) => request(self),
+                None => return block_on(call),
+            }
+        }
+    }
+
+    /// Returns a snapshot of the slices that a maintainer is responsible for. Those of the leader can be on other nodes.
+    pub fn snapshot_for(&self, maintainer: Maintainer) -> Snapshot {
+        match maintainer {
+            Maintainer::Leader => self.store.cluster_snapshot(),
+            Maintainer::SingleNode | Maintainer::Member => self.store.snapshot(),
+        }
+    }
+
+    /// Lets this node's replicas catch up with the leader's tasks, which reach the main group independently of them.
+    pub fn catch_up_with_tasks(&self, maintainer: Maintainer) -> Result<(), Error> {
+        if maintainer == Maintainer::Leader && self.proposer.layout().is_split() {
+            self.proposer.confirm_term(RaftGroup::MAIN)?;
+        }
+        Ok(())
     }
 
     /// Returns the roles in which this node currently changes files.
-    pub const fn maintainers(&self) -> &'static [Maintainer] {
+    pub fn maintainers(&self) -> &'static [Maintainer] {
         match (self.peers.is_some(), self.is_leader()) {
             (false, _) => &[Maintainer::SingleNode],
             (true, false) => &[Maintainer::Member],
@@ -149,8 +210,8 @@ impl ColdTierHandles {
     }
 
     /// Returns a snapshot that no crash can roll back. Files may be changed only on the basis of such a snapshot.
-    pub fn durable_snapshot(&self) -> Result<Snapshot, Error> {
-        let snapshot = self.store.snapshot();
+    pub fn durable_snapshot(&self, maintainer: Maintainer) -> Result<Snapshot, Error> {
+        let snapshot = self.snapshot_for(maintainer);
         self.proposer.sync()?;
         Ok(snapshot)
     }

@@ -5,12 +5,14 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
+use kalam_model::{ErrorCode, RaftGroup, SLOTS, Scope, SeqId, TableNumber, Timestamp};
 use kalam_segment::file_names;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{LastSeqs, Snapshot};
+use serde::{Deserialize, Serialize};
 
-use super::member_calls::NodePart;
+use super::group_jobs::{ClusterWork, GroupJob};
+use super::handles::ColdTierHandles;
 use super::peers::Peers;
 use super::segment_plan::SliceGoal;
 use crate::error::Error;
@@ -24,7 +26,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 const DAMAGED_MAX: usize = 10_000;
 
 /// A cold tier job that a statement requests.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum JobRequest {
     Flush,
     Compact,
@@ -109,28 +111,48 @@ enum TaskSource {
 /// A job with its queue of tasks.
 pub(super) struct RunningJob {
     pub job: Job,
+    /// The group whose slices the job works on.
+    pub group: RaftGroup,
     pub queue: VecDeque<Task>,
     source: TaskSource,
     postponed: Vec<Task>,
     retry_at: Instant,
     retry_delay: Duration,
     /// The work of a cluster's other members, which follows that of the leader. An automatic job does not wait for them.
-    node_part: Option<NodePart>,
+    cluster_work: Option<ClusterWork>,
     is_waiting_for_nodes: bool,
 }
 
 impl RunningJob {
+    /// Creates the part of a requested job that concerns one group. The main group's part has the others run afterwards.
     pub fn requested(
+        handles: &ColdTierHandles,
         job: Job,
-        request: JobRequest,
-        tables: &[TableNumber],
-        until: LastSeqs,
-    ) -> Self {
-        let node_part = match &request {
-            JobRequest::Flush | JobRequest::Compact => NodePart::UpdateFiles,
-            JobRequest::Check { storage } => NodePart::VerifyFiles {
-                storage: storage.clone(),
-            },
+        GroupJob {
+            group,
+            request,
+            mut tables,
+        }: GroupJob,
+    ) -> Result<Self, Error> {
+        let (layout, catalog, until) = (
+            handles.layout,
+            handles.state.catalog(),
+            handles.last_seqs()?,
+        );
+        let is_per_user = |table: &mut TableNumber| {
+            layout.is_split()
+                && catalog
+                    .table_by_number(*table)
+                    .is_some_and(|table| !table.def.has_one_scope())
+        };
+        let cluster_work = group.is_main().then(|| ClusterWork {
+            request: request.clone(),
+            user_tables: tables.extract_if(.., is_per_user).collect(),
+        });
+        let slots = &if group.is_main() {
+            0..SLOTS
+        } else {
+            layout.slots_of(group)
         };
         let having: &[SlicesWith] = match request {
             JobRequest::Flush => &[SlicesWith::HotRows, SlicesWith::Segments],
@@ -141,24 +163,26 @@ impl RunningJob {
             .flat_map(|table| {
                 having
                     .iter()
-                    .map(|having| SliceLister::new(*table, *having))
+                    .map(|having| SliceLister::new(*table, *having).within(slots))
             })
             .collect();
-        Self::new(
+        Ok(Self::new(
             job,
+            group,
             TaskSource::Requested {
                 request,
                 until,
                 lister_count: listers.len(),
                 listers,
             },
-            Some(node_part),
-        )
+            cluster_work,
+        ))
     }
 
-    pub fn automatic(job: Job, table: TableNumber) -> Self {
+    pub fn automatic(job: Job, group: RaftGroup, table: TableNumber) -> Self {
         Self::new(
             job,
+            group,
             TaskSource::Due {
                 table,
                 scopes: HashSet::new(),
@@ -168,15 +192,21 @@ impl RunningJob {
         )
     }
 
-    fn new(job: Job, source: TaskSource, node_part: Option<NodePart>) -> Self {
+    fn new(
+        job: Job,
+        group: RaftGroup,
+        source: TaskSource,
+        cluster_work: Option<ClusterWork>,
+    ) -> Self {
         Self {
             job,
+            group,
             queue: VecDeque::new(),
             source,
             postponed: Vec::new(),
             retry_at: Instant::now(),
             retry_delay: RETRY_DELAY_FIRST,
-            node_part,
+            cluster_work,
             is_waiting_for_nodes: false,
         }
     }
@@ -185,8 +215,9 @@ impl RunningJob {
         matches!(self.source, TaskSource::Requested { .. })
     }
 
-    pub fn accepts_due_slices(&self, kind: JobKind, of: TableNumber) -> bool {
-        matches!(self.source, TaskSource::Due { table, .. } if table == of)
+    pub fn accepts_due_slices(&self, kind: JobKind, group: RaftGroup, of: TableNumber) -> bool {
+        self.group == group
+            && matches!(self.source, TaskSource::Due { table, .. } if table == of)
             && self
                 .job
                 .read(|info| info.kind == kind && info.finished_at.is_none())
@@ -323,11 +354,11 @@ impl RunningJob {
             self.job.update(|info| info.progress = self.progress());
         } else if !self.postponed.is_empty() {
             self.job.update(|info| info.status = JobStatus::Retrying);
-        } else if let Some((peers, part)) = peers.zip(self.node_part.take()) {
+        } else if let Some((peers, work)) = peers.zip(self.cluster_work.take()) {
             self.is_waiting_for_nodes = true;
             let (job, task_peers) = (self.job.clone(), Arc::clone(peers));
             peers.runtime.spawn(async move {
-                match task_peers.run_job_on_others(&job, &part).await {
+                match work.run(&task_peers, &job).await {
                     Ok(()) => complete(&job),
                     Err(error) => job.fail(&error),
                 }

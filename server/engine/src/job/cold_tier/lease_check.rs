@@ -31,7 +31,7 @@ impl LeaseCheck {
         }
         let id = id.to_owned();
         self.requests
-            .run(move |worker| worker.handles.writable(&id).map(drop))
+            .run_urgently(move |handles| handles.writable(&id).map(drop))
             .await
     }
 }

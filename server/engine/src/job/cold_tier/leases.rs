@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::{FileRecordChange, LeaseTokens, TableOptions, Timestamp};
+use kalam_model::{FileRecordChange, LeaseTokens, RaftGroup, TableOptions, Timestamp};
 use kalam_segment::storage_lease::{self, Claim, Renewal};
 use kalam_segment::{Storage, block_on};
 use kalam_store::cluster_records::Identity;
@@ -16,6 +16,7 @@ use kalam_store::{Store, system_records};
 use parking_lot::Mutex;
 
 use super::handles::ColdTierHandles;
+use super::member_calls::NodePart;
 use crate::error::Error;
 
 /// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
@@ -131,6 +132,31 @@ impl ColdTierHandles {
             _ => self.renew(id, self.claim(id)?, storage_lease::DURATION_MS)?,
         }
         Ok(storage)
+    }
+
+    /// Works like [`writable`](Self::writable). For a bucket, a user group's leader relies on the lease of the main group's.
+    pub fn writable_for_segments(&mut self, id: &str) -> Result<Arc<Storage>, Error> {
+        match self.peers.clone() {
+            Some(peers)
+                if !self.is_leader() && self.require_maintainer(id)? == Maintainer::Leader =>
+            {
+                let (storage, part) = (
+                    self.storage(id)?,
+                    NodePart::RequireLease {
+                        storage: id.to_owned(),
+                    },
+                );
+                storage.check_ready()?;
+                self.wait_for_peers(peers.ask_leader(
+                    RaftGroup::MAIN,
+                    &part,
+                    id,
+                    storage_lease::FILE,
+                ))?;
+                Ok(storage)
+            }
+            _ => self.writable(id),
+        }
     }
 
     pub fn take_lease(&mut self, id: &str) -> Result<(), Error> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use kalam_model::{MemberId, Scope, Segment, SeqId, UploadPlace};
+use kalam_model::{MemberId, RaftGroup, Segment, SeqId, UploadPlace};
 use kalam_segment::{block_on, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::LEASES;
@@ -20,7 +20,7 @@ use super::file_maintenance::{Buckets, MaintenancePass};
 use super::lease_check::LeaseCheck;
 use super::peers::Peers;
 use super::requests::Requests;
-use super::{refill, storage_admin, upload_copies, write_segments};
+use super::{erase_groups, group_jobs, refill, storage_admin, upload_copies, write_segments};
 use crate::cluster::{Call, PrepareVoters, UserRows};
 use crate::error::Error;
 
@@ -43,6 +43,8 @@ impl Call for ReadFile {
 #[derive(Serialize, Deserialize)]
 pub(super) struct CopyFiles {
     pub segments: Vec<Segment>,
+    #[serde(default)]
+    pub group: RaftGroup,
 }
 
 impl Call for CopyFiles {
@@ -63,6 +65,8 @@ pub(super) enum NodePart {
     /// Succeeds if the member has the files of all uploads, and of all segments whose name is at most `until`.
     FindFiles {
         until: SeqId,
+        #[serde(default)]
+        group: RaftGroup,
     },
     Probe {
         storage: String,
@@ -77,7 +81,7 @@ pub(super) enum NodePart {
     RequireLease {
         storage: String,
     },
-    /// Has a majority of the voters copy an uploaded file. Only the leader serves it.
+    /// Has a majority of the voters copy an uploaded file. Only the leader of its group serves it.
     ReplicateUpload {
         place: UploadPlace,
         holder: MemberId,
@@ -88,21 +92,6 @@ pub(super) enum NodePart {
     },
 }
 
-impl NodePart {
-    fn user_rows(&self) -> UserRows {
-        match self {
-            Self::ReplicateUpload { place, .. } | Self::CopyUpload { place, .. } => {
-                match &place.directory.scope {
-                    Scope::User(user) => UserRows::of(user),
-                    Scope::Shared => UserRows::None,
-                }
-            }
-            Self::RequireLease { .. } => UserRows::None,
-            _ => UserRows::All,
-        }
-    }
-}
-
 impl Call for NodePart {
     const NAME: &'static str = "cold_tier_part";
 
@@ -110,7 +99,7 @@ impl Call for NodePart {
 }
 
 /// Registers the handlers.
-pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests, leases: &LeaseCheck) {
+pub(super) fn serve(peers: &Arc<Peers>, leases: &LeaseCheck) {
     let (cluster, runtime) = (peers.cluster(), &peers.runtime);
     let store = peers.store.clone();
     cluster.serve(runtime.clone(), move |_, request: ReadFile| {
@@ -122,13 +111,13 @@ pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests, leases: &LeaseCheck
     });
     let member = Member {
         peers: Arc::clone(peers),
-        requests: requests.clone(),
+        requests: peers.requests.clone(),
         leases: leases.clone(),
     };
     let (copier, worker) = (member.clone(), member.clone());
     cluster.serve(runtime.clone(), move |caller, request: CopyFiles| {
         let member = copier.clone();
-        async move { described(member.copy_files(caller, request.segments).await) }
+        async move { described(member.copy_files(caller, request).await) }
     });
     cluster.serve(runtime.clone(), move |_, part: NodePart| {
         let member = worker.clone();
@@ -136,11 +125,13 @@ pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests, leases: &LeaseCheck
     });
     cluster.serve(runtime.clone(), move |_, request: PrepareVoters| {
         let member = member.clone();
-        async move { member.prepare_voters(request.voters).await }
+        async move { member.prepare_voters(request).await }
     });
+    group_jobs::serve(peers);
+    erase_groups::serve(peers);
 }
 
-fn described<T>(result: Result<T, Error>) -> Result<T, String> {
+pub(super) fn described<T>(result: Result<T, Error>) -> Result<T, String> {
     result.map_err(|error| error.for_administrators())
 }
 
@@ -177,16 +168,13 @@ impl Member {
     async fn copy_files(
         &self,
         leader: MemberId,
-        segments: Vec<Segment>,
+        CopyFiles { segments, group }: CopyFiles,
     ) -> Result<Vec<Option<String>>, Error> {
-        self.peers
-            .cluster()
-            .catch_up_with(UserRows::All, Duration::ZERO)
-            .await?;
+        self.peers.cluster().catch_up_in(group).await?;
         self.peers.prefer(leader);
         let results = self
             .requests
-            .run(move |worker| refill::copy_files(&mut worker.handles, &segments))
+            .run_urgently(move |handles| refill::copy_files(handles, &segments))
             .await?;
         let failure = |result: Result<bool, Error>| match result {
             Ok(true) => None,
@@ -196,16 +184,34 @@ impl Member {
         Ok(results.into_iter().map(failure).collect())
     }
 
+    async fn catch_up_for(&self, part: &NodePart) -> Result<(), Error> {
+        let cluster = self.peers.cluster();
+        match part {
+            NodePart::ReplicateUpload { place, .. } | NodePart::CopyUpload { place, .. } => {
+                let group = self.peers.group_of(place);
+                cluster.catch_up_in(group).await?;
+                // Catching up may have applied the split.
+                if self.peers.group_of(place) != group {
+                    cluster.catch_up_in(self.peers.group_of(place)).await?;
+                }
+                Ok(())
+            }
+            NodePart::FindFiles { group, .. } => cluster.catch_up_in(*group).await,
+            NodePart::RequireLease { .. } => cluster.catch_up_in(RaftGroup::MAIN).await,
+            _ => cluster
+                .catch_up_with(UserRows::All, Duration::ZERO)
+                .await
+                .map(drop),
+        }
+    }
+
     async fn do_part(&self, part: NodePart) -> Result<(), Error> {
-        self.peers
-            .cluster()
-            .catch_up_with(part.user_rows(), Duration::ZERO)
-            .await?;
+        self.catch_up_for(&part).await?;
         let requests = &self.requests;
         match part {
             NodePart::UpdateFiles => self.update_files().await,
             NodePart::VerifyFiles { storage } => self.verify_files(storage).await,
-            NodePart::FindFiles { until } => self.find_files(until).await,
+            NodePart::FindFiles { until, .. } => self.find_files(until).await,
             NodePart::RequireLease { storage } => self.leases.require(&storage).await,
             NodePart::ReplicateUpload { place, holder } => {
                 upload_copies::copy_to_majority(&self.peers, holder, place).await
@@ -235,14 +241,13 @@ impl Member {
     }
 
     async fn update_files(&self) -> Result<(), Error> {
-        let mut pass = MaintenancePass::new(Buckets::Skipped, &[Maintainer::Member]);
-        while !pass.is_done() {
-            let stepping = self.requests.run(move |worker| {
-                pass.step(&mut worker.handles)?;
-                Ok(pass)
-            });
-            pass = stepping.await?;
-        }
+        let pass = self
+            .requests
+            .run_pass(MaintenancePass::new(
+                Buckets::Skipped,
+                &[Maintainer::Member],
+            ))
+            .await?;
         self.peers.refill.lock().retry_now();
         while self
             .requests
@@ -288,15 +293,19 @@ impl Member {
 
     /// Checks that a majority of `voters` has the files of all segments that were started before they were announced.
     /// Later segments are stored on that majority before they are added.
-    async fn prepare_voters(&self, voters: BTreeSet<MemberId>) -> Result<(), String> {
+    async fn prepare_voters(
+        &self,
+        PrepareVoters { group, voters }: PrepareVoters,
+    ) -> Result<(), String> {
         // The thread is between two rounds of a job, so only a failed round or an earlier leader can have left a segment
         // pending. Its `AddSegment` may still be in the log, but then precedes the command that abandons it.
-        let finishing = self.requests.run(|worker| {
-            write_segments::abandon_all(&worker.handles)?;
+        let finishing = self.requests.run(move |worker| {
+            write_segments::abandon_all(&worker.handles, group)?;
             Ok(worker.handles.last_seqs()?.highest())
         });
         let part = NodePart::FindFiles {
             until: described(finishing.await)?,
+            group,
         };
         let (mut lacking, mut complete) = (BTreeMap::new(), 0);
         let mut responses = self.peers.ask_each(voters.clone(), &part);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use kalam_model::{MemberId, MemberState, Segment, Timestamp};
+use kalam_model::{MemberId, MemberState, RaftGroup, Segment, Timestamp, UploadPlace};
 use kalam_segment::{Replicas, file_names};
 use kalam_store::Store;
 use kalam_store::cluster_records::MEMBERS;
@@ -20,6 +20,7 @@ use tokio::time::Sleep;
 
 use super::member_calls::{CopyFiles, NodePart, ReadFile};
 use super::refill::RefillQueue;
+use super::requests::Requests;
 use super::upload_copies::UploadCopies;
 use crate::cluster::{BoxFuture, Call, Cluster, RaftRole, Target};
 use crate::error::Error;
@@ -40,6 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Peers {
     pub store: Store,
     pub runtime: Handle,
+    pub requests: Requests,
     pub refill: Mutex<RefillQueue>,
     pub upload_copies: UploadCopies,
     pub state: Arc<NodeState>,
@@ -54,6 +56,7 @@ impl Peers {
         store: &Store,
         proposer: &Arc<dyn Proposer>,
         state: &Arc<NodeState>,
+        requests: &Requests,
     ) -> Result<Option<Arc<Self>>, Error> {
         if proposer.cluster().is_none() {
             return Ok(None);
@@ -64,6 +67,7 @@ impl Peers {
         let peers = Arc::new(Self {
             store: store.clone(),
             runtime: files.runtime().ok_or_else(no_runtime)?.clone(),
+            requests: requests.clone(),
             refill: Mutex::new(RefillQueue::new()),
             upload_copies: UploadCopies::new(),
             proposer: Arc::clone(proposer),
@@ -81,6 +85,10 @@ impl Peers {
             .expect("only a cluster member has peers")
     }
 
+    pub fn group_of(&self, place: &UploadPlace) -> RaftGroup {
+        self.cluster().layout().group_of(&place.directory.scope)
+    }
+
     pub fn prefer(&self, member: MemberId) {
         self.preferred.store(member.0, Ordering::Relaxed);
     }
@@ -88,13 +96,14 @@ impl Peers {
     /// Has the voters copy files that this node has stored. Returns for each file whether a majority has synced it.
     pub async fn store_on_majority(
         &self,
+        group: RaftGroup,
         segments: Vec<Segment>,
     ) -> Vec<Result<(), kalam_segment::Error>> {
-        let (own, sets) = (self.cluster().member(), self.cluster().voter_sets());
+        let (own, sets) = (self.cluster().member(), self.cluster().voter_sets(group));
         let is_majority = |holders: &BTreeSet<MemberId>| is_majority_of_each(holders, &sets);
         let mut holders = vec![BTreeSet::from([own]); segments.len()];
         let mut causes = vec![Vec::<String>::new(); segments.len()];
-        let request = &CopyFiles { segments };
+        let request = &CopyFiles { segments, group };
         let others =
             BTreeSet::from_iter(sets.iter().flatten().copied().filter(|voter| *voter != own));
         let ask = |voter: MemberId| async move { (voter, self.ask(voter, request).await) };
@@ -126,14 +135,15 @@ impl Peers {
         results
     }
 
-    /// Has the leader work on the file `path` of a storage.
+    /// Has a group's leader work on the file `path` of a storage.
     pub async fn ask_leader(
         &self,
+        group: RaftGroup,
         part: &NodePart,
         storage: &str,
         path: &str,
     ) -> Result<(), Error> {
-        let done = self.cluster().call(Target::Leader, part).await?;
+        let done = self.cluster().call(Target::LeaderOf(group), part).await?;
         Ok(done.map_err(|cause| kalam_segment::Error::Unavailable {
             storage: storage.to_owned(),
             path: path.to_owned(),
@@ -203,9 +213,9 @@ impl Peers {
         responses
     }
 
-    /// Makes a call that may take long. It is abandoned when this node stops leading, or the member stops responding to
-    /// heartbeats. A deposed leader therefore never waits for a successor that waits for it.
-    async fn ask<T, C: Call<Response = Result<T, String>>>(
+    /// Makes a call that may take long. It is abandoned when the member stops responding, or when this node cannot tell that any
+    /// more because it has stopped leading.
+    pub async fn ask<T, C: Call<Response = Result<T, String>>>(
         &self,
         member: MemberId,
         request: &C,
@@ -214,16 +224,15 @@ impl Peers {
         let abandoned = async {
             loop {
                 self.sleep(POLL_INTERVAL).await;
-                let status = cluster.status();
-                if status.role != RaftRole::Leader {
+                if !cluster.layout().is_split() && cluster.status().role != RaftRole::Leader {
                     return Error::NotLeader.to_string();
                 }
-                let silence_ms = status
-                    .followers
-                    .get(&member)
-                    .and_then(|progress| progress.silence_ms);
+
                 if member != cluster.member()
-                    && silence_ms.map_or(started.elapsed(), Duration::from_millis) > SILENCE_MAX
+                    && cluster
+                        .silence_of(member)
+                        .unwrap_or_else(|| started.elapsed())
+                        > SILENCE_MAX
                 {
                     return "it does not respond".to_owned();
                 }
@@ -299,7 +308,14 @@ impl Replicas for Peers {
         let preferred = MemberId(self.preferred.load(Ordering::Relaxed));
         let mut members = Vec::from_iter(status.voters.iter().chain(&status.learners).copied());
         members.retain(|member| *member != own);
-        members.sort_by_key(|member| (*member != preferred, Some(*member) != status.leader));
+        let is_silent = |member: MemberId| self.cluster().silence_of(member) > Some(SILENCE_MAX);
+        members.sort_by_cached_key(|member| {
+            (
+                is_silent(*member),
+                *member != preferred,
+                Some(*member) != status.leader,
+            )
+        });
         members
     }
 

@@ -19,12 +19,20 @@ pub(super) fn expire_recorded(
     maintainer: Maintainer,
     users: &BTreeSet<UserId>,
 ) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
-    let mut locations = BTreeSet::new();
     if users.is_empty() {
-        return Ok(locations);
+        return Ok(BTreeSet::new());
     }
-    let is_purged =
-        |file: &ReplacedFile| file.user.as_ref().is_some_and(|user| users.contains(user));
+    expire_selected(handles, maintainer, |user| users.contains(user))
+}
+
+/// Works like [`expire_recorded`], for the users that a function selects.
+pub(super) fn expire_selected(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    is_selected: impl Fn(&UserId) -> bool,
+) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
+    let is_purged = |file: &ReplacedFile| file.user.as_ref().is_some_and(&is_selected);
+    let mut locations = BTreeSet::new();
     let mut changes = Vec::new();
     for file in replaced_files(handles, maintainer, is_purged)? {
         locations.extend(file.user.clone().map(|user| (user, file.place.clone())));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_model::{
-    FileRecordChange, FileTask, ReplacedFile, SeqId, SliceDirectory, Timestamp, UploadId,
+    FileRecordChange, FileTask, RaftGroup, ReplacedFile, SeqId, SliceDirectory, Timestamp, UploadId,
 };
 use kalam_segment::{block_on_all, file_names, uploaded_file};
 use kalam_store::Slice;
@@ -39,8 +39,8 @@ pub(super) fn reconcile_slices_as(
     slices: &BTreeSet<SliceName>,
 ) -> Result<BTreeMap<Slice, Error>, Error> {
     let (mut requested, mut directories) = (Vec::new(), BTreeSet::new());
+    let snapshot = handles.snapshot_for(maintainer);
     for (table, scope) in slices {
-        let snapshot = handles.store.snapshot();
         requested.extend(
             maintainer
                 .tasks()
@@ -48,6 +48,7 @@ pub(super) fn reconcile_slices_as(
         );
         directories.extend(cold_tier::directories_of(&snapshot, *table, scope)?);
     }
+    drop(snapshot);
     directories.extend(requested.iter().filter_map(directory_of).cloned());
     let directories = Vec::from_iter(directories);
     let failures = reconcile_directories(handles, maintainer, &directories)?;
@@ -99,9 +100,9 @@ fn reconcile_concurrently<'a>(
     chunk: &[&'a SliceDirectory],
 ) -> Result<Vec<(&'a SliceDirectory, Error)>, Error> {
     if maintainer == Maintainer::Leader {
-        handles.proposer.confirm_term()?;
+        handles.proposer.confirm_term(RaftGroup::MAIN)?;
     }
-    let snapshot = &handles.durable_snapshot()?;
+    let snapshot = &handles.durable_snapshot(maintainer)?;
     let (mut writing, mut failures) = (Vec::new(), Vec::new());
     for &directory in chunk {
         let owner = DIRECTORIES.get(snapshot, &directory.place)?;

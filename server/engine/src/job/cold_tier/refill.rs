@@ -200,7 +200,7 @@ pub(super) fn copy_files(
     handles: &mut ColdTierHandles,
     segments: &[Segment],
 ) -> Result<Vec<Result<bool, Error>>, Error> {
-    let (snapshot, mut copying) = (handles.durable_snapshot()?, Vec::new());
+    let (snapshot, mut copying) = (handles.durable_snapshot(Maintainer::Member)?, Vec::new());
     for segment in segments {
         let id = &segment.place.storage;
         let is_needed = cold_tier::directory_of_live(&snapshot, segment)?.is_some()

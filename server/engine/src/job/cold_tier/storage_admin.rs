@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ApplyResult, Command, FileRecordChange, FileTask, MetaCommand, Mutation, Rejection, SeqRange,
-    SliceDirectory, StorageLocation, TableWrite, Timestamp, WriteCommand,
+    ApplyResult, Command, FileRecordChange, FileTask, MetaCommand, Mutation, RaftGroup, Rejection,
+    SeqRange, SliceDirectory, StorageLocation, TableWrite, Timestamp, WriteCommand,
 };
 use kalam_segment::{Probe, block_on, file_names, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
@@ -67,7 +67,7 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 /// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
 /// files were left behind.
 pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
-    handles.proposer.confirm_term()?;
+    handles.proposer.confirm_term(RaftGroup::MAIN)?;
     check_unused(handles, id)?;
     let failure = clear(handles, id)?;
     match handles
@@ -82,7 +82,7 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
 
 /// Fails if something still refers to the storage.
 pub(super) fn check_unused(handles: &ColdTierHandles, id: &str) -> Result<(), Error> {
-    let directories = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
+    let directories = DIRECTORIES.under(&handles.store.cluster_snapshot(), &id)?;
     match find_reference(handles, id, &directories)? {
         Some(by) => Err(Error::StorageInUse {
             id: id.to_owned(),
@@ -98,7 +98,7 @@ fn find_reference(
     id: &str,
     directories: &[SliceDirectory],
 ) -> Result<Option<String>, Error> {
-    let (snapshot, catalog) = (handles.store.snapshot(), handles.state.catalog());
+    let (snapshot, catalog) = (handles.store.cluster_snapshot(), handles.state.catalog());
     if let Some(table) = catalog
         .tables()
         .find(|table| table.def.options.storage_id == id)
@@ -149,7 +149,8 @@ pub(super) fn clear_as_follower(handles: &mut ColdTierHandles, id: &str) -> Resu
 /// Removes the unused files and the lease from a storage, and deletes their records. If files had to be left, returns
 /// the reason.
 fn clear(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
-    let (maintainer, snapshot) = (handles.require_maintainer(id)?, handles.store.snapshot());
+    let maintainer = handles.require_maintainer(id)?;
+    let snapshot = handles.snapshot_for(maintainer);
     upload_tasks::step_all(handles, maintainer, |task| match task {
         FileTask::Upload(place) | FileTask::AbandonedUpload(place) => {
             place.directory.place.storage == id
@@ -213,17 +214,17 @@ pub(super) fn discard(
     storage: String,
     path: &str,
 ) -> Result<u64, Error> {
-    handles.proposer.confirm_term()?;
+    handles.proposer.confirm_term(RaftGroup::MAIN)?;
     let not_found = || Error::SegmentNotFound(path.to_owned());
     let location = StorageLocation {
         storage,
         folder: path.rsplit_once('/').ok_or_else(not_found)?.0.to_owned(),
     };
     let directory = DIRECTORIES
-        .get(&handles.store.snapshot(), &location)?
+        .get(&handles.store.cluster_snapshot(), &location)?
         .ok_or_else(not_found)?;
     let segments = cold_tier::segments(
-        &handles.store.snapshot(),
+        &handles.store.cluster_snapshot(),
         &Slice::of(&directory),
         SeqRange::ALL,
     )?;
@@ -240,7 +241,11 @@ pub(super) fn discard(
         &*handles.writable(&location.storage)?,
         segment,
     )) {
-        Ok(()) => return Err(Error::NotDamaged(path.to_owned())),
+        Ok(()) => {
+            // This removes the restored copy if the group is on other nodes.
+            reconcile::reconcile_directories(handles, Maintainer::Member, &[directory])?;
+            return Err(Error::NotDamaged(path.to_owned()));
+        }
         Err(error) if error.lost_file().is_none() => return Err(error.into()),
         Err(_) => {}
     }
@@ -269,7 +274,7 @@ fn delete_rows(
     loop {
         handles.check_open()?;
         let keys = hot_tier::keys_of_seqs(
-            &handles.store.snapshot(),
+            &handles.store.cluster_snapshot(),
             &Slice::of(directory),
             &left,
             seqs,

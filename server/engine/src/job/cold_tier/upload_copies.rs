@@ -42,6 +42,8 @@ const FETCHED_BY_CHECK_MAX: usize = 32;
 pub(super) struct UploadCopies {
     queued: Mutex<BTreeMap<UploadId, UploadPlace>>,
     has_queued: Notify,
+    /// The files that this member is receiving from users. Their groups can be on other nodes.
+    pub in_transit: Mutex<BTreeSet<UploadId>>,
     /// Two copies of one file would write to the same temporary file.
     locks: KeyedSemaphore<UploadId>,
 }
@@ -51,6 +53,7 @@ impl UploadCopies {
         Self {
             queued: Mutex::default(),
             has_queued: Notify::new(),
+            in_transit: Mutex::default(),
             locks: KeyedSemaphore::new(1),
         }
     }
@@ -132,13 +135,13 @@ pub(super) async fn copy(
     .await
 }
 
-/// Has a majority of every set of voters copy a file that `holder` has received. It runs on the leader.
+/// Has a majority of every set of voters copy a file that `holder` has received. It runs on the leader of the file's group.
 pub(super) async fn copy_to_majority(
     peers: &Peers,
     holder: MemberId,
     place: UploadPlace,
 ) -> Result<(), Error> {
-    let sets = peers.cluster().voter_sets();
+    let sets = peers.cluster().voter_sets(peers.group_of(&place));
     let (mut holders, mut causes) = (BTreeSet::from([holder]), Vec::new());
     let voters = BTreeSet::from_iter(sets.iter().flatten().copied());
     let part = NodePart::CopyUpload { place, holder };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use kalam_model::{ErrorCode, Segment, SeqId, TableNumber, Timestamp};
+use kalam_model::{ErrorCode, RaftGroup, Segment, SeqId, Timestamp};
 use kalam_segment::Probe;
 use kalam_store::cold_tier::directories;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
@@ -15,8 +15,9 @@ use serde_json::json;
 
 use super::file_maintenance::{self, Buckets, MaintenancePass};
 use super::flush_policy::FlushScheduler;
+use super::group_jobs::GroupJob;
 use super::handles::ColdTierHandles;
-use super::job_progress::{JobRequest, RunningJob, TaskKind};
+use super::job_progress::{RunningJob, TaskKind};
 use super::requests::Request;
 use super::segment_plan::{SegmentPlanner, SliceGoal};
 use super::{refill, storage_admin, upload_tasks, write_segments};
@@ -114,6 +115,7 @@ impl ColdTierWorker {
     pub fn run(mut self, requests: &Receiver<Request>) {
         while self.handles.check_open().is_ok() {
             self.follow_leadership();
+            self.handles.serve_urgent_requests();
             if self.not_before.upkeep <= Instant::now()
                 && let Err(error) = catch_panic(|| self.run_upkeep())
             {
@@ -133,19 +135,23 @@ impl ColdTierWorker {
         self.handles.release_leases();
     }
 
-    /// Starts over if the term has changed. Jobs and plans are valid only in their term, and a new leader finds its work
+    /// Starts over if a term has changed. Jobs and plans are valid only in their term, and a new leader finds its work
     /// in the database, as after a restart.
     fn follow_leadership(&mut self) {
-        if !self.handles.adopt_term() {
+        let changed = self.handles.adopt_terms();
+        if changed.is_empty() {
             return;
         }
-        for run in self.runs.drain(..) {
+        for run in self.runs.iter().filter(|run| changed.contains(&run.group)) {
             run.job.fail(&Error::NotLeader);
         }
+        self.remove_finished_jobs();
         (self.flush_scheduler, self.catalog_version) = (FlushScheduler::default(), 0);
-        self.cleaning.clear();
-        self.pass = None;
-        self.handles.leases.invalidate_all();
+        if changed.contains(&RaftGroup::MAIN) {
+            self.cleaning.clear();
+            self.pass = None;
+            self.handles.leases.invalidate_all();
+        }
         let now = Instant::now();
         (
             self.not_before.upkeep,
@@ -155,14 +161,12 @@ impl ColdTierWorker {
         self.handles.state.cold_tier_inbox.notify(Vec::new(), false);
     }
 
-    pub fn begin(&mut self, job: Job, request: JobRequest, tables: &[TableNumber]) {
-        if !self.handles.is_leader() {
+    pub fn begin(&mut self, job: Job, work: GroupJob) {
+        if !self.handles.proposer.leads(work.group) {
             return job.fail(&Error::NotLeader);
         }
-        match self.handles.last_seqs() {
-            Ok(until) => self
-                .runs
-                .push_back(RunningJob::requested(job, request, tables, until)),
+        match RunningJob::requested(&self.handles, job.clone(), work) {
+            Ok(run) => self.runs.push_back(run),
             Err(error) => job.fail(&error),
         }
     }
@@ -240,7 +244,8 @@ impl ColdTierWorker {
             return;
         };
         let round = || {
-            let may_run = file_maintenance::clear_dropped_tables(&mut self.handles)?;
+            let may_run =
+                !run.group.is_main() || file_maintenance::clear_dropped_tables(&mut self.handles)?;
             may_run
                 .then(|| write_segments::run(&mut self.handles, &mut run))
                 .transpose()
@@ -316,21 +321,19 @@ impl ColdTierWorker {
     fn each_minute(&mut self) -> Result<(), Error> {
         let has_files = self.handles.store.snapshot().may_have_segments();
         if has_files {
-            if self.handles.is_leader() {
-                write_segments::abandon_all(&self.handles)?;
-            }
+            self.handles
+                .led_groups()
+                .try_for_each(|group| write_segments::abandon_all(&self.handles, group))?;
             self.handles.renew_leases()?;
             self.next_pass = Some(Buckets::Included);
         }
         let now = Instant::now();
         self.not_before.minute = now + MINUTE;
         if self.not_before.hour <= now {
-            self.handles.hour_old_seqs =
-                std::mem::replace(&mut self.seqs_at_last_hour, self.handles.last_seqs()?);
             self.not_before.hour = now + HOUR;
             self.flush_scheduler.clear_estimates();
             self.damaged.clear();
-            if has_files && self.handles.is_leader() && self.cleaning.is_empty() {
+            if has_files && self.handles.led_groups().len() > 0 && self.cleaning.is_empty() {
                 let catalog = self.handles.state.catalog();
                 self.cleaning.extend(
                     catalog
@@ -338,6 +341,8 @@ impl ColdTierWorker {
                         .map(|table| SliceLister::new(table.def.number, SlicesWith::DeadRows)),
                 );
             }
+            let last_seqs = LastSeqs::read(&self.handles.store.cluster_snapshot())?;
+            self.handles.hour_old_seqs = std::mem::replace(&mut self.seqs_at_last_hour, last_seqs);
         }
         Ok(())
     }
@@ -351,7 +356,7 @@ impl ColdTierWorker {
         if updates.has_file_work {
             self.next_pass.get_or_insert(Buckets::Skipped);
         }
-        if !self.handles.is_leader() {
+        if self.handles.led_groups().len() == 0 {
             return;
         }
         if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
@@ -364,6 +369,7 @@ impl ColdTierWorker {
         updates
             .added_hot_rows
             .into_iter()
+            .filter(|((_, scope), _)| self.handles.leads(scope))
             .for_each(|(slice, rows)| self.flush_scheduler.record_growth(slice, rows));
     }
 
@@ -399,10 +405,12 @@ impl ColdTierWorker {
             else {
                 break;
             };
+            let group = self.handles.layout.group_of(&slice.1);
             let is_in_progress = self.runs.iter().any(|run| {
-                run.accepts_due_slices(JobKind::Flush, slice.0) && run.has_due(&slice.1)
+                run.accepts_due_slices(JobKind::Flush, group, slice.0) && run.has_due(&slice.1)
             });
             if !is_in_progress
+                && self.handles.leads(&slice.1)
                 && let Some(until) =
                     self.flush_scheduler
                         .flush_limit(&self.handles.store.snapshot(), &slice, now)?
@@ -415,7 +423,7 @@ impl ColdTierWorker {
 
     /// Schedules a rewrite of the slice's segments that have too many dead rows, or have kept them too long.
     fn clean(&mut self, slice: SliceName) -> Result<(), Error> {
-        if !self.handles.is_leader() {
+        if !self.handles.leads(&slice.1) {
             return Ok(());
         }
         let goal = SliceGoal::Clean {
@@ -450,10 +458,11 @@ impl ColdTierWorker {
         (table, scope): SliceName,
         goal: SliceGoal,
     ) -> Result<(), Error> {
+        let group = self.handles.layout.group_of(&scope);
         if let Some(run) = self
             .runs
             .iter_mut()
-            .find(|run| run.accepts_due_slices(kind, table))
+            .find(|run| run.accepts_due_slices(kind, group, table))
         {
             run.add_due(scope, goal);
         } else if let Some(named) = self.handles.state.catalog().table_by_number(table) {
@@ -461,7 +470,7 @@ impl ColdTierWorker {
                 kind,
                 table_job_parameters(&named.def.id, json!({"automatic": true})),
             )?;
-            let mut run = RunningJob::automatic(job, table);
+            let mut run = RunningJob::automatic(job, group, table);
             run.add_due(scope, goal);
             self.runs.push_back(run);
         }
@@ -496,7 +505,7 @@ impl ColdTierWorker {
 
     /// Writes pending manifests at shutdown. Unfinished work stays recorded in the database for the next start.
     fn write_last_manifests(&mut self) {
-        self.handles.adopt_term();
+        self.handles.adopt_terms();
         let (mut pass, deadline) = (
             MaintenancePass::new(Buckets::Included, self.handles.maintainers()),
             Instant::now() + SHUTDOWN_TIME,

@@ -13,7 +13,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Command, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory, Timestamp,
+    ApplyResult, Command, PendingSegment, RaftGroup, Segment, SeqId, SeqRange, SliceDirectory,
+    Timestamp,
 };
 use kalam_segment::{Storage, block_on, block_on_all};
 use kalam_store::cold_tier::file_records::Maintainer;
@@ -97,21 +98,22 @@ pub(super) fn run(handles: &mut ColdTierHandles, run: &mut RunningJob) -> Result
     }
     if !planned.is_empty() {
         let built = write_planned(handles, run, planned);
-        abandon_all(handles)?;
+        abandon_all(handles, run.group)?;
         built?;
     }
     finish(handles, run, reached)
 }
 
-/// Abandons every segment that was started but not added.
-pub(super) fn abandon_all(handles: &ColdTierHandles) -> Result<(), Error> {
+/// Abandons every segment of a group that was started but not added.
+pub(super) fn abandon_all(handles: &ColdTierHandles, group: RaftGroup) -> Result<(), Error> {
     let abandon = |PendingSegment {
                        folder: directory, ..
                    }| Command::AbandonSegment {
         table: directory.table,
         scope: directory.scope,
     };
-    let pending = system_records::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
+    let mut pending = system_records::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
+    pending.retain(|pending| handles.layout.group_of(&pending.folder.scope) == group);
     handles
         .proposer
         .propose_all(pending.into_iter().map(abandon).collect())
@@ -137,7 +139,7 @@ fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Resul
             let Some(plan) = planner.plan(*goal)? else {
                 return Ok(NextStep::Done);
             };
-            let storage = handles.writable(&directory.place.storage)?;
+            let storage = handles.writable_for_segments(&directory.place.storage)?;
             if plan.hot_rows > 0 {
                 // The size is known only after encoding, which is wasted work at the reserve.
                 disk_room::check(
@@ -188,7 +190,7 @@ fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Resul
 }
 
 fn write_planned(
-    handles: &ColdTierHandles,
+    handles: &mut ColdTierHandles,
     run: &mut RunningJob,
     planned: Vec<(Task, PlannedSegment)>,
 ) -> Result<(), Error> {
@@ -230,10 +232,14 @@ fn write_planned(
 
     // Encoding takes long. The next leader may have abandoned the segments and cleared their directories meanwhile.
     if has_bucket {
-        handles.proposer.confirm_term()?;
+        handles.proposer.confirm_term(run.group)?;
     }
     let mut stored = block_on_all(storing);
-    copy_to_voters(handles, stored.iter_mut().map(|(.., result)| result))?;
+    copy_to_voters(
+        handles,
+        run.group,
+        stored.iter_mut().map(|(.., result)| result),
+    )?;
 
     let (mut adding, mut commands) = (Vec::new(), Vec::new());
     for (task, plan, pending, stored) in stored {
@@ -266,10 +272,11 @@ fn write_planned(
 /// Has a majority of the voters copy the files that were stored in directories. A file that too few of them have gets an
 /// error as its result.
 fn copy_to_voters<'a>(
-    handles: &ColdTierHandles,
+    handles: &mut ColdTierHandles,
+    group: RaftGroup,
     stored: impl Iterator<Item = &'a mut Result<Option<Segment>, kalam_store::Error>>,
 ) -> Result<(), Error> {
-    let Some(peers) = &handles.peers else {
+    let Some(peers) = handles.peers.clone() else {
         return Ok(());
     };
     let (mut segments, mut results) = (Vec::new(), Vec::new());
@@ -283,11 +290,11 @@ fn copy_to_voters<'a>(
     }
     for (result, copied) in results
         .into_iter()
-        .zip(block_on(peers.store_on_majority(segments)))
+        .zip(handles.wait_for_peers(peers.store_on_majority(group, segments)))
     {
         if let Err(error) = copied {
             // The storage is not to blame if this node has been deposed.
-            handles.proposer.confirm_term()?;
+            handles.proposer.confirm_term(group)?;
             *result = Err(error.into());
         }
     }

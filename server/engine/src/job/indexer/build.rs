@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kalam_model::{
-    Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, Scope, SeqId, SeqRange, TableOptions,
-    Timestamp,
+    Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, RaftGroup, Scope, SeqId, SeqRange,
+    TableOptions, Timestamp,
 };
 use kalam_segment::Error::{Missing, Unavailable};
 use kalam_segment::{block_on, storage_lease};
@@ -51,13 +51,9 @@ impl Build {
 
 impl Worker {
     pub(super) fn start_build(&self, table: &Table, def: &IndexDef) -> Result<Build, Error> {
-        if self
-            .proposer
-            .cluster()
-            .is_some_and(|cluster| cluster.layout().is_split())
-        {
+        if self.proposer.layout().is_split() {
             // The build would miss the rows that a user group writes before it knows the index (I15).
-            self.proposer.confirm_term()?;
+            self.proposer.confirm_term(RaftGroup::MAIN)?;
         }
         let job = self.job_of(&table.def.id, def)?;
         mark_running(&job);
@@ -143,7 +139,7 @@ impl Worker {
 
     fn fill(&self, build: &mut Build, index: &IndexDef) -> Result<(), Error> {
         loop {
-            let snapshot = self.store.snapshot();
+            let snapshot = self.store.cluster_snapshot();
             if build.scopes.is_empty() {
                 let page = build.lister.next_page(&snapshot)?;
                 build.scopes = page.into_iter().map(|found| found.scope).collect();

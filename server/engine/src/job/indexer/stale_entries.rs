@@ -1,10 +1,12 @@
 //! Sweeps out the stale index entries that large writes leave behind. Until then, such entries cost space
 //! and time but do not affect results.
 
+use std::ops::ControlFlow;
+
 use kalam_model::{Command, IndexDef, Scope};
 use kalam_store::Slice;
 use kalam_store::index::IndexEntries;
-use kalam_store::system_records::{SWEEPS, Sweep};
+use kalam_store::system_records::{EmptyKey, SWEEPS, Sweep};
 use serde_json::json;
 
 use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
@@ -17,7 +19,19 @@ const SLICES_PER_SWEEP: usize = 16;
 impl Worker {
     /// Sweeps the next few slices. Returns false if there were none.
     pub(super) fn sweep_some(&self) -> Result<bool, Error> {
-        let sweeps = SWEEPS.page(&self.store.snapshot(), None, SLICES_PER_SWEEP)?;
+        let (layout, mut sweeps) = (self.proposer.layout(), Vec::new());
+        SWEEPS.visit(&self.store.snapshot(), &EmptyKey, |sweep| {
+            sweeps.extend(
+                self.proposer
+                    .leads(layout.group_of(&sweep.scope))
+                    .then_some(sweep),
+            );
+            if sweeps.len() < SLICES_PER_SWEEP {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
         let has_work = !sweeps.is_empty();
         for Sweep {
             table,

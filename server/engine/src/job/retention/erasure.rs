@@ -29,7 +29,7 @@ impl Erasure {
         &mut self,
         store: &Store,
         purged_until: Timestamp,
-        propose: impl Fn(&Command) -> Result<(), Error>,
+        propose: impl Fn(&Command) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         if self.may_be_incomplete {
             for user in erased_users::unerased(&store.snapshot())? {
@@ -44,11 +44,7 @@ impl Erasure {
             return Ok(());
         }
         let users = self.users.clone();
-        match self.run(store, purged_until, propose) {
-            // A follower waits until the leader has deleted the request records.
-            Err(Error::NotLeader) => return Ok(()),
-            result => result?,
-        }
+        self.run(store, purged_until, propose)?;
         let mut batch = store.batch();
         for user in users.difference(&self.users) {
             erased_users::mark_erased(&mut batch, user);
@@ -62,7 +58,7 @@ impl Erasure {
         &mut self,
         store: &Store,
         purged_until: Timestamp,
-        propose: impl Fn(&Command) -> Result<(), Error>,
+        propose: impl Fn(&Command) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         if self.users.is_empty() {
             return Ok(());
@@ -72,9 +68,14 @@ impl Erasure {
             None => {
                 // The search runs here, so that the writer scans only the slots that have such records.
                 let slots = idempotent_requests::slots_of_users(&store.snapshot(), &self.users)?;
+                let mut are_deleted = true;
                 for slot in slots {
                     let users = self.users.clone();
-                    propose(&Command::PurgeRequestsOfUsers { slot, users })?;
+                    are_deleted &= propose(&Command::PurgeRequestsOfUsers { slot, users })?;
+                }
+                // A follower waits until its leader has deleted the records.
+                if !are_deleted {
+                    return Ok(());
                 }
                 *self.deleted_at.insert(store.sequence())
             }

@@ -64,6 +64,7 @@ fn overview(reports: &Reports) -> ClusterOverview {
         String::new(),
         MemberId(1),
         [1, 2, 3].map(member).into(),
+        Vec::new(),
         reports,
     )
 }

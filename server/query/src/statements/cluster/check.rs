@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{MemberCommand, MemberId, RaftGroup};
+use kalam_store::raft_groups;
 
 use super::membership::propose;
 use crate::cluster::node_ids::own_id;
@@ -27,8 +28,12 @@ type Outcome = Result<Checksum, String>;
 
 /// Compares the replicas. The statement timeout does not apply, because every node reads its whole database.
 pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
-    let (nodes, outcomes) = checksums(env).await?;
-    let statuses = Vec::from_iter(outcomes.chunks(nodes.len()).flat_map(statuses));
+    let (replicas, outcomes) = checksums(env).await?;
+    let mut rest = &outcomes[..];
+    let groups = replicas
+        .chunk_by(|one, next| one.0 == next.0)
+        .filter_map(|group| rest.split_off(..group.len()));
+    let statuses = Vec::from_iter(groups.flat_map(statuses));
     let (result, message) = if statuses.contains(&"mismatch") {
         tracing::error!("CLUSTER CHECK found replicas with different data");
         ("failed", "The replicas differ")
@@ -39,10 +44,8 @@ pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error
     };
     env.audit("CLUSTER_CHECK", "cluster", result).await?;
     let mut rows = Vec::new();
-    let replicas = (0..)
-        .map(RaftGroup)
-        .flat_map(|group| nodes.iter().map(move |node| (group, node)));
-    for (((group, node), outcome), status) in replicas.zip(outcomes).zip(statuses) {
+
+    for (((group, node), outcome), status) in replicas.into_iter().zip(outcomes).zip(statuses) {
         let checksum = outcome.as_ref().ok().copied();
         rows.push(vec![
             Value::BigInt(group.0.into()),
@@ -61,8 +64,10 @@ pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error
     })
 }
 
-/// Returns the nodes, and their checksums of each group in turn.
-async fn checksums(env: &StatementEnv<'_>) -> Result<(Vec<MemberId>, Vec<Outcome>), Error> {
+/// Returns the replicas in the order of their groups, and their checksums.
+async fn checksums(
+    env: &StatementEnv<'_>,
+) -> Result<(Vec<(RaftGroup, MemberId)>, Vec<Outcome>), Error> {
     let engine = &*env.state.engine;
     let Some(cluster) = engine.cluster() else {
         let hashed = hash(engine.snapshot(), RaftGroup::MAIN).await;
@@ -70,20 +75,24 @@ async fn checksums(env: &StatementEnv<'_>) -> Result<(Vec<MemberId>, Vec<Outcome
             log_index: None,
             hash,
         });
-        return Ok((vec![own_id(engine)], vec![outcome]));
+        return Ok((vec![(RaftGroup::MAIN, own_id(engine))], vec![outcome]));
     };
-    let layout = engine.layout();
+    let placements = raft_groups::placements(&engine.snapshot())?;
     let token = getrandom::u64().map_err(Error::library)?;
     propose(env, MemberCommand::Mark { token }).await?;
-    let nodes = Vec::from_iter(replicas(cluster));
-    let mut hashing = Vec::new();
-    for group in layout.groups() {
-        for &node in &nodes {
-            hashing.push(async move { run_on(cluster, node, &HashReplica { token, group }).await });
-        }
+    let mut checked = Vec::from_iter(
+        replicas(cluster)
+            .into_iter()
+            .map(|node| (RaftGroup::MAIN, node)),
+    );
+    for placement in placements {
+        checked.extend(placement.voters.iter().map(|node| (placement.group, *node)));
     }
-    let outcomes = join_all(hashing).await;
-    Ok((nodes, outcomes))
+    let mut hashing = Vec::new();
+    for &(group, node) in &checked {
+        hashing.push(async move { run_on(cluster, node, &HashReplica { token, group }).await });
+    }
+    Ok((checked, join_all(hashing).await))
 }
 
 /// Returns the status of each replica. A checksum is correct if more than half of all checksums equal it.

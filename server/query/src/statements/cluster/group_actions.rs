@@ -1,13 +1,14 @@
-//! CLUSTER SNAPSHOT and the statements that move the leadership. Each returns one row per Raft group, which says
+//! CLUSTER SNAPSHOT and the statements that move the leadership. Each returns one row per affected Raft group, which says
 //! whether the action succeeded there.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::Cluster;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{MemberId, RaftGroup};
+use kalam_model::{MemberId, Placement, RaftGroup};
+use kalam_store::raft_groups;
 
 use super::{has_left, members, node_not_found};
 use crate::cluster::node_ids::own_id;
@@ -17,6 +18,12 @@ use crate::error::Error;
 use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 use crate::system::optional_text;
+
+/// How long REBALANCE waits for moves, which continue afterwards.
+const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// It is above the interval at which the leader plans moves, so placements that stay the same for this long are final.
+const REBALANCE_POLL_INTERVAL: Duration = Duration::from_millis(1_200);
 
 const COLUMNS: &[(&str, DataType)] = &[
     ("action", DataType::Text),
@@ -42,7 +49,14 @@ pub(super) async fn snapshot(env: &StatementEnv<'_>) -> Result<StatementResult, 
         }
     }
     let failure = (!failures.is_empty()).then(|| failures.join("; "));
-    report(env, "snapshot", "cluster", failure).await
+    let groups = env.state.engine.layout().groups();
+    report_groups(
+        env,
+        "snapshot",
+        "cluster",
+        groups.map(|group| (group, failure.clone())).collect(),
+    )
+    .await
 }
 
 pub(super) async fn transfer_leader(
@@ -76,7 +90,7 @@ pub(super) async fn trigger_election(env: &StatementEnv<'_>) -> Result<Statement
     report(env, "trigger-election", &format!("node {id}"), failure).await
 }
 
-/// One node leads all groups, so the leadership moves only if that node has left the cluster.
+/// Moves the main group's leadership if its node has left. User groups are balanced automatically, so the statement waits for that.
 pub(super) async fn rebalance(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
     let (engine, mut failure) = (&*env.state.engine, None);
     if let Some(cluster) = engine.cluster()
@@ -84,7 +98,39 @@ pub(super) async fn rebalance(env: &StatementEnv<'_>) -> Result<StatementResult,
     {
         failure = hand_over(engine, None).await?;
     }
-    report(env, "rebalance", "cluster", failure).await
+    let (deadline, mut settled) = (
+        env.deadline.min(Instant::now() + REBALANCE_WAIT_MAX),
+        Vec::new(),
+    );
+    loop {
+        let placements = raft_groups::placements(&engine.snapshot())?;
+        let obstacles = Vec::from_iter(
+            placements
+                .iter()
+                .map(|placement| (placement.group, imbalance(engine, placement))),
+        );
+        let is_balanced = obstacles.iter().all(|(_, obstacle)| obstacle.is_none());
+        if (is_balanced && placements == settled) || Instant::now() >= deadline {
+            let outcomes = [(RaftGroup::MAIN, failure)]
+                .into_iter()
+                .chain(obstacles)
+                .collect();
+            return report_groups(env, "rebalance", "cluster", outcomes).await;
+        }
+        settled = placements;
+        tokio::time::sleep(REBALANCE_POLL_INTERVAL).await;
+    }
+}
+
+/// Returns what a user group still lacks.
+fn imbalance(engine: &Engine, placement: &Placement) -> Option<String> {
+    if placement.is_moving() {
+        let nodes = Vec::from_iter(placement.target.iter().map(ToString::to_string)).join(", ");
+        return Some(format!("the group is moving to the nodes {nodes}"));
+    }
+    let leader = placement.preferred_leader?;
+    (engine.cluster()?.leader_of(placement.group) != Some(leader))
+        .then(|| format!("node {leader} leads the group once it is reachable and up to date"))
 }
 
 /// Has the leader hand over to `to`, or to any other voter. Returns the reason if the leadership did not move.
@@ -108,13 +154,24 @@ pub(super) async fn confirmed_leader(cluster: &dyn Cluster) -> Result<MemberId, 
     Ok(leader.member)
 }
 
-/// Writes the audit record of an action, and returns its result.
+/// Works like [`report_groups`], for an action on the main group.
 async fn report(
     env: &StatementEnv<'_>,
     action: &str,
     target: &str,
     failure: Option<String>,
 ) -> Result<StatementResult, Error> {
+    report_groups(env, action, target, vec![(RaftGroup::MAIN, failure)]).await
+}
+
+/// Writes the audit record of an action, and returns its result with each group's failure, if any.
+async fn report_groups(
+    env: &StatementEnv<'_>,
+    action: &str,
+    target: &str,
+    groups: Vec<(RaftGroup, Option<String>)>,
+) -> Result<StatementResult, Error> {
+    let failure = groups.iter().find_map(|(_, failure)| failure.clone());
     let audited = format!("CLUSTER_{}", action.to_uppercase().replace('-', "_"));
     let outcome = if failure.is_none() {
         "success"
@@ -122,23 +179,14 @@ async fn report(
         "failed"
     };
     let mut record = env.audit_record(&audited, target, outcome);
-    record.details.clone_from(&failure);
+    record.details = failure;
     env.state.engine.audit(record).await?;
-    // The record went through the current leader, so this node knows that leader.
-    let leader = match env.state.engine.cluster() {
-        Some(cluster) => cluster.leader().map(|leader| leader.member),
-        None => Some(own_id(&env.state.engine)),
-    };
-    let user_groups = env
-        .state
-        .engine
-        .cluster()
-        .map(Cluster::user_group_statuses)
-        .unwrap_or_default();
-    let leaders = user_groups
-        .into_iter()
-        .map(|(group, status)| (group, status.leader));
-    let row = |(group, leader): (RaftGroup, Option<MemberId>)| {
+    let row = |(group, failure): (RaftGroup, Option<String>)| {
+        // The record went through the main group's current leader, so this node knows that leader.
+        let leader = match env.state.engine.cluster() {
+            Some(cluster) => cluster.leader_of(group),
+            None => Some(own_id(&env.state.engine)),
+        };
         vec![
             Value::Text(action.to_owned()),
             Value::BigInt(group.0.into()),
@@ -150,11 +198,6 @@ async fn report(
     Ok(result::rows(
         &env.caller.user,
         result::fields(COLUMNS),
-        &Vec::from_iter(
-            [(RaftGroup::MAIN, leader)]
-                .into_iter()
-                .chain(leaders)
-                .map(row),
-        ),
+        &Vec::from_iter(groups.into_iter().map(row)),
     ))
 }

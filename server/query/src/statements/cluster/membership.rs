@@ -184,7 +184,16 @@ fn leave_progress(overview: &ClusterOverview, id: MemberId, joined: &[MemberId])
         return Progress::Done;
     };
     let voters = overview.nodes.iter().filter(|node| node.is_voter).count();
-    if !node.is_voter {
+    let groups = overview
+        .placements
+        .iter()
+        .filter(|placement| placement.replicas.contains_key(&id))
+        .count();
+    if !node.is_voter && groups > 0 {
+        Progress::Pending(format!(
+            "node {id} still has {groups} user group(s), which are moving to other nodes"
+        ))
+    } else if !node.is_voter {
         Progress::Pending(format!("the leader has not removed node {id} yet"))
     } else if voters >= FAULT_TOLERANT_VOTERS && joined.len() < FAULT_TOLERANT_VOTERS {
         Progress::Blocked(format!(

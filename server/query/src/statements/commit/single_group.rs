@@ -3,7 +3,7 @@
 //! The rule is about scopes, not groups, so that a transaction does not work for only those users whose names happen to
 //! hash to the same group.
 
-use kalam_model::{GroupLayout, Scope, Slot, TableWrite, WriteCommand};
+use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
@@ -45,8 +45,12 @@ pub(super) fn check(
 }
 
 /// Limits a command to the group of its rows. That group cannot validate the reads of other groups, so the caller's check
-/// just before is their last.
-pub(super) fn restrict(command: &mut WriteCommand, layout: GroupLayout, as_of: &LastSeqs) {
+/// just before is their last. Returns the group.
+pub(super) fn restrict(
+    command: &mut WriteCommand,
+    layout: GroupLayout,
+    as_of: &LastSeqs,
+) -> RaftGroup {
     let scope = command.writes.first().map(|write| &write.scope);
     if layout.is_split() {
         command.reads.retain(|read| Some(read.scope()) == scope);
@@ -58,4 +62,5 @@ pub(super) fn restrict(command: &mut WriteCommand, layout: GroupLayout, as_of: &
     if let Some(read) = command.reads.first() {
         command.as_of = as_of.of(read.scope());
     }
+    layout.group_of(scope.unwrap_or(&Scope::Shared))
 }

@@ -131,6 +131,9 @@ impl Client {
             .await?;
         if let ApplyResult::Written(outcome) = &result {
             report::count("acknowledged write");
+            if !self.node.serves_user() {
+                report::count("write through a node without a replica");
+            }
             let mut history = self.world.history.lock();
             history.last_seen = history.last_seen.max(outcome.last_seq);
         }
@@ -152,6 +155,9 @@ impl Client {
                 result = catch_up => result.map(drop)?,
             },
             _ => catch_up.await.map(drop)?,
+        }
+        if !self.node.serves_user() {
+            return Err(Error::Lagging);
         }
         self.node.caught_up.notify_waiters();
         report::count("linearizable read");

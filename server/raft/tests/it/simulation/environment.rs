@@ -130,6 +130,9 @@ impl Environment for SimulatedEnvironment {
         if has(RaftKey::Installing) && self.host().disk.has(RaftKey::Applied) {
             report::count("snapshot replaced a node's data");
         }
+        if has(RaftKey::Generation) && !has(RaftKey::Unerased) {
+            report::count("group moved to a node");
+        }
         // A founder that loses this commit before its fsync forms another cluster, so it is compared after the fsync.
         let forms_cluster =
             is_applied && has(RaftKey::Vote) && !self.host().disk.has(RaftKey::Applied);

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{ApplyResult, Command, GroupId, MemberCommand, MetaCommand};
+use kalam_model::{ApplyResult, Command, GroupId, MemberCommand, MetaCommand, RaftGroup};
 use kalam_store::raft_records::RaftKey;
 
 use super::runtime::{self, Status, now, sleep};
-use super::world::{Duty, HOSTS, World};
-use super::{random, report};
+use super::world::{Duty, HOSTS, Node, World};
+use super::{random, report, tables};
 
 /// A type of fault, or an action of the operator.
 #[derive(Clone, Copy)]
@@ -62,12 +62,20 @@ enum Crash {
 }
 
 impl World {
-    /// Starts a fault. Half of the faults hit the leader.
+    /// Starts a fault. Half of the faults hit the leader of the main group, or of the user's group.
     pub fn start_fault(self: &Arc<Self>, fault: Fault) {
+        let is_main = random::one_in(2);
+        let group = |node: &Node| {
+            if is_main {
+                RaftGroup::MAIN
+            } else {
+                tables::group(&node.store.snapshot())
+            }
+        };
         let leader = self
             .nodes()
             .into_iter()
-            .find(|node| node.proposer.leading_term().is_some());
+            .find(|node| node.cluster().leading_terms().contains_key(&group(node)));
         let host = match &leader {
             Some(leader) if random::one_in(2) => leader.process.host,
             _ => random::pick(&self.hosts_with(Duty::Member)).unwrap(),

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use kalam_engine::cluster::{BoxFuture, Call as _, PrepareVoters, Target, Term};
-use kalam_engine::{JobResult, PinSnapshots};
+use kalam_engine::JobResult;
+use kalam_engine::cluster::{BoxFuture, Call as _, EraseGroups, PrepareVoters, Target, Term};
 use kalam_model::{
-    ApplyResult, Command, MemberId, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory,
-    StorageLocation, versioned_msgpack,
+    ApplyResult, Command, MemberId, PendingSegment, RaftGroup, Segment, SeqId, SeqRange,
+    SliceDirectory, StorageLocation, versioned_msgpack,
 };
 
 use super::report::{self, check};
@@ -49,15 +49,24 @@ pub fn start(world: &Arc<World>, node: &Node) {
         .serve_encoded(COPY_FILES, Arc::new(store_files));
     let preparing = Arc::clone(&tier);
     let prepare_voters = move |_: MemberId, request: Vec<u8>| -> Handling {
-        let PrepareVoters { voters } = versioned_msgpack::decode(&request).unwrap();
+        let PrepareVoters { group, voters } = versioned_msgpack::decode(&request).unwrap();
         let tier = Arc::clone(&preparing);
         Box::pin(async move {
-            let response = tier.prepare_voters(&voters).await.ok_or("not prepared");
+            let response = tier
+                .prepare_voters(group, &voters)
+                .await
+                .ok_or("not prepared");
             Ok(versioned_msgpack::encode(&response))
         })
     };
     node.cluster()
         .serve_encoded(PrepareVoters::NAME, Arc::new(prepare_voters));
+    let erase = |_: MemberId, _: Vec<u8>| -> Handling {
+        report::count("replica deleted");
+        Box::pin(async { Ok(versioned_msgpack::encode(&Ok::<(), String>(()))) })
+    };
+    node.cluster()
+        .serve_encoded(EraseGroups::NAME, Arc::new(erase));
     node.process.spawn(async move {
         while tier.world.faults_end.lock().is_some() {
             sleep(random::duration(1_500)).await;
@@ -69,7 +78,7 @@ pub fn start(world: &Arc<World>, node: &Node) {
 impl ColdTier {
     async fn flush(&self) -> Option<()> {
         let _turn = self.turn.lock().await;
-        let term = self.node.proposer.leading_term()?;
+        let term = self.leading_term()?;
         let (ApplyResult::Begun(pending), snapshot) =
             self.propose(term, begin_segment(&self.node)).await?
         else {
@@ -83,7 +92,7 @@ impl ColdTier {
         );
         let voter_sets = match self.world.bug {
             Some(Bug::SegmentWithOneCopy) => vec![BTreeSet::from([self.node.cluster().member()])],
-            _ => self.node.cluster().voter_sets(),
+            _ => self.node.cluster().voter_sets(term.0),
         };
         for voters in &voter_sets {
             self.copy_to_majority(voters, vec![name]).await?;
@@ -94,10 +103,21 @@ impl ColdTier {
         Some(())
     }
 
-    async fn prepare_voters(&self, voters: &BTreeSet<MemberId>) -> Option<()> {
+    /// Returns the user's group and its term, if this node leads it.
+    fn leading_term(&self) -> Option<(RaftGroup, Term)> {
+        self.node
+            .cluster()
+            .leading_terms()
+            .remove_entry(&tables::group(&self.node.store.snapshot()))
+    }
+
+    async fn prepare_voters(&self, group: RaftGroup, voters: &BTreeSet<MemberId>) -> Option<()> {
         let _turn = self.turn.lock().await;
+        if group != tables::group(&self.node.store.snapshot()) {
+            return Some(());
+        }
         let (table, scope) = (tables::ARCHIVE, tables::scope());
-        let term = self.node.proposer.leading_term()?;
+        let term = self.leading_term()?;
         self.propose(term, Command::AbandonSegment { table, scope })
             .await?;
         let segments = tables::segments(&self.node.store.snapshot());
@@ -105,11 +125,12 @@ impl ColdTier {
         self.copy_to_majority(voters, names).await
     }
 
-    async fn propose(&self, term: Term, command: Command) -> Option<JobResult> {
-        let proposing =
-            self.node
-                .proposer
-                .propose_as_leader(term, vec![command], PinSnapshots::Yes);
+    async fn propose(
+        &self,
+        (group, term): (RaftGroup, Term),
+        command: Command,
+    ) -> Option<JobResult> {
+        let proposing = self.node.cluster().propose_in(group, term, vec![command]);
         proposing.await.ok()?.pop()
     }
 

@@ -1,9 +1,11 @@
 //! One run: the cluster forms, serves clients under faults, recovers, and is checked.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_model::RaftGroup;
 use kalam_store::replicated_keys::Parts;
 use kalam_store::{Store, StoreOptions};
 use openraft_rt::AsyncRuntime as _;
@@ -114,30 +116,60 @@ async fn simulate(world: &Arc<World>) {
     sleep(faults_end.saturating_sub(now())).await;
     tracing::info!("the faults have ended");
     if let Err(problem) = recover(world).await {
-        let to_status = |node: &Node| (node.process.host, node.cluster().status());
+        let to_status = |node: &Node| {
+            (
+                node.process.host,
+                node.cluster().status(),
+                node.cluster().user_group_statuses(),
+                node.placements(),
+            )
+        };
         let statuses = Vec::from_iter(world.nodes().iter().map(to_status));
         return report::violation(Check::Recovery, format!("{problem}: {statuses:?}"));
     }
-    let read_parts = |node: &Node| {
-        let of_group = |group| {
-            Parts::new(node.store.snapshot(), group)
-                .unwrap()
-                .map(Result::unwrap)
-        };
-        Vec::from_iter(node.cluster().layout().groups().flat_map(of_group))
-    };
+    check_databases(world);
+}
+
+/// Checks that each group is on its placed nodes and on no other, and that it has every acknowledged write.
+fn check_databases(world: &World) {
     let nodes = world.nodes();
-    let parts = Vec::from_iter(nodes.iter().map(read_parts));
-    check!(
-        EqualReplicas,
-        parts.iter().all(|other| *other == parts[0]),
-        "the databases differ at the end"
-    );
-    let voters = nodes[0].cluster().status().voters;
-    world
-        .history
-        .lock()
-        .check_database(&nodes[0].store, &voters);
+    let status = nodes[0].cluster().status();
+    let placed = nodes[0]
+        .placements()
+        .into_iter()
+        .map(|placement| (placement.group, placement.voters, BTreeSet::new()));
+    for (group, voters, learners) in
+        placed.chain([(RaftGroup::MAIN, status.voters, status.learners)])
+    {
+        let parts = |node: &Node| {
+            Vec::from_iter(
+                Parts::new(node.store.snapshot(), group)
+                    .unwrap()
+                    .map(Result::unwrap),
+            )
+        };
+        let (replicas, others): (Vec<&Node>, Vec<&Node>) = nodes
+            .iter()
+            .partition(|node| (&voters | &learners).contains(&node.cluster().member()));
+        check!(
+            EqualReplicas,
+            replicas
+                .iter()
+                .all(|node| parts(node) == parts(replicas[0])),
+            "the replicas of {group:?} differ at the end"
+        );
+        check!(
+            EqualReplicas,
+            others.iter().all(|node| parts(node).is_empty()),
+            "a node has kept keys of {group:?}"
+        );
+        if group == tables::group(&nodes[0].store.snapshot()) {
+            world
+                .history
+                .lock()
+                .check_database(&replicas[0].store, &voters);
+        }
+    }
 }
 
 async fn send_requests_under_faults(world: &Arc<World>) {
@@ -171,8 +203,8 @@ async fn send_requests_under_faults(world: &Arc<World>) {
     }
 }
 
-/// Waits until the cluster serves writes, every member serves reads, all have the same applied indexes, one leads
-/// every group, and the outboxes are empty.
+/// Waits until the cluster serves writes, every member serves reads, all replicas have the same applied indexes, every
+/// group has its preferred leader, and the outboxes are empty.
 async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
     let earlier = world.history.lock().journal.len();
     let has_written = || {
@@ -192,21 +224,30 @@ async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
         .await
         .ok_or("the members have not settled")?;
     let are_equal = || {
-        let applied = |node: &Node| {
-            let disk = &world.hosts[node.process.host].disk;
-            Vec::from_iter(
-                tables::layout()
-                    .groups()
-                    .map(|group| disk.applied(group).map(|(index, _)| index)),
+        let nodes = world.nodes();
+        let applied = |group| {
+            BTreeSet::from_iter(
+                nodes
+                    .iter()
+                    .filter_map(|node| Some(world.hosts[node.process.host].disk.applied(group)?.0)),
             )
         };
-        let nodes = world.nodes();
+        let knows_leaders = |node: &Node| {
+            node.placements().iter().all(|placement| {
+                node.cluster().leader_of(placement.group) == placement.preferred_leader
+            })
+        };
         world.is_settled()
-            && nodes.iter().all(|node| applied(node) == applied(&nodes[0]))
+            && tables::layout()
+                .groups()
+                .all(|group| applied(group).len() <= 1)
             && nodes
                 .iter()
                 .any(|node| node.proposer.leading_term().is_some())
-            && tables::has_empty_outboxes(&nodes[0].store.snapshot())
+            && nodes.iter().filter(|node| node.serves_user()).count() >= 3
+            && nodes.iter().all(|node| {
+                knows_leaders(node) && tables::has_empty_outboxes(&node.store.snapshot())
+            })
     };
     wait_until(SETTLE_WAIT_MAX, are_equal)
         .await
@@ -214,7 +255,8 @@ async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
     for node in world.nodes() {
         let client = client(world, node.clone());
         let served = node.run(|_| async move {
-            client.append_to_journal().await.is_ok() && client.read().await.is_ok()
+            client.append_to_journal().await.is_ok()
+                && (client.read().await.is_ok() || !client.node.serves_user())
         });
         if served.await != Ok(true) {
             return Err("a member has not served a request");

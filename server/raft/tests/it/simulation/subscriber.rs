@@ -49,6 +49,7 @@ async fn serve(node: Node, subscriber: Arc<Mutex<Subscriber>>) {
         .catch_up_with(UserRows::of(&tables::user()), Duration::ZERO)
         .await
         .is_err()
+        || !node.serves_user()
     {
         return;
     }
@@ -84,6 +85,9 @@ async fn serve(node: Node, subscriber: Arc<Mutex<Subscriber>>) {
             Output::Load(job) => {
                 sleep(random::latency(10)).await;
                 let loaded = job.run();
+                if !node.serves_user() {
+                    return;
+                }
                 sleep(random::latency(10)).await;
                 connection.loaded(loaded, START);
             }

@@ -6,13 +6,13 @@ use futures::FutureExt as _;
 use kalam_engine::Applier;
 use kalam_model::topic::{Author, Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
-    ColumnDef, ColumnId, Command, DataType, GroupLayout, MetaCommand, Mutation, Namespace, Row,
-    Scope, Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions,
-    TableWrite, Timestamp, UserId, Value, WriteCommand,
+    ColumnDef, ColumnId, Command, DataType, GroupLayout, MetaCommand, Mutation, Namespace,
+    RaftGroup, Row, Scope, Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
+    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_store::{
     Batch, Direction, LastSeqs, Outbox, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier,
-    key_encoding, topic,
+    key_encoding, raft_groups, topic,
 };
 
 /// 2026-01-01T00:00:00Z.
@@ -126,6 +126,11 @@ pub fn last_seq(snapshot: &Snapshot) -> SeqId {
 /// Returns the layout of a cluster that is split.
 pub fn layout() -> GroupLayout {
     GroupLayout::split_into(4).unwrap()
+}
+
+/// Returns the group that owns the user's rows.
+pub fn group(snapshot: &Snapshot) -> RaftGroup {
+    raft_groups::layout(snapshot).unwrap().group_of(&scope())
 }
 
 pub fn has_empty_outboxes(snapshot: &Snapshot) -> bool {

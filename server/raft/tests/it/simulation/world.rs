@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::{Cluster, ReplicaStatus};
+use kalam_engine::cluster::Cluster;
 use kalam_engine::live::Live;
 use kalam_engine::{Applier, Proposer};
-use kalam_model::{GroupLayout, Timestamp};
+use kalam_model::{GroupLayout, Placement, Timestamp};
 use kalam_raft::{
     ClusterOptions, Discovery, Endpoint, Environment as _, Error, InjectedBug, Secrets,
 };
-use kalam_store::Store;
+use kalam_store::{Store, raft_groups};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -47,8 +47,12 @@ pub enum Split {
 
 impl Split {
     fn random(bug: Option<Bug>) -> Self {
-        let is_required = bug == Some(Bug::InApply(InjectedBug::RelayNumbersIgnored))
-            || std::env::var_os("KALAMDB_SIMULATION_SPLIT").is_some();
+        let is_required = matches!(
+            bug,
+            Some(Bug::InApply(
+                InjectedBug::RelayNumbersIgnored | InjectedBug::MoveFinishedEarly
+            ))
+        ) || std::env::var_os("KALAMDB_SIMULATION_SPLIT").is_some();
         match random::below(if is_required { 2 } else { 4 }) {
             0 => Self::WhenFormed,
             1 => Self::UnderFaults,
@@ -122,6 +126,29 @@ impl Node {
         self.proposer.cluster().unwrap()
     }
 
+    /// Returns whether the node reads the user's rows from its own replica. Remote reads block, so they are not simulated.
+    pub fn serves_user(&self) -> bool {
+        self.store.remote_group_of(&tables::user()).is_none()
+    }
+
+    pub fn placements(&self) -> Vec<Placement> {
+        raft_groups::placements(&self.store.snapshot()).unwrap()
+    }
+
+    /// Returns whether the node runs exactly the replicas that are placed on it, each with the placed voters.
+    fn follows(&self, placement: &Placement) -> bool {
+        let status = self
+            .cluster()
+            .user_group_statuses()
+            .remove(&placement.group);
+        status.is_some() == placement.voters.contains(&self.cluster().member())
+            && status.is_none_or(|status| {
+                status.applied.is_some()
+                    && status.voters == placement.voters
+                    && status.learners.is_empty()
+            })
+    }
+
     /// Runs a request in the node's process. The receiver fails if the process exits first.
     pub fn run<T: Send + 'static, F>(&self, request: impl FnOnce(Self) -> F) -> oneshot::Receiver<T>
     where
@@ -172,20 +199,13 @@ impl World {
             let status = node.cluster().status();
             &status.voters | &status.learners == ids
                 && status.learners.len() == 1 - ids.len() % 2
-                && {
-                    let has_followed = |other: &&ReplicaStatus| {
-                        other.applied.is_some()
-                            && (&other.voters, &other.learners)
-                                == (&status.voters, &status.learners)
-                    };
-                    node.cluster()
-                        .user_group_statuses()
-                        .values()
-                        .filter(has_followed)
-                        .count()
-                        == node.cluster().layout().user_groups().len()
-                        && node.cluster().layout() == nodes[0].cluster().layout()
-                }
+                && node.placements() == nodes[0].placements()
+                && node.placements().iter().all(|placement| {
+                    !placement.is_moving()
+                        && placement.voters.len() == 3
+                        && placement.voters.is_subset(&ids)
+                        && node.follows(placement)
+                })
         };
         self.hosts_with(Duty::Leaving).is_empty()
             && self.hosts_with(Duty::Member).len() == nodes.len()

@@ -3,6 +3,7 @@
 //! Each writer inserts the numbers 1, 2, … into `events`, under ids that the server generates. Half of the writers also
 //! increment a counter in the same transaction. A write that is applied twice therefore leaves a trace.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -37,8 +38,8 @@ const RETRYABLE: [&str; 5] = [
 
 const SCHEMA: &str = "
     CREATE SHARED TABLE events (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), writer INT, number INT);
-    CREATE SHARED TABLE counters (writer INT PRIMARY KEY, total INT);
-    INSERT INTO counters VALUES (1, 0), (3, 0), (5, 0), (7, 0)";
+    CREATE SHARED TABLE counters (writer INT PRIMARY KEY, total INT)";
+const COUNTERS: &str = "INSERT INTO counters VALUES (1, 0), (3, 0), (5, 0), (7, 0)";
 
 const INSERT: &str = "INSERT INTO events (writer, number) VALUES ($1, $2) RETURNING id";
 
@@ -73,18 +74,27 @@ impl Workload {
     }
 
     pub async fn with_table_type(cluster: &TestCluster, table_type: &str) -> Self {
+        cluster[0]
+            .sql_ok(&SCHEMA.replace("SHARED", table_type))
+            .await;
+        Self::of_user(cluster, &cluster[0].session().token).await
+    }
+
+    /// Starts the clients of one user, on tables that exist. They also try the nodes that are not running yet.
+    pub async fn of_user(cluster: &TestCluster, token: &str) -> Self {
         // Many clients share each connection pool.
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         let nodes = cluster.nodes.iter().map(|node| Session {
             client: client.clone(),
-            ..node.session()
+            url: node.url(),
+            token: token.to_owned(),
         });
         let shared = Arc::new(Shared {
             nodes: nodes.collect(),
             ..Shared::default()
         });
-        cluster[0]
-            .sql_ok(&SCHEMA.replace("SHARED", table_type))
+        shared
+            .retry(&mut 0, &json!({"sql": COUNTERS, "request_id": "counters"}))
             .await;
         let mut tasks = JoinSet::new();
         for writer in 0..WRITERS {
@@ -127,7 +137,13 @@ impl Workload {
     }
 
     /// Stops the writers, and checks that every node and every subscriber has exactly the acknowledged rows.
-    pub async fn finish(mut self) {
+    pub async fn finish(self) {
+        let nodes = 0..self.shared.nodes.len();
+        self.finish_on(nodes).await;
+    }
+
+    /// Works like [`finish`](Self::finish), if only these nodes are left.
+    pub async fn finish_on(mut self, nodes: Range<usize>) {
         let shared = Arc::clone(&self.shared);
         shared.is_stopping.store(true, Ordering::Relaxed);
         eventually("the writers and readers to stop", async || {
@@ -136,7 +152,7 @@ impl Workload {
         })
         .await;
         let acknowledged = shared.acknowledged.lock().unwrap().clone();
-        for node in 0..shared.nodes.len() {
+        for node in nodes {
             check_node(&shared, node, &acknowledged).await;
         }
         eventually("the subscribers to receive every row", async || {

@@ -1,0 +1,210 @@
+//! Sends a request on one user's rows to the leader of that user's group, if this node does not serve the group.
+//!
+//! That takes one round trip. Any other request runs where it has arrived, and reads such rows remotely.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use kalam_engine::Error::OutcomeUnknown;
+use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
+use kalam_link_core::BytesEncoding;
+use kalam_link_core::http::SqlRequest;
+use kalam_model::{Caller, RaftGroup, ServerError, TableId, UserId};
+use kalam_sql::RoundedParams;
+use kalam_sql::statement::Statement;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+
+use super::{Executor, Outcome};
+use crate::error::Error;
+use crate::names::{table_lookup, visibility};
+use crate::output::result;
+use crate::prepared::statement_cache::{Prepared, Script};
+use crate::request::forwarded_call::ForwardedResponse;
+use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::statements::{dml, users};
+use crate::system;
+
+/// A request that its first node has authenticated.
+#[derive(Serialize, Deserialize)]
+struct RoutedRequest {
+    caller: Caller,
+    request: SqlRequest,
+    rounded: Option<RoundedParams>,
+    x_request_id: Option<String>,
+    client_ip: Option<IpAddr>,
+    bytes: BytesEncoding,
+}
+
+impl Call for RoutedRequest {
+    const NAME: &'static str = "run_request";
+    type Response = (ForwardedResponse, Option<ServerError>);
+}
+
+/// The place at which a request runs faster.
+#[derive(Clone, Copy)]
+pub(super) struct Route {
+    group: RaftGroup,
+    is_read_only: bool,
+}
+
+impl Executor {
+    /// Starts to accept the requests of other nodes, if this node is a cluster member.
+    pub(super) fn serve_routed(&self) {
+        let Some(cluster) = self.state.engine.cluster() else {
+            return;
+        };
+        let executor = self.clone();
+        cluster.serve(Handle::current(), move |_, routed: RoutedRequest| {
+            let executor = executor.clone();
+            async move {
+                let Outcome { results, error, .. } = Box::pin(executor.run_routed(&routed)).await;
+                (ForwardedResponse::encode(Ok(results)), error)
+            }
+        });
+    }
+
+    /// Returns `None` if the request should run here, which includes reporting that it is invalid.
+    pub(super) fn route_of(
+        &self,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+    ) -> Option<Route> {
+        let (engine, store) = (&self.state.engine, self.state.engine.store());
+        if !engine.layout().is_split()
+            || (UserRows::reachable_by(caller) != UserRows::All
+                && store.remote_group_of(&caller.user).is_none())
+        {
+            return None;
+        }
+        let (request, _) = self.expand_arrays(request).ok()?;
+        let (script, env) = self.open(caller, &request, meta).ok()?;
+        let (user, is_read_only) = only_user(&env, &script)?;
+        Some(Route {
+            group: store.remote_group_of(&user)?,
+            is_read_only,
+        })
+    }
+
+    pub(super) async fn run_elsewhere(
+        &self,
+        route: Route,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+    ) -> Outcome {
+        let routed = RoutedRequest {
+            caller: caller.clone(),
+            request: request.clone(),
+            rounded: meta.rounded.cloned(),
+            x_request_id: meta.x_request_id.map(str::to_owned),
+            client_ip: meta.client_ip,
+            bytes: meta.bytes,
+        };
+        self.send(route, &routed)
+            .await
+            .unwrap_or_else(|error| failure(&error))
+    }
+
+    async fn send(&self, route: Route, routed: &RoutedRequest) -> Result<Outcome, Error> {
+        let cluster = self.state.engine.cluster().ok_or(Error::SingleNode)?;
+        let call = || cluster.call(Target::LeaderOf(route.group), routed);
+        let (response, error) = match call().await {
+            Err(OutcomeUnknown) if route.is_read_only => call().await?,
+            response => response?,
+        };
+        let mut results = response.decode()?;
+        results
+            .iter_mut()
+            .for_each(|one| result::reserve_unsent(one, &self.state.unsent));
+        Ok(Outcome {
+            results,
+            error,
+            waits: false,
+        })
+    }
+
+    async fn run_routed(&self, routed: &RoutedRequest) -> Outcome {
+        // A plain INSERT relies on the catalog being as recent as authentication needs it.
+        if let Err(error) = self.state.engine.catch_up(PERMISSIONS_AGE_MAX).await {
+            return failure(&error.into());
+        }
+        let meta = RequestMeta {
+            x_request_id: routed.x_request_id.as_deref(),
+            client_ip: routed.client_ip,
+            rounded: routed.rounded.as_ref(),
+            bytes: routed.bytes,
+            ..RequestMeta::default()
+        };
+        self.run_request(None, &routed.caller, &routed.request, meta)
+            .await
+    }
+}
+
+fn failure(error: &Error) -> Outcome {
+    Outcome {
+        results: Vec::new(),
+        error: Some(error.to_server_error()),
+        waits: false,
+    }
+}
+
+/// Returns the user whose per-user tables the statements use, and whether they only read. Returns `None` if there are several
+/// users or none, or if a statement depends on its node.
+fn only_user(env: &StatementEnv<'_>, script: &Script) -> Option<(UserId, bool)> {
+    let (catalog, mut users, mut is_read_only) = (env.catalog(), BTreeSet::new(), true);
+    for prepared in &script.statements {
+        let (user, statement) = match &prepared.parsed.statement {
+            Statement::ExecuteAs { user, statement } => (
+                UserId::new(users::impersonated_name(env, user).ok()?)?,
+                &**statement,
+            ),
+            statement => (env.caller.user.clone(), statement),
+        };
+        let writes = dml::table_of(statement).is_some();
+        is_read_only &= !writes;
+        for id in tables_of(env, prepared, statement)? {
+            let def = catalog.table(&id).map(|table| &table.def);
+            if system::is_reserved_name(id.namespace.as_str(), &id.name)
+                || (writes && def?.options.deletes_on_disconnect)
+            {
+                return None;
+            }
+            users.extend(
+                def.is_some_and(|def| !def.has_one_scope())
+                    .then(|| user.clone()),
+            );
+        }
+    }
+    Some((
+        users.pop_first().filter(|_| users.is_empty())?,
+        is_read_only,
+    ))
+}
+
+/// Returns the relations that a query reads, or the tables that a write changes. Returns `None` for other statements.
+fn tables_of(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+) -> Option<Vec<TableId>> {
+    match statement {
+        Statement::Begin(_) | Statement::Commit | Statement::Rollback => Some(Vec::new()),
+        Statement::Select(query) => match prepared.sources(&env.catalog(), &env.namespace, query) {
+            Some(cached) => Some(cached.tables.iter().map(|def| def.id.clone()).collect()),
+            None => visibility::sources(&env.catalog(), query, &env.namespace).map(Vec::from_iter),
+        },
+        Statement::CteWrites(writes) => writes
+            .parts
+            .iter()
+            .filter_map(dml::table_of)
+            .map(|table| table_lookup::table_id(&env.namespace, table))
+            .collect(),
+        other => Some(vec![
+            prepared
+                .table_id(&env.namespace, dml::table_of(other)?)?
+                .clone(),
+        ]),
+    }
+}
