@@ -2,26 +2,40 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 /// A waker that unparks the blocked thread.
-struct Unpark(Thread);
+struct Unpark {
+    thread: Thread,
+    /// A future that blocks on a channel, as a remote read does, can consume the thread's park token.
+    is_woken: AtomicBool,
+}
 
 impl Wake for Unpark {
     fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        self.is_woken.store(true, Ordering::Release);
+        self.thread.unpark();
     }
 }
 
 /// Blocks the current thread until the future completes.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let unpark = Arc::new(Unpark {
+        thread: thread::current(),
+        is_woken: AtomicBool::new(false),
+    });
+    let waker = Waker::from(Arc::clone(&unpark));
     let mut future = pin!(future);
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
-            Poll::Pending => thread::park(),
+            Poll::Pending => {
+                while !unpark.is_woken.swap(false, Ordering::Acquire) {
+                    thread::park();
+                }
+            }
         }
     }
 }
@@ -42,4 +56,23 @@ pub async fn yield_now() {
         Poll::Pending
     });
     once.await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_wake_up_is_kept_when_another_future_parks_the_thread() {
+        let parking = async {
+            thread::park_timeout(Duration::ZERO);
+            1
+        };
+        assert_eq!(
+            block_on(futures::future::join(yield_now(), parking)),
+            ((), 1)
+        );
+    }
 }
