@@ -123,9 +123,9 @@ async fn check_without_replica(mode: Mode) {
         ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"),
     ]);
     let mut nodes = Vec::from(TestNode::start_nodes::<4>(&settings).await);
-    let sql = "CLUSTER REBALANCE; SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0";
+    let sql = "SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0";
     let id = eventually("the placement", async || {
-        nodes[0].sql(ROOT, sql).await["results"][1]["rows"][0][0].as_u64()
+        nodes[0].sql(ROOT, sql).await["results"][0]["rows"][0][0].as_u64()
     })
     .await;
     check_on(nodes.remove(id as usize - 1), mode).await;
@@ -282,7 +282,17 @@ impl AsyncDB for Session {
         {
             body["sql"] = format!("USE NAMESPACE {}; {sql}", self.namespace).into();
         }
-        let response = self.node.post_sql(&self.user, &body).await;
+        let mut response = self.node.post_sql(&self.user, &body).await;
+        // The prefix changes these errors, which precede any read.
+        if body["sql"] != sql
+            && matches!(
+                response["error"]["code"].as_str(),
+                Some("BATCH_PARSE_ERROR" | "NAMESPACE_NOT_FOUND")
+            )
+        {
+            body["sql"] = sql.into();
+            response = self.node.post_sql(&self.user, &body).await;
+        }
         if response["status"] == "success" {
             Ok(output_of(
                 response["results"]

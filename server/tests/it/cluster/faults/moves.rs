@@ -148,9 +148,12 @@ async fn kill_during_move(cluster: &mut TestCluster, message: &str) -> bool {
 /// Kills a sender and a receiver, and returns the placement once all moves have finished.
 async fn move_with_kills(
     cluster: &mut TestCluster,
-    kills: &mut usize,
+    kills: &mut [usize; 2],
 ) -> BTreeMap<u64, BTreeSet<u64>> {
-    for message in ["sending a snapshot", "installing a snapshot"] {
+    for (message, kills) in ["sending a snapshot", "installing a snapshot"]
+        .into_iter()
+        .zip(kills)
+    {
         *kills += usize::from(kill_during_move(cluster, message).await);
     }
     cluster[0].wait_until_balanced().await
@@ -164,7 +167,7 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
             &[("KALAMDB_CLUSTER_INITIAL_GROUPS", &GROUPS.to_string())],
         )
         .await,
-        0,
+        [0; 2],
     );
     cluster[0].wait_until_balanced().await;
     let witnesses = create_witnesses(&cluster[0]).await;
@@ -177,15 +180,16 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
     cluster
         .nodes
         .extend((0..3).map(|_| ClusterProcess::new(&unused_address(), &peers, &[])));
-    let mut workloads = [
-        Workload::with_table_type(&cluster, "USER").await,
-        Workload::of_user(&cluster, &witnesses[&1].token).await,
-    ];
+    Workload::create_tables(&cluster, "USER").await;
     run(
         &cluster[0],
         &["ALTER TABLE events SET TBLPROPERTIES (FLUSH_POLICY = 'rows:200')"],
     )
     .await;
+    let mut workloads = [
+        Workload::of_user(&cluster, &cluster[0].session().token).await,
+        Workload::of_user(&cluster, &witnesses[&1].token).await,
+    ];
 
     cluster.nodes[3..]
         .iter_mut()
@@ -252,6 +256,6 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
         );
     }
     cluster[0].assert_replicas_agree(3).await;
-    eprintln!("killed {kills} nodes during moves");
-    assert!(kills > 0);
+    eprintln!("killed senders and receivers: {kills:?}");
+    assert_ne!(kills, [0; 2]);
 }

@@ -74,10 +74,14 @@ impl Workload {
     }
 
     pub async fn with_table_type(cluster: &TestCluster, table_type: &str) -> Self {
+        Self::create_tables(cluster, table_type).await;
+        Self::of_user(cluster, &cluster[0].session().token).await
+    }
+
+    pub async fn create_tables(cluster: &TestCluster, table_type: &str) {
         cluster[0]
             .sql_ok(&SCHEMA.replace("SHARED", table_type))
             .await;
-        Self::of_user(cluster, &cluster[0].session().token).await
     }
 
     /// Starts the clients of one user, on tables that exist. They also try the nodes that are not running yet.
