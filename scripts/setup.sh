@@ -48,6 +48,8 @@ missing_packages() {
         # The TLS tests create their certificates with openssl, and the runbooks use curl.
         has openssl || echo openssl
         has curl || echo curl
+        # The connector tests use kcat as a Kafka client, and its mock cluster as the brokers.
+        has kcat || echo kcat
     fi
     if wants js || wants ui; then
         has node || echo nodejs

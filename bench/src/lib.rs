@@ -44,7 +44,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
 use self::scenarios::{
-    bulk_writes, cli_startup_and_size, cluster, live, reads, single_inserts, startup,
+    bulk_writes, cli_startup_and_size, cluster, connectors, live, reads, single_inserts, startup,
     stream_tables, streamed_answer, transfers,
 };
 
@@ -229,6 +229,7 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
         streamed_answer::run(plan).await?;
     }
     cluster::run(plan).await?;
+    connectors::run(plan).await?;
     cli_startup_and_size::run(plan).await
 }
 

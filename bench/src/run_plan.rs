@@ -51,7 +51,7 @@ impl RunPlan {
 
     /// Returns whether the run includes writes that are fsynced before they are acknowledged.
     pub fn is_durable(&self) -> bool {
-        self.includes_any(&["W3", "W4", "T1", "T2", "C1", "C2", "C4"])
+        self.includes_any(&["W3", "W4", "T1", "T2", "C1", "C2", "C4", "C6", "C7", "K1"])
             || self.live_writes_are_durable()
     }
 

@@ -409,6 +409,22 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "K1",
+            "a webhook sink drains the backlog of 1,000 users",
+            "≥ 0.5 × a bare HTTP client",
+        ),
+        &[Goal::at_least("rate / bare client", 0.5)],
+    ),
+    with_goals(
+        entry(
+            "K2",
+            "a Kafka sink drains a backlog, and then follows W1",
+            "≥ 99 % delivered when the writes end",
+        ),
+        &[Goal::at_least("delivered / written", 0.99)],
+    ),
+    with_goals(
+        entry(
             "I1",
             "time to first response: empty, 1,000 tables, 10,000 users",
             "≤ 25 ms; ≤ 60 ms; ≤ 3 s with a million users",

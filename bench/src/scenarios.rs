@@ -3,6 +3,7 @@
 pub mod bulk_writes;
 pub mod cli_startup_and_size;
 pub mod cluster;
+pub mod connectors;
 pub mod live;
 pub mod reads;
 pub mod single_inserts;

@@ -169,3 +169,29 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than 5 times in 30 minutes."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/cluster.md#monitor-a-cluster
+
+  - name: kalamdb-connectors
+    rules:
+      - alert: KalamDBConnectorStopped
+        expr: max by (job, connector) (kalamdb_connector_stopped) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The connector {{ $labels.connector }} has stopped after a bad record or a restore."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
+      - alert: KalamDBConnectorFailing
+        expr: max by (job, connector) (increase(kalamdb_connector_failures_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The connector {{ $labels.connector }} has kept failing for 15 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
+      - alert: KalamDBConnectorLag
+        expr: max by (job, connector) (kalamdb_connector_lag_seconds) > 900
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The connector {{ $labels.connector }} has an undelivered message that is older than 15 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use kalam_backup::Scheduler;
+use kalam_connect::Supervisor;
 use kalam_engine::{DiskMonitor, Engine, SocketMonitor};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
@@ -64,6 +65,7 @@ pub struct Node {
     key_refresh: JoinHandle<()>,
     cluster_contact: JoinHandle<()>,
     all_users_runner: JoinHandle<()>,
+    connectors: Supervisor,
 }
 
 /// The root password that was generated at the first start.
@@ -198,6 +200,7 @@ impl Node {
             engine,
             host: None,
             socket_monitor,
+            connectors: executor.start_connectors(),
             executor,
             backup_scheduler,
             file_monitors,
@@ -233,6 +236,7 @@ impl Node {
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
         let scheduler_thread = self.backup_scheduler.map(Scheduler::stop);
+        self.connectors.stop().await;
         hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
         self.server.stop().await;

@@ -3,6 +3,7 @@
 //!
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
+mod connectors;
 mod disk;
 mod engine_state;
 mod queries;

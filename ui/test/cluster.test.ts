@@ -35,7 +35,12 @@ test("shows the nodes, transfers leadership and reports failures", async () => {
   await root.confirm("Transfer leadership", `CLUSTER TRANSFER LEADER ${id}`);
   await row(target).getByText("leader", { exact: true }).waitFor();
 
+  await root.sees("Every node stores all rows.");
+  own.shell("-c", "CLUSTER SPLIT INTO 1 GROUPS");
+  await root.sees("3 of 3 running");
+
   await target.stop("SIGKILL");
+  await root.sees("2 of 3 running");
   await row(target).getByText("offline").waitFor();
   await root.sees("Degraded");
   await root.inspect("cluster");

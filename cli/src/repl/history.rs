@@ -39,7 +39,13 @@ struct SecretFilteringHistory(FileBackedHistory);
 
 /// Returns whether a line contains a keyword that introduces a password or a credential.
 fn has_secret(line: &str) -> bool {
-    let secret = ["PASSWORD", "CREDENTIALS", "OAUTH"];
+    let secret = [
+        "PASSWORD",
+        "CREDENTIALS",
+        "OAUTH",
+        "SECRET",
+        "AUTHORIZATION",
+    ];
     let mut words = pieces(line).filter(|(piece, _)| *piece == Piece::Word);
     words.any(|(_, word)| {
         secret

@@ -91,6 +91,7 @@ pub const KEYWORDS: &[&str] = &[
     "SET",
     "SHARED",
     "SHOW",
+    "SINK",
     "STATS",
     "STORAGE",
     "STORAGES",

@@ -730,36 +730,49 @@ test("a wrong password shows an error", async () => {
   await page.close();
 });
 
-test("two users keep chatting while the cluster's leader is killed", async () => {
-  // An election would fail the migrations. With this heartbeat, a leader must stall for three seconds to cause one.
-  const cluster = new TestCluster({ KALAMDB_CLUSTER_HEARTBEAT_MS: "500" });
-  onTestFinished(() => cluster.dispose());
-  await cluster.start();
-  setUp(cluster.nodes[0]);
-  const leader = await cluster.leader();
-  const urls = cluster.urlsFrom(leader);
-  const agent = spawn(
-    process.execPath,
-    [join(example, "assistant.mjs"), urls.join()],
-    { stdio: "inherit" },
-  );
-  onTestFinished(() => void agent.kill("SIGKILL"));
-  // Anna uses the leader, and Ben a follower.
-  const anna = await signIn("anna", urls.join());
-  const ben = await signIn("ben", [...urls].reverse().join());
-  const before = (await lines(anna)).length;
-  const sent = ["one", "two", "three", "four", "five", "six"];
-  for (const body of sent.slice(0, 3)) await say(anna, body);
-  await leader.stop("SIGKILL");
-  for (const body of sent.slice(3)) await say(anna, body);
-  await shows(ben, before + sent.length);
-  await say(ben, "@assistant four");
-  for (const page of [anna, ben]) {
-    await shows(page, before + sent.length + 2);
-    expect((await lines(page)).slice(before)).toEqual([
-      ...sent,
-      "@assistant four",
-      "First said by anna: “four”",
-    ]);
-  }
-});
+test.for([
+  [3, "0"],
+  [5, "4"],
+] as const)(
+  "two users keep chatting while the leader of %i nodes with %s user groups is killed",
+  async ([size, groups]) => {
+    // An election would fail the migrations. With this heartbeat, a leader must stall for three seconds to cause one.
+    const cluster = new TestCluster(
+      {
+        KALAMDB_CLUSTER_HEARTBEAT_MS: "500",
+        KALAMDB_CLUSTER_INITIAL_GROUPS: groups,
+      },
+      size,
+    );
+    onTestFinished(() => cluster.dispose());
+    await cluster.start();
+    if (groups !== "0") cluster.nodes[0].shell("-c", "CLUSTER REBALANCE");
+    setUp(cluster.nodes[0]);
+    const leader = await cluster.leader();
+    const urls = cluster.urlsFrom(leader);
+    const agent = spawn(
+      process.execPath,
+      [join(example, "assistant.mjs"), urls.join()],
+      { stdio: "inherit" },
+    );
+    onTestFinished(() => void agent.kill("SIGKILL"));
+    // Anna uses the leader, and Ben a follower.
+    const anna = await signIn("anna", urls.join());
+    const ben = await signIn("ben", [...urls].reverse().join());
+    const before = (await lines(anna)).length;
+    const sent = ["one", "two", "three", "four", "five", "six"];
+    for (const body of sent.slice(0, 3)) await say(anna, body);
+    await leader.stop("SIGKILL");
+    for (const body of sent.slice(3)) await say(anna, body);
+    await shows(ben, before + sent.length);
+    await say(ben, "@assistant four");
+    for (const page of [anna, ben]) {
+      await shows(page, before + sent.length + 2);
+      expect((await lines(page)).slice(before)).toEqual([
+        ...sent,
+        "@assistant four",
+        "First said by anna: “four”",
+      ]);
+    }
+  },
+);

@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { blocksOf, runProgram } from "../support/doc-examples.js";
 import { TestServer } from "../support/server.js";
 
-const guides = ["row-level-security", "agents"];
+const guides = ["row-level-security", "agents", "webhooks"];
 
 test.each(guides)("the guide to %s", async (name) => {
   const path = `docs/guides/${name}.md`;

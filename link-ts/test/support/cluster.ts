@@ -1,4 +1,4 @@
-// Starts a cluster of three server processes for a test file.
+// Starts a cluster of three or more server processes for a test file.
 import { TestServer, until } from "./server.js";
 
 /** Below the ports that the operating system assigns, so that a port stays free while its node restarts. */
@@ -11,26 +11,27 @@ function ownHost(): string {
   return `127.${(pid >> 16) + 1}.${(pid >> 8) & 255}.${pid & 255}`;
 }
 
-/** A cluster whose nodes have the ids 1 to 3, in the order of `nodes`. */
+/** A cluster whose nodes have the ids from 1 on, in the order of `nodes`. */
 export class TestCluster {
-  readonly nodes: [TestServer, TestServer, TestServer];
+  readonly nodes: [TestServer, TestServer, TestServer, ...TestServer[]];
 
-  constructor(settings: Record<string, string> = {}) {
+  constructor(settings: Record<string, string> = {}, size: 3 | 5 = 3) {
     const host = ownHost();
-    const first = FIRST_PORT + (process.pid % 1_000) * 6;
+    const first = FIRST_PORT + (process.pid % 1_000) * 10;
+    const indexes = [...Array(size).keys()];
     const address = (index: number) => `${host}:${first + index}`;
     const node = (index: number) =>
       new TestServer({
         KALAMDB_SERVER_HOST: host,
-        KALAMDB_SERVER_PORT: String(first + 3 + index),
+        KALAMDB_SERVER_PORT: String(first + size + index),
         KALAMDB_CLUSTER_ADDRESS: address(index),
-        KALAMDB_CLUSTER_PEERS: [0, 1, 2].map(address).join(),
+        KALAMDB_CLUSTER_PEERS: indexes.map(address).join(),
         KALAMDB_CLUSTER_SECRET: "cluster-secret-of-tests-0123456789",
         // Twice the default, so that a busy machine rarely causes an election.
         KALAMDB_CLUSTER_HEARTBEAT_MS: "200",
         ...settings,
       });
-    this.nodes = [node(0), node(1), node(2)];
+    this.nodes = [node(0), node(1), node(2), ...indexes.slice(3).map(node)];
   }
 
   /** Starts the nodes that are not running, and waits until they are ready. */

@@ -1,7 +1,11 @@
 // Extracts code blocks from the documentation and runs them.
+import * as crypto from "node:crypto";
 import { readFileSync } from "node:fs";
+import * as http from "node:http";
 import { join } from "node:path";
+import * as streamConsumers from "node:stream/consumers";
 import * as tanstackDb from "@tanstack/db";
+import * as standardWebhooks from "standardwebhooks";
 import ts from "typescript";
 import * as link from "../../dist/node.js";
 import * as collections from "../../dist/tanstack-db.js";
@@ -11,6 +15,10 @@ const modules: Record<string, unknown> = {
   "kalam-link": link,
   "kalam-link/tanstack-db": collections,
   "@tanstack/db": tanstackDb,
+  "node:crypto": crypto,
+  "node:http": http,
+  "node:stream/consumers": streamConsumers,
+  standardwebhooks: standardWebhooks,
 };
 
 const AsyncFunction = (async () => {}).constructor as new (

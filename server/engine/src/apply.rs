@@ -10,6 +10,7 @@
 mod all_users_jobs;
 mod api_key;
 mod commit_effects;
+mod connectors;
 mod constraint_dependencies;
 mod ddl;
 mod draft;
@@ -337,6 +338,7 @@ impl Applier {
             Command::AllUsers { job, command } => self.apply_all_users(batch, &job, command),
             Command::Upload(command) => self.apply_upload(batch, command),
             Command::Relay(relay) => self.receive(batch, relay),
+            Command::Connector(command) => self.apply_connector(batch, command),
         }
     }
 

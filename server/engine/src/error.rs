@@ -1,5 +1,6 @@
 //! The engine's error type, and its mapping to the error codes that clients see.
 
+use kalam_model::connector::ConnectorDef;
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
@@ -190,6 +191,11 @@ pub enum Error {
     SubjectTaken { user: String },
     #[error("a server can have at most {} API keys", ApiKey::COUNT_MAX)]
     TooManyApiKeys,
+    #[error(
+        "a server can have at most {} sinks and sources",
+        ConnectorDef::COUNT_MAX
+    )]
+    TooManyConnectors,
     #[error("the EXPIRES time is in the past")]
     ExpiryPassed,
     /// The key does not exist, was dropped or has the wrong secret. The error deliberately does not say which.
@@ -295,6 +301,7 @@ impl Error {
             | Self::RootKeepsPassword
             | Self::InvalidIdentity
             | Self::TooManyApiKeys
+            | Self::TooManyConnectors
             | Self::ExpiryPassed
             | Self::StorageInUse { .. }
             | Self::NotDamaged(_)

@@ -1,6 +1,7 @@
 //! Calls that use the leader's in-memory state of sockets and leases, which is valid for only one term.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_model::{ErrorCode, MemberId};
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::{Call, Cluster, Leader, Target};
 use crate::engine::Engine;
 use crate::error::Error;
+
+/// How long a system table waits for the leader.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The reason why the leader did not complete an operation.
 #[derive(Serialize, Deserialize)]
@@ -48,6 +52,15 @@ impl Engine {
                 }
             }
         });
+    }
+
+    /// Calls the leader on behalf of a system table. Returns `None` if it does not respond in time. Blocks.
+    pub(crate) fn ask_leader_for_status<C, T>(&self, cluster: &dyn Cluster, call: &C) -> Option<T>
+    where
+        C: Call<Response = Result<T, LeaderError>>,
+    {
+        let _timers = self.sockets.runtime.get()?.enter();
+        kalam_segment::block_on(call_leader(cluster, call, Instant::now() + STATUS_WAIT_MAX)).ok()
     }
 
     /// Discards the sockets and leases of an earlier term. Returns this node as the leader, or `None` if it does not

@@ -9,6 +9,7 @@
 //! | `disk_monitor` | Watches the free disk space, and frees space at the reserve. |
 //! | `socket_monitor` | In a cluster, releases the topic leases and deletes the presence rows of closed connections. |
 //! | `presence` | Rows that are deleted when the WebSocket connection that inserted them closes. |
+//! | `connectors` | The definitions and the status of sinks and sources. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
 //! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
 //! | `engine` | `Engine`: startup, shutdown, writes and DDL. It owns the components below. |
@@ -37,6 +38,7 @@ mod catalog;
 pub mod cluster;
 mod cluster_sockets;
 mod concurrency;
+pub mod connectors;
 mod consumers;
 mod disk_monitor;
 mod disk_reserve;

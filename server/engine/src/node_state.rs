@@ -3,6 +3,7 @@
 
 mod account_last_seen;
 mod cold_tier_inbox;
+mod connector_activity;
 mod user_cache;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 
 pub use account_last_seen::LAST_SEEN_RESOLUTION_MS;
 pub(crate) use cold_tier_inbox::SLICES_MAX;
+pub use connector_activity::{Activities, Activity};
 
 use crate::apply::Effects;
 use crate::catalog::Catalog;
@@ -45,6 +47,9 @@ pub(crate) struct NodeState {
     pub(crate) retention: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The channel that wakes the runner of EXECUTE FOR ALL USERS, and the statements that wait for it.
     pub(crate) all_users_jobs: watch::Sender<()>,
+    /// The channel that wakes the supervisor of the connectors.
+    pub(crate) connectors: watch::Sender<()>,
+    pub(crate) connector_activity: Mutex<Activities>,
     /// The newest seq of each STREAM table that has received rows since startup. It lets the retention job skip idle
     /// tables.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
@@ -68,6 +73,8 @@ impl NodeState {
             indexer: OnceLock::new(),
             retention: OnceLock::new(),
             all_users_jobs: watch::Sender::new(()),
+            connectors: watch::Sender::new(()),
+            connector_activity: Mutex::default(),
             streams: Mutex::default(),
             started_at,
         }
@@ -95,6 +102,7 @@ impl NodeState {
         self.wake_indexer();
         self.wake_retention();
         self.cold_tier_inbox.notify(Vec::new(), true);
+        self.connectors.send_replace(());
         self.all_users_jobs.send_replace(());
     }
 
@@ -139,6 +147,9 @@ impl NodeState {
         }
         if effects.has_changed_all_users_jobs {
             self.all_users_jobs.send_replace(());
+        }
+        if effects.has_changed_connectors {
+            self.connectors.send_replace(());
         }
         for user in &effects.users {
             self.users.invalidate(user);

@@ -62,6 +62,7 @@ impl SocketMonitor {
         engine.cluster()?;
         engine.sockets.runtime.get_or_init(Handle::current);
         engine.serve_topic_calls();
+        engine.serve_connector_calls();
         engine.serve_as_leader(|engine, member, report: SocketReport| async move {
             let consumers = &engine.state.consumers;
             engine.sockets.reported.record(member, report, consumers);

@@ -15,6 +15,7 @@ mod access_control;
 mod acknowledge;
 mod consume;
 mod forward;
+mod sink_consumer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub use consume::ConsumeResult;
 pub use kalam_sql::parse::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
+pub use sink_consumer::{Pacing, SinkConsumer};
 
 pub use crate::consumers::{Delivery, InFlight, LeaseStatistics, Worker};
 
@@ -138,13 +140,25 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns the status of a topic and of its consumer groups, except those of sinks.
     pub fn topic_status(&self, def: &TopicDef) -> Result<TopicStatus, Error> {
+        self.status_of_groups(def, |group| !group.is_sink())
+    }
+
+    pub(crate) fn status_of_groups(
+        &self,
+        def: &TopicDef,
+        is_included: impl Fn(&GroupName) -> bool,
+    ) -> Result<TopicStatus, Error> {
         let snapshot = self.snapshot();
         let mut status = TopicStatus::default();
         for partition in def.all_partitions() {
             let extent = topic::extent(&snapshot, partition)?;
             status.messages += extent.messages;
-            for position in consumer_progress::positions(&snapshot, partition)? {
+            for position in consumer_progress::positions(&snapshot, partition)?
+                .into_iter()
+                .filter(|position| is_included(&position.group))
+            {
                 let oldest = topic::headers(&snapshot, partition, position.next, 1)?.pop();
                 let group = status.groups.entry(position.group).or_default();
                 // A group that joined after a purge does not know which offsets ahead of it are empty, so the lag is

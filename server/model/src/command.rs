@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::all_users_job::{AllUsersCommand, JobStep};
 use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
+use crate::connector::{ConnectorCommand, SourceStep};
 use crate::constraint::ForeignKeyViolation;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
@@ -119,6 +120,8 @@ pub enum Command {
     Upload(UploadCommand),
     /// Applies records from another Raft group. Needs cluster level 7.
     Relay(Relay),
+    /// Changes a sink or a source. Needs cluster level 8.
+    Connector(ConnectorCommand),
 }
 
 impl Command {
@@ -167,6 +170,10 @@ pub struct WriteCommand {
     /// written and the result is `Done`. Needs cluster level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_step: Option<Box<JobStep>>,
+    /// Set if the write comes from a Kafka source. If the source has changed or has moved on, nothing is written and the
+    /// result is `Done`. Needs cluster level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_step: Option<Box<SourceStep>>,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -188,7 +195,11 @@ impl WriteCommand {
             const STEP_FRAME_BYTES: usize = 40;
             STEP_FRAME_BYTES + step.job.len() + step.user.as_str().len()
         });
-        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step
+        let source = self
+            .source_step
+            .as_ref()
+            .map_or(0, |_| SourceStep::ENCODED_BYTES_MAX);
+        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step + source
     }
 
     /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.
@@ -559,7 +570,7 @@ pub enum Rejection {
     NeededByPolicy { policy: String, table: TableId },
     /// The command violates a rule or limit of topics.
     Topic(TopicRejection),
-    /// A list of saved queries, API keys or unattached uploads is full.
+    /// A list of saved queries, API keys, connectors or unattached uploads is full.
     ListFull,
     /// A refresh token was used twice, or its account has changed. The token's family is now revoked.
     RefreshReused,

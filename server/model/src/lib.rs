@@ -8,6 +8,7 @@ pub mod caller;
 mod column_privileges;
 pub mod column_restriction;
 pub mod command;
+pub mod connector;
 pub mod constraint;
 pub mod index;
 pub mod member;

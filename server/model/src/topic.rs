@@ -6,6 +6,7 @@ use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
+use crate::connector::ConnectorNumber;
 use crate::object_name::TableId;
 use crate::table::TableNumber;
 use crate::timestamp::Timestamp;
@@ -176,6 +177,16 @@ impl GroupName {
         is_valid.then_some(Self(name)).ok_or(GroupNameError)
     }
 
+    /// Returns the consumer group of a sink. Its name has a control character, so no statement can refer to it.
+    pub(crate) fn of_sink(sink: ConnectorNumber) -> Self {
+        Self(format!("\u{1}sink {}", sink.0))
+    }
+
+    #[must_use]
+    pub fn is_sink(&self) -> bool {
+        self.0.starts_with(char::is_control)
+    }
+
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -333,4 +344,6 @@ pub enum TopicRejection {
         TopicDef::COMMAND_BYTES_MAX
     )]
     MessagesTooLarge,
+    #[error("sink '{sink}' has FORMAT = 'upsert', which {reason}")]
+    UnfitForUpsert { sink: String, reason: String },
 }

@@ -194,6 +194,8 @@ pub enum Error {
     Storage(kalam_engine::Error),
     #[error(transparent)]
     Backup(#[from] kalam_backup::Error),
+    #[error(transparent)]
+    Connector(#[from] kalam_connect::Error),
     #[error("job '{id}' {state}")]
     Job {
         id: String,
@@ -365,6 +367,7 @@ impl Error {
             }
             Self::Store(error) => error.code(),
             Self::Backup(error) => error.code(),
+            Self::Connector(error) => error.code(),
             Self::Forwarded(error) => error.code,
             Self::File(error) => error.code(),
             Self::UserData(error) => error.code(),

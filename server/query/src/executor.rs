@@ -2,6 +2,7 @@
 
 pub(crate) mod file_access;
 mod route_request;
+mod run_connectors;
 mod run_forwarded;
 mod run_request;
 mod slow_query_log;
@@ -46,7 +47,7 @@ use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, State
 use crate::resources::ResourceUsage;
 use crate::session::{OpenTransactions, Session};
 use crate::statements::{
-    all_users, api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query,
+    all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
     live_queries, read_barrier, routing, saved_queries, topics, user_data, users,
 };
 use crate::user_restore::UserRestores;
@@ -539,6 +540,7 @@ impl StatementEnv<'_> {
             Statement::KillSession { id } => live_queries::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
             Statement::Topic(statement) => topics::run(self, statement).await,
+            Statement::Connector(statement) => Box::pin(connectors::run(self, statement)).await,
             Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
             Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),
             Statement::UseNamespace { .. } => Err(Error::unsupported("USE inside EXECUTE AS USER")),

@@ -6,6 +6,7 @@ pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod cold_tier;
 pub(crate) mod commit;
+pub(crate) mod connectors;
 pub(crate) mod ddl;
 pub(crate) mod dml;
 pub(crate) mod forwarding;

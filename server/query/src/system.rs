@@ -6,6 +6,7 @@ pub(crate) mod api_keys;
 mod audit_log;
 pub(crate) mod cluster;
 mod columns;
+mod connectors;
 pub(crate) mod constraints;
 pub(crate) mod context;
 mod datatypes;
@@ -99,6 +100,7 @@ const TABLES: &[SystemTable] = &[
     cluster::TABLE,
     cluster::GROUPS,
     columns::TABLE,
+    connectors::TABLE,
     constraints::TABLE,
     datatypes::TABLE,
     indexes::TABLE,

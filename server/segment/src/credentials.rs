@@ -81,30 +81,37 @@ impl AccessKeys {
 }
 
 pub(crate) fn seal(secret: &[u8], def: &StorageDef, json: &str) -> Result<Vec<u8>, Error> {
-    let nonce = random::<NONCE_LEN>()?;
-    let mut sealed = json.as_bytes().to_vec();
+    encrypt(secret, &associated_data(def), json.as_bytes())
+}
+
+pub(crate) fn unseal(secret: &[u8], def: &StorageDef, sealed: &[u8]) -> Result<Credentials, Error> {
+    let json = decrypt(secret, &associated_data(def), sealed).ok_or_else(|| Error::WrongKey {
+        storage: def.id.clone(),
+    })?;
+    Credentials::parse(def.kind, &json)
+}
+
+pub(crate) fn encrypt(secret: &[u8], associated: &[u8], plain: &[u8]) -> Result<Vec<u8>, Error> {
+    let (nonce, mut sealed) = (random::<NONCE_LEN>()?, plain.to_vec());
     key(secret)
         .seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
-            associated_data(def),
+            Aad::from(associated),
             &mut sealed,
         )
         .expect("a statement is shorter than 64 GB");
     Ok([&nonce[..], &sealed].concat())
 }
 
-pub(crate) fn unseal(secret: &[u8], def: &StorageDef, sealed: &[u8]) -> Result<Credentials, Error> {
-    let wrong_key = || Error::WrongKey {
-        storage: def.id.clone(),
-    };
-    let (nonce, rest) = sealed.split_first_chunk().ok_or_else(wrong_key)?;
+pub(crate) fn decrypt(secret: &[u8], associated: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+    let (nonce, rest) = sealed.split_first_chunk()?;
     let mut rest = rest.to_vec();
-    let json = key(secret).open_in_place(
+    let plain = key(secret).open_in_place(
         Nonce::assume_unique_for_key(*nonce),
-        associated_data(def),
+        Aad::from(associated),
         &mut rest,
     );
-    Credentials::parse(def.kind, json.map_err(|_| wrong_key())?)
+    Some(plain.ok()?.to_vec())
 }
 
 pub(crate) fn random<const BYTES: usize>() -> Result<[u8; BYTES], Error> {
@@ -120,6 +127,6 @@ fn key(secret: &[u8]) -> LessSafeKey {
     LessSafeKey::new(key.expect("the hash is as long as a key"))
 }
 
-fn associated_data(def: &StorageDef) -> Aad<Vec<u8>> {
-    Aad::from(versioned_msgpack::encode(&(&def.id, &def.config.endpoint)))
+fn associated_data(def: &StorageDef) -> Vec<u8> {
+    versioned_msgpack::encode(&(&def.id, &def.config.endpoint))
 }

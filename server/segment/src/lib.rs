@@ -3,6 +3,7 @@
 //! `kalam-store` tracks which segments exist and which of their rows are live. The futures of this crate need no
 //! runtime, because requests to buckets are spawned on the runtime in [`FileOptions`].
 
+pub mod address_guard;
 mod block_on;
 mod cache;
 mod credentials;

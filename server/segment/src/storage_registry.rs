@@ -172,6 +172,17 @@ impl StorageRegistry {
         self.backend(def).map(drop)
     }
 
+    /// Encrypts a secret with the storage key. Decrypting it needs the same associated data.
+    pub fn encrypt(&self, associated: &[u8], plain: &[u8]) -> Result<Vec<u8>, Error> {
+        credentials::encrypt(&self.options.secret, associated, plain)
+    }
+
+    /// Reverses [`encrypt`](Self::encrypt). Returns `None` if the key or the associated data differs.
+    #[must_use]
+    pub fn decrypt(&self, associated: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        credentials::decrypt(&self.options.secret, associated, sealed)
+    }
+
     /// Returns the memory used by the cache.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {

@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 use kalam_model::{BucketConfig, StorageDef, StorageKind};
 use reqwest_of_object_store::Url;
 
+use crate::address_guard::is_forbidden;
 use crate::error::Error;
-use crate::storage::bucket_client::is_forbidden;
 use crate::{file_names, storage_lease};
 
 fn require(holds: bool, rule: &str) -> Result<(), Error> {

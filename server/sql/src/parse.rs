@@ -5,6 +5,7 @@ pub mod api_key;
 pub mod backup;
 pub mod cluster;
 pub mod cold_tier;
+pub mod connector;
 pub mod constraint;
 pub(crate) mod ddl;
 pub(crate) mod dml;
@@ -66,7 +67,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     parse_with(text, &[])
 }
 
-/// Like [`parse`], but substitutes `params` into statements about users, API keys, saved queries and topic messages,
+/// Like [`parse`], but substitutes `params` into statements about users, API keys, saved queries, connectors and messages,
 /// which have no expressions. Those statements must not be cached.
 pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
@@ -154,7 +155,7 @@ fn parse_piece(text: &str, params: &[Json]) -> Result<Parsed, Error> {
     })
 }
 
-/// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE.
+/// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE and in CREATE SOURCE.
 pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let is = |token: &TokenWithSpan, keyword: Keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
     let found = tokens.windows(4).any(|window| {
@@ -166,7 +167,9 @@ pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> 
             && matches!(third.token, Token::SingleQuotedString(_))
             && !is(before, Keyword::EXECUTE)
     });
-    if found {
+    if found
+        && !matches!(tokens, [first, second, ..] if is(first, Keyword::CREATE) && is(second, Keyword::SOURCE))
+    {
         return Err(Error::Replaced {
             what: "AS USER after a statement",
             hint: "use EXECUTE AS USER 'name' ( statement )",
@@ -348,6 +351,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Backup(statement))
     } else if let Some(statement) = cluster::statement(input)? {
         Some(Statement::Cluster(statement))
+    } else if let Some(statement) = connector::statement(input)? {
+        Some(Statement::Connector(Box::new(statement)))
     } else if let Some(statement) = index::statement(input)? {
         Some(Statement::Index(statement))
     } else if let Some(statement) = policy::statement(input)? {

@@ -11,6 +11,7 @@ use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
+use crate::parse::connector::ConnectorStatement;
 use crate::parse::constraint::{ConstraintChange, NewConstraint};
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
@@ -152,6 +153,8 @@ pub enum Statement {
     SavedQuery(SavedQueryStatement),
     /// Topics and their consumers.
     Topic(Box<TopicStatement>),
+    /// Sinks and sources.
+    Connector(Box<ConnectorStatement>),
 }
 
 /// A statement whose WITH clause contains writes.

@@ -27,6 +27,7 @@ const SEGMENTS_PER_PAGE: usize = 1_024;
 pub(crate) struct EngineMetrics {
     segments: ReusedText,
     topics: ReusedText,
+    connectors: ReusedText,
 }
 
 impl EngineMetrics {
@@ -39,6 +40,11 @@ impl EngineMetrics {
             write_storage_leases(&engine, &mut text);
             text.push_str(&metrics.segments.get(|| segments(&engine)));
             text.push_str(&metrics.topics.get(|| topics(&engine)));
+            text.push_str(
+                &metrics
+                    .connectors
+                    .get(|| super::connectors::render(&engine)),
+            );
             text
         });
         rendering.await.unwrap_or_else(|error| {

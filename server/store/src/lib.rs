@@ -10,6 +10,7 @@ pub mod arrow_types;
 pub mod arrow_values;
 pub mod cluster_records;
 pub mod cold_tier;
+pub mod connectors;
 mod db;
 pub mod erased_users;
 mod error;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use kalam_model::connector::ConnectorState;
 use kalam_model::{
     FileTask, GroupId, PathTemplates, Scope, Segment, SeqId, SliceDirectory, StorageLocation,
     TableDef, TableId, TableNumber, TableOptions, Timestamp, UploadPlace,
@@ -15,6 +16,7 @@ use kalam_segment::uploaded_file::UploadedFile;
 
 use crate::cluster_records::Identity;
 use crate::cold_tier::{self, directories, file_records};
+use crate::connectors::CONNECTORS;
 use crate::db::{Family, Reader, Store};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
@@ -95,6 +97,22 @@ pub fn detach(store: &Store) -> Result<Detached, Error> {
         if job.progress.finished_at.is_none() {
             all_users_jobs::cancel(&mut batch, job, Timestamp::now())?;
         }
+    }
+    // The original may still be running, as in a restore drill.
+    for def in CONNECTORS
+        .all(&batch)?
+        .iter()
+        .filter(|def| def.state == ConnectorState::Active)
+    {
+        let (reason, at) = (
+            "the database was restored from a backup".to_owned(),
+            Timestamp::now(),
+        );
+        CONNECTORS.put(
+            &mut batch,
+            &def.id,
+            &def.revised(ConnectorState::Stopped { reason, at }),
+        );
     }
     // Subscribers of the original have seen changes that the copy lacks. This makes the first start raise the resume
     // floors, so that they resync (I6).

@@ -19,9 +19,9 @@ use crate::db::reclaim::garbage::{
 };
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_FILES,
-    FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS,
-    FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState,
-    Visit,
+    FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES,
+    FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family,
+    Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -312,6 +312,11 @@ impl Batch {
 
     /// Raises the storage format to 12, so that servers with only one Raft group reject the directory.
     pub fn use_format_12(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_GROUPS)
+    }
+
+    /// Raises the storage format to 13, so that servers without connectors reject the directory.
+    pub fn use_format_13(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

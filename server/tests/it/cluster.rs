@@ -1,6 +1,6 @@
 //! Tests of clusters, with real processes unless a test says otherwise.
 
-mod cold_tier;
+pub(crate) mod cold_tier;
 mod faults;
 mod forwarding;
 mod operations;

@@ -6,6 +6,7 @@ mod auth;
 mod backup;
 mod cluster;
 mod cold_tier;
+mod connectors;
 mod constraints;
 mod crash_recovery;
 mod deletion_markers;

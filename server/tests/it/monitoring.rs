@@ -161,6 +161,11 @@ async fn exported_samples() -> Vec<String> {
     let (node, disk) = (TestNode::start().await, tempfile::tempdir().unwrap());
     work(&node).await;
     use_storage(&node, disk.path()).await;
+    let sink = format!(
+        "CREATE SINK hook FROM TOPIC news TO WEBHOOK 'https://127.0.0.1:0' WITH (SECRET = '{}')",
+        "a".repeat(32)
+    );
+    node.sql_ok("root", &sink).await;
     let mut text = scrape(&node).await;
     node.stop().await;
 

@@ -18,6 +18,7 @@ import {
   SquareTerminal,
   Table2,
   Users,
+  Webhook,
 } from "lucide-react";
 import { type ComponentType, lazy } from "react";
 import { type Role, useConnection } from "~/lib/session-context";
@@ -89,6 +90,13 @@ const SCREENS = [
     Rss,
     "service",
     () => import("~/features/topics/topics-page"),
+  ),
+  screen(
+    "/connectors",
+    "Connectors",
+    Webhook,
+    "dba",
+    () => import("~/features/connectors/connectors-page"),
   ),
   screen(
     "/users",

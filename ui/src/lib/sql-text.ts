@@ -74,3 +74,9 @@ export function executeAs(user: string, sql: string): string {
 export function tableName(namespace: string, name: string): string {
   return `${namespace === "default" ? namespace : identifier(namespace)}.${identifier(name)}`;
 }
+
+/** Quotes the parts of `namespace.name`, neither of which can contain a dot. */
+export function quotedName(qualified: string): string {
+  const [namespace = "", name = ""] = qualified.split(".");
+  return tableName(namespace, name);
+}

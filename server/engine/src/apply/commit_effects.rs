@@ -41,6 +41,7 @@ pub struct Effects {
     pub(crate) has_index_work: bool,
     /// Whether a job of EXECUTE FOR ALL USERS was started, has advanced or has finished.
     pub(crate) has_changed_all_users_jobs: bool,
+    pub(crate) has_changed_connectors: bool,
     /// The changes to the storage usage of users with a quota.
     pub(crate) usage_changes: Vec<UsageChange>,
     /// Whether rows were dropped, expired or flushed, which `usage_changes` does not report.

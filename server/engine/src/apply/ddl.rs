@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use kalam_model::connector::ConnectorKind;
 use kalam_model::{
     ApplyResult, ConstraintRule, IndexDef, Namespace, NamespaceDef, Rejection, TableDef, TableId,
     TableKind, TableNumber, Timestamp, ViewDef,
 };
+use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, system_records, widens};
 
 use super::index::store_new_index;
@@ -68,6 +70,7 @@ impl Applier {
         if self.catalog.tables_in(name).next().is_some()
             || self.catalog.views_in(name).next().is_some()
             || self.catalog.topics().of_namespace(name).next().is_some()
+            || !CONNECTORS.under(batch, name)?.is_empty()
         {
             return Err(Rejection::NamespaceNotEmpty {
                 name: name.to_string(),
@@ -162,6 +165,9 @@ impl Applier {
         system_records::TABLE_HISTORY.delete_under(batch, &number)?;
         system_records::INDEXES.delete_under(batch, &number)?;
         system_records::SERIAL_COUNTERS.delete_under(batch, &number)?;
+        self.drop_connectors(batch, |def| {
+            def.kind == ConnectorKind::KafkaSource { table: number }
+        })?;
         self.drop_sources(batch, number);
         self.change_catalog().remove_table(id);
         Ok(ApplyResult::Done)

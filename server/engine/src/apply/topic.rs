@@ -49,6 +49,7 @@ impl Applier {
         }
         partition_of(&def, 0)?;
         self.check_sources(&def)?;
+        self.check_upsert_sinks(batch, &def)?;
         batch.use_format_4()?;
         if def.sources.iter().any(|source| self.is_extended(source)) {
             batch.use_format_8()?;
@@ -120,6 +121,7 @@ impl Applier {
         stored
             .filter(|def| def.number == number)
             .ok_or_else(|| missing(id))?;
+        self.drop_connectors(batch, |def| def.topic() == Some(id))?;
         topic::TOPICS.delete(batch, id);
         self.change_catalog().topics_mut().remove(id);
         Ok(ApplyResult::Done)
@@ -296,7 +298,7 @@ fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<ApplyR
     Ok(purge_result(removed))
 }
 
-fn join(
+pub(super) fn join(
     batch: &mut Batch,
     partition: Partition,
     group: &GroupName,

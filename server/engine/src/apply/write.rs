@@ -11,6 +11,7 @@ use kalam_model::{
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
+use super::connectors::advance_source;
 use super::foreign_keys::ReferenceChecks;
 use super::index::PostingTotals;
 use super::membership_changes::MembershipChange;
@@ -44,9 +45,7 @@ impl Applier {
         {
             return replay(request, earlier);
         }
-        if let Some(step) = &command.job_step
-            && !self.begin_step(batch, step)?
-        {
+        if !self.record_progress(batch, &command)? {
             return Ok(ApplyResult::Done);
         }
         if first_stale_read(batch, |_| command.as_of, &command.reads)?.is_some() {
@@ -54,7 +53,9 @@ impl Applier {
         }
         let first = self.last_seq.next(command.time.unix_ms());
         let mut next = first;
-        let mut durable = command.request.is_some() || command.job_step.is_some();
+        let mut durable = command.request.is_some()
+            || command.job_step.is_some()
+            || command.source_step.is_some();
         let mut streams = Vec::new();
         let relayed_messages = (!self.group.is_main()).then(DeferredMessages::new);
         let mut pending = PendingEffects {
@@ -112,6 +113,19 @@ impl Applier {
             self.request_file_work(batch, task);
         }
         Ok(ApplyResult::Written(outcome))
+    }
+
+    /// Stores the progress of the job or the source that a write belongs to. Returns false if the write must not be applied.
+    fn record_progress(
+        &mut self,
+        batch: &mut Batch,
+        command: &WriteCommand,
+    ) -> Result<bool, ApplyError> {
+        match (&command.job_step, &command.source_step) {
+            (Some(step), _) => self.begin_step(batch, step),
+            (None, Some(step)) => advance_source(batch, step),
+            (None, None) => Ok(true),
+        }
     }
 
     /// Wakes the consumers of a write's messages, or sends the messages to the main group, which has the topics.

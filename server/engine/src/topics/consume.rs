@@ -234,6 +234,10 @@ impl Engine {
         partitions: Vec<u16>,
         start: StartPosition,
     ) -> Result<(), Error> {
+        // A sink joins when it is created, so this one has been dropped.
+        if group.is_sink() {
+            return Err(TopicRejection::GroupDropped.into());
+        }
         let command = TopicCommand::Join {
             group: group.clone(),
             partitions,

@@ -24,9 +24,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long an operation waits for the leader over all its attempts, in addition to the WAIT of a CONSUME.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How long `system.topics` waits for the leader's counts.
-const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_secs(3);
-
 /// The consumer from which a call comes.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Origin {
@@ -156,13 +153,7 @@ impl Engine {
         if self.adopt_socket_term().is_some() {
             return Some(self.state.consumers.in_flight());
         }
-        let _timers = self.sockets.runtime.get()?.enter();
-        let call = call_leader(
-            cluster,
-            &InFlightCall {},
-            Instant::now() + IN_FLIGHT_WAIT_MAX,
-        );
-        kalam_segment::block_on(call).ok()
+        self.ask_leader_for_status(cluster, &InFlightCall {})
     }
 
     /// Registers the handlers through which this node serves consumer groups while it leads.

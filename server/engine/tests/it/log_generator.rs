@@ -1,6 +1,7 @@
 //! Generates random logs with commands of all types. Most commands fit the state that the earlier ones have produced.
 
 mod all_users_jobs;
+mod connectors;
 mod definitions;
 mod records;
 mod rows;
@@ -9,7 +10,7 @@ mod topics;
 mod uploads;
 
 use kalam_model::{
-    ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp, UserId,
+    ApplyResult, Command, MetaCommand, Namespace, Scope, SeqId, TableDef, Timestamp, UserId,
 };
 
 use crate::support::{Fixture, Random, at, user};
@@ -56,7 +57,7 @@ impl LogGenerator {
     }
 
     pub fn next_command(&mut self) -> Command {
-        let command = match self.random.below(50) {
+        let command = match self.random.below(53) {
             0 => None,
             1 | 2 => self.alter_table(),
             3 if self.one_in(6) => self.drop_table(),
@@ -75,6 +76,7 @@ impl LogGenerator {
             24 => self.file_records(),
             25 | 26 => self.all_users_job(),
             27..=32 => self.upload(),
+            33..=35 => self.connector(),
             _ => self.write(),
         };
         command.unwrap_or_else(|| self.create_table())
@@ -107,5 +109,13 @@ impl LogGenerator {
         let tables = Vec::from_iter(catalog.tables().filter(|table| is_wanted(&table.def)));
         self.try_pick(&tables)
             .map(|table| TableDef::clone(&table.def))
+    }
+}
+
+/// Returns a directory that tables can compete for. Scopes cannot, because a split cluster rejects such templates.
+fn folder_of(scope: &Scope, number: u32) -> String {
+    match scope {
+        Scope::Shared => format!("shared/{number}"),
+        Scope::User(user) => format!("user/{user}/{number}"),
     }
 }

@@ -46,7 +46,9 @@ impl Command {
                 ..
             }
             | Self::Meta(MetaCommand::Member(MemberCommand::Mark { .. })) => true,
-            Self::Topic { .. } | Self::Meta(_) | Self::AllUsers { .. } => group.is_main(),
+            Self::Topic { .. } | Self::Meta(_) | Self::AllUsers { .. } | Self::Connector(_) => {
+                group.is_main()
+            }
         }
     }
 
@@ -126,6 +128,7 @@ impl WriteCommand {
         scopes
             .map(move |scope| layout.group_of(scope))
             .chain(request)
+            .chain(self.source_step.as_ref().map(|_| RaftGroup::MAIN))
     }
 }
 

@@ -119,7 +119,7 @@ pub(crate) async fn run(
         let sealed = attempt.write_set.seal();
         let results = unit.write_results(attempt.results, &sealed)?;
         single_group::check(env, unit, &sealed.writes, retries.rejections)?;
-        if sealed.writes.is_empty() && key.is_none() {
+        if sealed.writes.is_empty() && key.is_none() && unit.source_step().is_none() {
             return Ok(finish(results, SeqId::ZERO));
         }
         let writes_presence = env.meta.presence.is_some() && sealed.has_presence_rows();
@@ -133,6 +133,7 @@ pub(crate) async fn run(
             as_of: SeqId::ZERO,
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
+            source_step: unit.source_step(),
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
         match propose(env, command, writes_presence).await? {
@@ -140,10 +141,7 @@ pub(crate) async fn run(
             ApplyResult::Replayed { outcome, answer } => {
                 return Ok(finish(WriteResult::decode_all(&answer)?, outcome.first_seq));
             }
-            // The job has finished, or has changed this user through another attempt.
-            ApplyResult::Done if matches!(unit, CommitUnit::ForAllUsers { .. }) => {
-                return Ok(Vec::new());
-            }
+            ApplyResult::Done => return unit.ignored(),
             ApplyResult::Rejected(Rejection::Stale) => {
                 retries.old_rows = OldRows::All;
                 retries

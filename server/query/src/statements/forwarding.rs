@@ -53,7 +53,7 @@ pub(crate) async fn write(
     let own = || vec![ForwardedStatement::of(env)];
     let call = match unit {
         CommitUnit::Statement(_) => ForwardedCall::new(env, ForwardedAction::Write(key), own()),
-        CommitUnit::ForAllUsers { .. } => {
+        CommitUnit::ForAllUsers { .. } | CommitUnit::Source { .. } => {
             return Err(Error::internal("the write of a job was forwarded"));
         }
         CommitUnit::Request { steps, modes } => {

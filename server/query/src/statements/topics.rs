@@ -315,7 +315,7 @@ async fn report_messages(
     Ok(result)
 }
 
-fn existing(env: &StatementEnv<'_>, topic: &TableRef) -> Result<Arc<TopicDef>, Error> {
+pub(super) fn existing(env: &StatementEnv<'_>, topic: &TableRef) -> Result<Arc<TopicDef>, Error> {
     let id = table_lookup::table_id(&env.namespace, topic)
         .ok_or_else(|| Error::internal("the parser accepted a malformed name"))?;
     Ok(env.state.engine.topic(&id)?)

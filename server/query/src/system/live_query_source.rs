@@ -18,6 +18,7 @@ const KEYS: &[(&str, &[&str])] = &[
         "columns",
         &["namespace_id", "table_name", "version", "column_id"],
     ),
+    ("connectors", &["connector_id"]),
     (
         "constraints",
         &["namespace_id", "table_name", "constraint_name"],

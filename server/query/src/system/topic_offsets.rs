@@ -24,7 +24,10 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let (snapshot, mut rows) = (context.engine.snapshot(), Vec::new());
     for def in context.catalog.topics().all() {
         for partition in def.all_partitions() {
-            for position in consumer_progress::positions(&snapshot, partition)? {
+            for position in consumer_progress::positions(&snapshot, partition)?
+                .into_iter()
+                .filter(|position| !position.group.is_sink())
+            {
                 rows.push(vec![
                     text(def.id.to_string()),
                     text(position.group.as_str()),

@@ -1,7 +1,6 @@
 //! Builds object store clients. Endpoints come from SQL, so to prevent server-side request forgery the clients do not
 //! follow redirects or connect to cloud metadata services.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +10,8 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
-use reqwest_of_object_store::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest_of_object_store::{Client, redirect};
 
+use crate::address_guard;
 use crate::credentials::Credentials;
 
 /// A failed request is retried for this long, plus at most one backoff. That outlasts throttling and still leaves time
@@ -25,26 +23,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const RETRIES_MAX: usize = 100;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The metadata services outside the link-local ranges: Alibaba, Azure, Oracle, AWS, EKS and Google.
-const METADATA_SERVICES: [IpAddr; 6] = [
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
-];
-
-/// Returns whether the IP address is link-local or belongs to a metadata service.
-pub(crate) fn is_forbidden(address: IpAddr) -> bool {
-    let address = address.to_canonical();
-    let is_link_local = match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    is_link_local || METADATA_SERVICES.contains(&address)
-}
 
 /// Builds a client without sending a request. Without credentials, the library uses the machine's own cloud role. Such
 /// a storage cannot have a custom endpoint.
@@ -129,18 +107,15 @@ fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorag
     builder.with_bucket_name(&def.base)
 }
 
-/// An HTTP connector and DNS resolver that rejects forbidden IP addresses on every lookup. An endpoint that is itself
+/// An HTTP connector that rejects forbidden IP addresses on every lookup. An endpoint that is itself
 /// an IP address is checked when the storage is defined.
 #[derive(Debug)]
 struct GuardedConnector;
 
 impl HttpConnector for GuardedConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = Client::builder()
-            .redirect(redirect::Policy::none())
-            .dns_resolver(Arc::new(Self))
+        let client = address_guard::http_client()
             .connect_timeout(CONNECT_TIMEOUT)
-            .http1_only()
             .build();
         client
             .map(HttpClient::new)
@@ -148,17 +123,5 @@ impl HttpConnector for GuardedConnector {
                 store: "HTTP",
                 source: error.into(),
             })
-    }
-}
-
-impl Resolve for GuardedConnector {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            if addresses.iter().any(|address| is_forbidden(address.ip())) {
-                return Err("the host resolves to a link-local or metadata address".into());
-            }
-            Ok(Box::new(addresses.into_iter()) as Addrs)
-        })
     }
 }

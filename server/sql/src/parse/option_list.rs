@@ -1,6 +1,6 @@
 //! Parses option lists: `WITH (name = value, …)` for tables and topic sources, and `OPTIONS (…)` for subscriptions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -115,6 +115,23 @@ pub(crate) fn index_language(input: &mut TokenReader<'_>) -> Result<Analyzer, Er
     };
     parse_options(input, set, "CREATE INDEX")?;
     Ok(analyzer)
+}
+
+/// Parses options whose names and values the caller checks. The keyword DEFAULT becomes `None`.
+pub(crate) fn uninterpreted(
+    input: &mut TokenReader<'_>,
+) -> Result<BTreeMap<String, Option<String>>, Error> {
+    let mut options = BTreeMap::new();
+    let set = |name: &str, value: &Value| {
+        let is_default = matches!(value, Value::Word(word) if word.eq_ignore_ascii_case("DEFAULT"));
+        options.insert(
+            name.to_owned(),
+            (!is_default).then(|| value.as_str().to_owned()),
+        );
+        Ok(true)
+    };
+    parse_options(input, set, "this statement")?;
+    Ok(options)
 }
 
 /// Sets an option that can change after creation. Returns false if `name` is not such an option.

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
 
-/// Replaces each parameter with a string literal in statements about users, API keys, saved queries and topic messages.
+/// Replaces each parameter with a string literal in statements about users, API keys, saved queries, connectors and messages.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
     let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
     let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
@@ -22,6 +22,10 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
         "DROP API KEY",
         "SAVE QUERY",
         "DROP SAVED QUERY",
+        "CREATE SINK",
+        "CREATE SOURCE",
+        "ALTER SINK",
+        "ALTER SOURCE",
         "CONSUME",
         "ACK",
         "NACK",

@@ -255,7 +255,7 @@ fn consume(input: &mut TokenReader<'_>) -> Result<Consume, Error> {
     Ok(consume)
 }
 
-fn start(input: &mut TokenReader<'_>) -> Result<StartPosition, Error> {
+pub(super) fn start(input: &mut TokenReader<'_>) -> Result<StartPosition, Error> {
     if !input.eat("FROM") || input.eat("LATEST") {
         Ok(StartPosition::Latest)
     } else if input.eat("EARLIEST") {
@@ -345,7 +345,7 @@ fn partition(input: &mut TokenReader<'_>) -> Result<Option<u16>, Error> {
 }
 
 /// Parses `word n`, if that keyword comes next.
-fn clause<N: Integer>(
+pub(super) fn clause<N: Integer>(
     input: &mut TokenReader<'_>,
     word: &str,
     allowed: RangeInclusive<N>,

@@ -73,7 +73,7 @@ async fn wait_for_voters(node: &ClusterProcess, count: u64) {
 }
 
 /// Returns the contents of all files under a directory, by their relative paths.
-pub(super) fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let (path, name) = (entry.path(), PathBuf::from(entry.file_name()));

@@ -516,3 +516,25 @@ async fn i11_files_of_format_11_are_readable_and_those_of_cold_rows_are_recovere
     );
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_connectors_of_format_13_keep_their_secrets_and_positions() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| {
+            unpack(13, data);
+            assert_eq!(format_of(data).0, 13);
+        })
+        .await;
+    // This decrypts the secrets without sending a request.
+    let decrypt = "ALTER SINK hook SET (CONCURRENCY = 2)";
+    let list = "SELECT type, state, positions ->> '0' FROM system.connectors ORDER BY type";
+    assert_eq!(
+        run(&node, &[decrypt, list]).await,
+        json!([
+            ["kafka_source", "stopped", "1"],
+            ["webhook_sink", "paused", "0"]
+        ])
+    );
+    node.stop().await;
+}

@@ -114,7 +114,7 @@ impl ServerProcess {
         String::from_utf8(output.stderr).unwrap()
     }
 
-    fn kill_and_wait(&mut self) {
+    pub fn kill_and_wait(&mut self) {
         let _ = self.child.kill();
         self.child.wait().unwrap();
     }

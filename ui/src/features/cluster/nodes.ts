@@ -45,7 +45,9 @@ export function healthOf(nodes: ClusterNode[]): Health {
   const isSplit = nodes.some((node) => Number(node.total_groups) > 1);
   const down = nodes.filter((node) => node.status === "offline").length;
   const spare = Math.min(active - majority, isSplit ? 1 - down : active);
-  const failure = isSplit ? "Some or all rows can become" : "The cluster becomes";
+  const failure = isSplit
+    ? "Some or all rows can become"
+    : "The cluster becomes";
   return {
     ...(nodes.every(isActive)
       ? { name: "Healthy", tone: "good" }

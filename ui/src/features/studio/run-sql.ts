@@ -41,7 +41,7 @@ export type Run =
   | FinishedRun;
 
 /** Scripts that match `SECRET` are not saved to the history. Nor is a script so long that it would evict the rest. */
-const SECRET = /\b(password|credentials)\b/i;
+const SECRET = /\b(password|credentials|secret|authorization)\b/i;
 const HISTORY_CHARS_MAX = 100_000;
 
 async function execute(

@@ -27,7 +27,7 @@ const PAYLOADS = {
 const EFFECTS = {
   Clear:
     "This removes all messages and cannot be undone. Sources and consumer groups are kept.",
-  Drop: "This removes the topic with its messages and consumer groups, and cannot be undone.",
+  Drop: "This removes the topic with its messages, consumer groups and sinks, and cannot be undone.",
 };
 
 function integer(text: string, what: string): string {

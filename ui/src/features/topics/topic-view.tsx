@@ -8,10 +8,10 @@ import { type Closable, StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import { count, formatDateTime, plural } from "~/lib/format";
 import { useConnection } from "~/lib/session-context";
-import { quoted } from "~/lib/sql-text";
+import { quoted, quotedName } from "~/lib/sql-text";
 import { Peek, peekAtBacklog, peekFrom } from "./peek";
 import { RemoveDialog, RetentionDialog, SourceDialog } from "./topic-dialogs";
-import { type Group, quotedName, type Source, type Topic } from "./topics";
+import type { Group, Source, Topic } from "./topics";
 
 export function TopicView({
   topic,

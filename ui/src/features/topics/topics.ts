@@ -1,7 +1,7 @@
 // Loads the topics, with their sources and consumer groups.
 import type { UseQueryResult } from "@tanstack/react-query";
 import { useRows } from "~/lib/query-hooks";
-import { tableName } from "~/lib/sql-text";
+import { quotedName } from "~/lib/sql-text";
 
 /** A row of `system.topics`: one consumer group of a topic. A topic without groups has one row, with no `group_id`. */
 export type TopicRow = Record<
@@ -60,10 +60,4 @@ export function topicsOf(rows: TopicRow[]): Topic[] {
       groups: rows.filter((row): row is Group => row.group_id !== null),
     };
   });
-}
-
-/** Quotes the parts of `namespace.name`, neither of which can contain a dot. */
-export function quotedName(qualified: string): string {
-  const [namespace = "", name = ""] = qualified.split(".");
-  return tableName(namespace, name);
 }

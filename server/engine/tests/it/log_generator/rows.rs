@@ -9,7 +9,7 @@ use kalam_model::{
 use kalam_store::system_records::{INDEXES, PENDING_SEGMENTS};
 use kalam_store::{Slice, hot_tier};
 
-use super::LogGenerator;
+use super::{LogGenerator, folder_of};
 use crate::support::{at, row_key, table_write, user, write};
 
 const USERS: [&str; 2] = ["alice", "bob"];
@@ -169,11 +169,7 @@ impl LogGenerator {
             let scope = self.scope(&table);
             let place = StorageLocation {
                 storage: self.pick(&["local", "s0", "s1"]).to_owned(),
-                folder: format!(
-                    "{}/{}",
-                    table.number.0,
-                    matches!(&scope, Scope::User(name) if name.as_str() == "bob")
-                ),
+                folder: folder_of(&scope, table.number.0 / 2),
             };
             return Some(Command::BeginSegment {
                 folder: SliceDirectory {

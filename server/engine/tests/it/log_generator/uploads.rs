@@ -6,7 +6,7 @@ use kalam_model::{
 };
 use kalam_store::uploads::{self, Selection};
 
-use super::LogGenerator;
+use super::{LogGenerator, folder_of};
 use crate::support::altered;
 
 impl LogGenerator {
@@ -54,13 +54,14 @@ impl LogGenerator {
     }
 
     fn place(&mut self, table: &TableDef) -> UploadPlace {
+        let scope = self.scope(table);
         let place = StorageLocation {
             storage: self.pick(&["local", "s0"]).to_owned(),
-            folder: "t".to_owned(),
+            folder: folder_of(&scope, 0),
         };
         let directory = SliceDirectory {
             table: table.number,
-            scope: self.scope(table),
+            scope,
             place,
         };
         UploadPlace {

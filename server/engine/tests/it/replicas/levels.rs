@@ -6,6 +6,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use kalam_model::connector::ConnectorDef;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
 use kalam_model::{AllUsersJob, ApiKey, Command, GroupLayout, QueryList};
@@ -95,6 +96,7 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (TopicDef::MESSAGE_BYTES_MAX, 16 << 20),
         (TopicDef::COMMAND_BYTES_MAX, 128 << 20),
         (ApiKey::COUNT_MAX, 1_000),
+        (ConnectorDef::COUNT_MAX, 64),
         (QueryList::ENTRIES_MAX, 200),
         (QueryList::BYTES_MAX, 1 << 20),
         (AllUsersJob::UNFINISHED_MAX, 100),

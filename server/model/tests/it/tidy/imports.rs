@@ -11,7 +11,7 @@ struct AllowedImports {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [AllowedImports; 18] = [
+const TABLE: [AllowedImports; 19] = [
     AllowedImports {
         package: "kalam-link-core",
         workspace: &[],
@@ -96,6 +96,16 @@ const TABLE: [AllowedImports; 18] = [
         heavy: &[],
     },
     AllowedImports {
+        package: "kalam-connect",
+        workspace: &[
+            "kalam-model",
+            "kalam-segment",
+            "kalam-store",
+            "kalam-engine",
+        ],
+        heavy: &["kafka-protocol", "reqwest", "tokio", "futures"],
+    },
+    AllowedImports {
         package: "kalam-dialect",
         workspace: &[
             "kalam-link-core",
@@ -117,6 +127,7 @@ const TABLE: [AllowedImports; 18] = [
             "kalam-store",
             "kalam-engine",
             "kalam-backup",
+            "kalam-connect",
             "kalam-dialect",
         ],
         heavy: &["datafusion", "arrow", "tokio", "futures"],
@@ -132,6 +143,7 @@ const TABLE: [AllowedImports; 18] = [
             "kalam-engine",
             "kalam-raft",
             "kalam-backup",
+            "kalam-connect",
             "kalam-query",
         ],
         heavy: &[
@@ -165,7 +177,7 @@ const TABLE: [AllowedImports; 18] = [
 ];
 
 /// Dependencies that are slow to compile or that do I/O. A crate may use only those that its row lists.
-const HEAVY: [&str; 24] = [
+const HEAVY: [&str; 25] = [
     "arrow",
     "async-std",
     "axum",
@@ -175,6 +187,7 @@ const HEAVY: [&str; 24] = [
     "gloo",
     "hyper",
     "js-sys",
+    "kafka-protocol",
     "object_store",
     "openraft",
     "parquet",

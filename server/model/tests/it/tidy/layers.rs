@@ -8,8 +8,9 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 5] = [
+const LAYERED_CRATES: [&str; 6] = [
     "server/backup/src/",
+    "server/connect/src/",
     "server/dialect/src/",
     "server/engine/src/",
     "server/query/src/",

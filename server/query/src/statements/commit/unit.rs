@@ -1,5 +1,6 @@
 //! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
 
+use kalam_model::connector::SourceStep;
 use kalam_model::{JobStep, Read, TableDef};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
@@ -7,6 +8,7 @@ use kalam_store::LastSeqs;
 
 use crate::context::read_view::ReadView;
 use crate::error::Error;
+use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::StatementCache;
 use crate::request::idempotency::WriteResult;
 use crate::request::journal::Journal;
@@ -24,6 +26,12 @@ pub(crate) enum CommitUnit<'a> {
     ForAllUsers {
         step: &'a Step<'a>,
         job: &'a str,
+        table: &'a TableDef,
+    },
+    /// The statements for a batch of Kafka records, which are applied to `table` only if `offsets` are the source's next ones.
+    Source {
+        steps: &'a [Step<'a>],
+        offsets: &'a SourceStep,
         table: &'a TableDef,
     },
     /// BEGIN … COMMIT within one request. The client has seen no result, so a retry may change the results.
@@ -53,20 +61,23 @@ impl<'a> CommitUnit<'a> {
     pub(super) fn steps(self) -> &'a [Step<'a>] {
         match self {
             Self::Statement(step) | Self::ForAllUsers { step, .. } => std::slice::from_ref(step),
-            Self::Request { steps, .. } => steps,
+            Self::Request { steps, .. } | Self::Source { steps, .. } => steps,
             Self::Session { .. } => &[],
         }
     }
 
     pub(super) fn is_transaction(self) -> bool {
-        matches!(self, Self::Request { .. } | Self::Session { .. })
+        matches!(
+            self,
+            Self::Request { .. } | Self::Source { .. } | Self::Session { .. }
+        )
     }
 
     /// Returns whether the unit may only be forwarded from cluster level 3 on. An older leader cannot replay a journal,
     /// and would ignore the isolation level.
     pub(super) fn needs_upgraded_leader(self) -> bool {
         match self {
-            Self::Statement(_) | Self::ForAllUsers { .. } => false,
+            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Source { .. } => false,
             Self::Request { modes, .. } => modes.isolation == Some(IsolationLevel::Serializable),
             Self::Session { .. } => true,
         }
@@ -77,7 +88,7 @@ impl<'a> CommitUnit<'a> {
     pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
         match self {
             Self::Statement(_) | Self::ForAllUsers { .. } => false,
-            Self::Request { .. } => earlier_violations == 0,
+            Self::Request { .. } | Self::Source { .. } => earlier_violations == 0,
             Self::Session { .. } => true,
         }
     }
@@ -86,7 +97,10 @@ impl<'a> CommitUnit<'a> {
     pub(super) fn with_step_number(self, error: Error, index: usize) -> Error {
         match self {
             Self::Request { .. } => one_request::numbered(error, index),
-            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Session { .. } => error,
+            Self::Statement(_)
+            | Self::ForAllUsers { .. }
+            | Self::Source { .. }
+            | Self::Session { .. } => error,
         }
     }
 
@@ -100,6 +114,15 @@ impl<'a> CommitUnit<'a> {
             Self::Request { steps, modes } => {
                 let (transaction, results) =
                     Box::pin(one_request::evaluate(env, steps, modes)).await?;
+                transaction.into_attempt(env, results)
+            }
+            Self::Source { steps, .. } => {
+                let (transaction, results) = Box::pin(one_request::evaluate(
+                    env,
+                    steps,
+                    TransactionModes::default(),
+                ))
+                .await?;
                 transaction.into_attempt(env, results)
             }
             Self::Session { journal, cache } => {
@@ -121,13 +144,31 @@ impl<'a> CommitUnit<'a> {
         }))
     }
 
+    /// Returns the offsets that a source stores, even if the unit changes no row.
+    pub(super) fn source_step(self) -> Option<Box<SourceStep>> {
+        match self {
+            Self::Source { offsets, .. } => Some(Box::new(offsets.clone())),
+            _ => None,
+        }
+    }
+
+    /// Returns the outcome if `apply` has ignored the write.
+    pub(super) fn ignored(self) -> Result<Vec<StatementResult>, Error> {
+        match self {
+            // The job has finished, or has changed this user through another attempt.
+            Self::ForAllUsers { .. } => Ok(Vec::new()),
+            Self::Source { .. } => Err(Error::Conflict),
+            _ => Err(Error::internal("a write was ignored")),
+        }
+    }
+
     pub fn write_results(
         self,
         results: Vec<PendingResult>,
         sealed: &SealedWrites,
     ) -> Result<Vec<WriteResult>, Error> {
         // Each attempt resolves the table's name, which another table may have taken since the job started.
-        if let Self::ForAllUsers { table, .. } = self
+        if let Self::ForAllUsers { table, .. } | Self::Source { table, .. } = self
             && !sealed.writes.is_empty()
             && sealed
                 .writes

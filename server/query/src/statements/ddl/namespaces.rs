@@ -46,8 +46,8 @@ pub(crate) async fn alter(
     Ok(env.message(format!("Namespace '{namespace}' updated successfully")))
 }
 
-/// Drops a namespace. CASCADE first drops its topics, views and tables one at a time, so a crash can leave the
-/// namespace partly emptied.
+/// Drops a namespace. CASCADE first drops its connectors, topics, views and tables one at a time, so a crash can leave
+/// the namespace partly emptied.
 pub(crate) async fn remove(
     env: &StatementEnv<'_>,
     name: &str,
@@ -69,6 +69,11 @@ pub(crate) async fn remove(
     if cascade {
         super::policies::remove_all(env, &catalog, |table| table.id.namespace == namespace).await?;
         super::constraints::release_tables(env, |table| table.id.namespace == namespace).await?;
+        for connector in engine.connectors()? {
+            if connector.id.namespace == namespace {
+                ignore_not_found(engine.drop_connector(&connector).await)?;
+            }
+        }
         for topic in catalog.topics().of_namespace(&namespace) {
             ignore_not_found(engine.drop_topic(topic).await)?;
         }

@@ -2,6 +2,7 @@
 //!
 //! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
 
+mod connector;
 pub(super) mod sql_text;
 mod table;
 mod view;
@@ -93,6 +94,19 @@ impl Script {
         topics.sort_by(|a, b| a.id.cmp(&b.id));
         for topic in topics {
             self.add(topic_statements(catalog, topic));
+        }
+        // A copy of the schema must not send to the original's endpoints, and it lacks their secrets.
+        for connector in env
+            .state
+            .engine
+            .connectors()?
+            .iter()
+            .filter(|def| is_chosen(&def.id))
+        {
+            self.statements.extend(
+                connector::statement(catalog, connector)
+                    .map(|sql| commented_out(&escape_strings(&sql))),
+            );
         }
         Ok(())
     }

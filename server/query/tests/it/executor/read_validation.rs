@@ -169,6 +169,7 @@ impl<'a> Transaction<'a> {
             as_of,
             reads,
             job_step: None,
+            source_step: None,
         };
         match self.db.engine.write(command).await.unwrap() {
             ApplyResult::Written(outcome) => Some(outcome.first_seq),

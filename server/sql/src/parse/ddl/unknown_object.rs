@@ -50,7 +50,9 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
     ("TEMPORARY", Some(TEMPORARY_HINT)),
     (
         "TRIGGER",
-        Some("use CREATE TOPIC, and consume the table's changes in a service"),
+        Some(
+            "use CREATE TOPIC, and consume the table's changes in a service or send them to a webhook with CREATE SINK",
+        ),
     ),
     ("TYPE", Some(TYPE_HINT)),
 ];

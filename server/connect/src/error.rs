@@ -1,0 +1,95 @@
+//! The error type of this crate. No message contains a secret.
+
+use kalam_model::{ErrorCode, ServerError, UserId};
+
+/// The failure of a connector, or of a statement that defines one.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Engine(#[from] kalam_engine::Error),
+    /// The failure of a source's transaction.
+    #[error(transparent)]
+    Write(#[from] ServerError),
+    #[error("option {name} {problem}")]
+    Option { name: String, problem: String },
+    #[error("the connector's secrets were encrypted with another `storage.key`: set them again")]
+    WrongKey,
+    #[error("the owner '{0}' must be an existing account with the role service or higher")]
+    UnfitOwner(UserId),
+    #[error("cannot configure TLS: {0}")]
+    Tls(#[from] rustls::Error),
+    #[error("the request failed: {cause}")]
+    Request { cause: String },
+    #[error("the receiver returned status {0}")]
+    Status(u16),
+    #[error("Kafka broker {broker}: {cause}")]
+    Broker {
+        broker: String,
+        cause: std::io::Error,
+    },
+    #[error("Kafka topic '{topic}': {problem}")]
+    KafkaTopic { topic: String, problem: String },
+    #[error("the topic has no partition {partition}: it has {partitions}, numbered from 0")]
+    NoPartition { partition: u32, partitions: u32 },
+    #[error("the topic has several partitions, so an offset needs a PARTITION clause")]
+    AmbiguousOffset,
+    /// A source cannot get past this offset, however often it retries.
+    #[error("partition {partition}, offset {offset}: {reason}")]
+    Unreadable {
+        partition: u32,
+        offset: u64,
+        reason: String,
+    },
+    #[error("internal error: the connector panicked")]
+    Panicked,
+}
+
+impl Error {
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Engine(error) => error.code(),
+            Self::Write(error) => error.code,
+            Self::Option { .. }
+            | Self::WrongKey
+            | Self::UnfitOwner(_)
+            | Self::Tls(_)
+            | Self::NoPartition { .. }
+            | Self::AmbiguousOffset
+            | Self::Unreadable { .. } => ErrorCode::InvalidInput,
+            // A code with status 503 would make clients retry, or fail over to another node.
+            Self::Request { .. }
+            | Self::Status(_)
+            | Self::Broker { .. }
+            | Self::KafkaTopic { .. } => ErrorCode::SqlExecutionError,
+            Self::Panicked => ErrorCode::InternalError,
+        }
+    }
+
+    pub(crate) fn option(name: &str, problem: impl Into<String>) -> Self {
+        Self::Option {
+            name: name.to_owned(),
+            problem: problem.into(),
+        }
+    }
+}
+
+impl From<kalam_store::Error> for Error {
+    fn from(error: kalam_store::Error) -> Self {
+        Self::Engine(error.into())
+    }
+}
+
+/// Keeps only the innermost cause. The outer message has the URL, whose query string can be a secret.
+impl From<reqwest_of_object_store::Error> for Error {
+    fn from(error: reqwest_of_object_store::Error) -> Self {
+        let error = error.without_url();
+        let mut cause: &dyn std::error::Error = &error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        Self::Request {
+            cause: cause.to_string(),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Runs connectors: webhook sinks, Kafka sinks and Kafka sources. Their definitions and progress are in the database, so a
+//! connector's task can be stopped at any moment.
+//!
+//! The modules are layers, listed from top to bottom. A module may import only the modules below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `supervisor` | Keeps one task running for each active connector, on a single node or the leader. |
+//! | `definition` | Validates the options and positions of CREATE and ALTER. |
+//! | `kafka_source` | Writes the records of a Kafka topic to a table, exactly once. |
+//! | `kafka_sink` | Sends the messages of a topic to Kafka. |
+//! | `webhook_sink` | Sends each message of a topic as a signed HTTP request. |
+//! | `kafka` | A Kafka client for one topic. |
+//! | `event` | The JSON forms of a message. |
+//! | `task` | The context of a running connector, and its statistics. |
+//! | `tls` | The TLS configuration of outgoing connections. |
+//! | `options` | Reads options, and encrypts the secret ones. |
+//! | `error` | The error type of this crate. |
+
+mod definition;
+mod error;
+mod event;
+mod kafka;
+mod kafka_sink;
+mod kafka_source;
+mod options;
+mod supervisor;
+mod task;
+mod tls;
+mod webhook_sink;
+
+pub use definition::{configure, configure_new, positions};
+pub use error::Error;
+pub use kafka_source::{RowWrite, SourceBatch, WriteBatch};
+pub use supervisor::Supervisor;

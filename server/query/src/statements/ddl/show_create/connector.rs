@@ -1,0 +1,44 @@
+//! Writes the CREATE statement of a sink or a source, without its secrets.
+
+use kalam_engine::Catalog;
+use kalam_model::connector::{ConnectorDef, ConnectorKind};
+
+use super::sql_text::{qualified, string};
+
+/// Returns `None` if the catalog lacks the source's table.
+pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String> {
+    let (name, endpoint) = (qualified(&def.id), string(&def.endpoint));
+    let mut options = Vec::from_iter(
+        def.options
+            .iter()
+            .map(|(name, value)| format!("{name} = {}", string(value))),
+    );
+    let (head, secret) = match &def.kind {
+        ConnectorKind::WebhookSink { topic } => (
+            format!(
+                "SINK {name} FROM TOPIC {} TO WEBHOOK {endpoint}",
+                qualified(topic)
+            ),
+            "SECRET",
+        ),
+        ConnectorKind::KafkaSink { topic } => (
+            format!(
+                "SINK {name} FROM TOPIC {} TO KAFKA {endpoint}",
+                qualified(topic)
+            ),
+            "PASSWORD",
+        ),
+        ConnectorKind::KafkaSource { table } => {
+            let (table, owner) = (
+                qualified(&catalog.table_by_number(*table)?.def.id),
+                string(def.owner.as_str()),
+            );
+            (
+                format!("SOURCE {name} FROM KAFKA {endpoint} INTO {table} AS USER {owner}"),
+                "PASSWORD",
+            )
+        }
+    };
+    options.extend((!def.sealed_secrets.is_empty()).then(|| format!("{secret} = $1")));
+    Some(format!("CREATE {head} WITH ({});", options.join(", ")))
+}
