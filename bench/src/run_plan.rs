@@ -64,6 +64,16 @@ impl RunPlan {
         names.iter().any(|name| self.includes(name))
     }
 
+    /// Returns `full`, or `reduced` in a run so short that it only shows that the scenarios work.
+    pub fn unless_trial<T>(&self, full: T, reduced: T) -> T {
+        const TRIAL_MAX: Duration = Duration::from_secs(2);
+        if self.duration > TRIAL_MAX {
+            full
+        } else {
+            reduced
+        }
+    }
+
     /// Creates an empty data directory for one server.
     pub fn data_directory(&self) -> Result<TempDir, Failure> {
         Ok(tempfile::tempdir_in(&self.directory)?)

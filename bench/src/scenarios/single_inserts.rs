@@ -40,9 +40,6 @@ const VARIANTS: [(&str, &str, &str); 2] = [
     ),
 ];
 
-/// The longest duration of a run that only shows that the scenarios work. It needs no alternation.
-const TRIAL_MAX: Duration = Duration::from_secs(2);
-
 /// Returns the request that inserts the n-th message.
 pub fn insert(n: u64) -> Bytes {
     body(INSERT, message(n).to_vec().into())
@@ -136,7 +133,7 @@ async fn compare_with_plain_table(plan: &RunPlan) -> Result<(), Failure> {
         });
     }
     let make: MakeBody = Arc::new(insert);
-    let turns = if plan.duration > TRIAL_MAX { TURNS } else { 1 };
+    let turns = plan.unless_trial(TURNS, 1);
     for _ in 0..turns {
         for Side {
             server,

@@ -18,8 +18,6 @@ use crate::scenarios::single_inserts::insert;
 use crate::table_setup::{load_rows, message};
 use crate::websocket_client::Socket;
 
-const GROUPS: u16 = 32;
-const WRITERS: usize = 256;
 const SOCKETS: usize = 400;
 
 /// The number of rows that the lookups choose from.
@@ -38,6 +36,14 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     Ok(())
 }
 
+fn group_count(plan: &RunPlan) -> u16 {
+    plan.unless_trial(32, 2)
+}
+
+fn writer_count(plan: &RunPlan) -> usize {
+    plan.unless_trial(256, 8)
+}
+
 /// The cost of one write to the average node.
 struct WriteCost {
     results: LoadResult,
@@ -47,9 +53,10 @@ struct WriteCost {
 
 async fn compare_sizes(plan: &RunPlan) -> Result<(), Failure> {
     let describe = |name: &str, cost: &WriteCost| {
-        let measurement = cost
-            .results
-            .measurement("C6", &format!("INSERT, {WRITERS} users, {name}"));
+        let measurement = cost.results.measurement(
+            "C6",
+            &format!("INSERT, {} users, {name}", writer_count(plan)),
+        );
         measurement
             .metric("CPU per node [µs]", cost.cpu_us)
             .metric("written per node [B]", cost.written_bytes)
@@ -58,8 +65,8 @@ async fn compare_sizes(plan: &RunPlan) -> Result<(), Failure> {
         describe("three nodes, not split", &write_cost(plan, NODES, 0).await?).into_reference(),
     );
     let (three, six) = (
-        write_cost(plan, NODES, GROUPS).await?,
-        write_cost(plan, 2 * NODES, GROUPS).await?,
+        write_cost(plan, NODES, group_count(plan)).await?,
+        write_cost(plan, 2 * NODES, group_count(plan)).await?,
     );
     plan.record(describe("three nodes", &three).into_reference());
     plan.record(
@@ -78,7 +85,7 @@ async fn write_cost(plan: &RunPlan, nodes: usize, groups: u16) -> Result<WriteCo
     let cluster = KalamCluster::with_groups(plan, nodes, groups).await?;
     let (mut client, mut writers) = (cluster.client(0).await?, Vec::new());
     let users = Accounts::from_root(&cluster.root)?
-        .create(&mut client, WRITERS)
+        .create(&mut client, writer_count(plan))
         .await?;
     let make: MakeBody = Arc::new(insert);
     for (authorization, server) in users.iter().zip(cluster.servers.iter().cycle()) {
@@ -117,7 +124,7 @@ async fn compare_nodes(plan: &RunPlan) -> Result<(), Failure> {
         Arc::new(|n| body("SELECT * FROM bench.big WHERE id = $1", json!([n % ROWS])));
     for (name, make) in [("by key", select), ("INSERT", Arc::new(insert))] {
         let mut results = [LoadResult::new()?, LoadResult::new()?, LoadResult::new()?];
-        for _ in 0..TURNS {
+        for _ in 0..plan.unless_trial(TURNS, 1) {
             for (port, results) in [leader, follower, other].into_iter().zip(&mut results) {
                 let client =
                     SqlLoadClient::connect(port, &root, 1, &make, ExpectedResponse::Rows(1))
@@ -178,14 +185,17 @@ async fn compare_idle(plan: &RunPlan) -> Result<(), Failure> {
     const SETTLE: Duration = Duration::from_secs(3);
     let (whole, split) = (
         KalamCluster::start(plan).await?,
-        KalamCluster::with_groups(plan, NODES, GROUPS).await?,
+        KalamCluster::with_groups(plan, NODES, group_count(plan)).await?,
     );
     tokio::time::sleep(SETTLE).await;
     let before = (whole.cpu()?, split.cpu()?);
     tokio::time::sleep(plan.duration).await;
     let [one, all] = [whole.cpu()? - before.0, split.cpu()? - before.1]
         .map(|cpu| 100.0 * cpu.div_duration_f64(plan.duration) / NODES as f64);
-    let measurement = Measurement::new("C8", format!("an idle node with {GROUPS} groups"));
+    let measurement = Measurement::new(
+        "C8",
+        format!("an idle node with {} groups", group_count(plan)),
+    );
     plan.record(
         measurement
             .metric("CPU [%]", all)
