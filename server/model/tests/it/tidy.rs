@@ -100,7 +100,7 @@ fn every_invariant_has_a_test_named_after_it() {
         .collect();
     assert_eq!(
         stated,
-        (1..=22).collect(),
+        (1..=23).collect(),
         "docs/architecture.md states each invariant as `- **In** …`"
     );
 

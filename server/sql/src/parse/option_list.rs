@@ -123,7 +123,14 @@ pub(crate) fn uninterpreted(
 ) -> Result<BTreeMap<String, Option<String>>, Error> {
     let mut options = BTreeMap::new();
     let set = |name: &str, value: &Value| {
-        let is_default = matches!(value, Value::Word(word) if word.eq_ignore_ascii_case("DEFAULT"));
+        let is_default = match value {
+            Value::Word(word) if word.eq_ignore_ascii_case("DEFAULT") => true,
+            // The slow-query log redacts only literals, so it would show an unquoted password.
+            Value::Word(_) if value.flag(name).is_err() => {
+                return Err(invalid_value(name, "expected a value in single quotes"));
+            }
+            _ => false,
+        };
         options.insert(
             name.to_owned(),
             (!is_default).then(|| value.as_str().to_owned()),
