@@ -61,8 +61,8 @@ async fn i23_a_source_survives_50_kills_without_a_duplicate_or_a_gap() {
         server = server.start_again().await;
         tokio::time::sleep(Duration::from_millis(round % 10)).await;
         interrupted += u64::from(
-            run(&server.session(), "SELECT count(*) FROM t").await[0][0]
-                != ((round + 1) * EVENTS_PER_ROUND).to_string(),
+            run(&server.session(), "SELECT count(*)::INT FROM t").await[0][0]
+                != (round + 1) * EVENTS_PER_ROUND,
         );
     }
     eprintln!("{interrupted} runs ended with a backlog");
