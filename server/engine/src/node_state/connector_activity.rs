@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The activity of each connector that this node has run.
 pub type Activities = BTreeMap<ConnectorNumber, Activity>;
 
-/// What a connector has done on this node since startup.
+/// The counters and the last error of a connector, since this node started or became the leader.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Activity {

@@ -1,4 +1,4 @@
-//! What `kcat` reads from the topic of a Kafka sink.
+//! Checks the records of a Kafka sink with `kcat`.
 
 use std::collections::BTreeMap;
 

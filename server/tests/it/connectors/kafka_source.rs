@@ -59,6 +59,7 @@ async fn i23_a_source_survives_50_kills_without_a_duplicate_or_a_gap() {
         server.kill();
         produce_round(&kafka, round).await;
         server = server.start_again().await;
+        // This only varies the moment of the next kill. No assertion depends on it.
         tokio::time::sleep(Duration::from_millis(round % 10)).await;
         interrupted += u64::from(
             run(&server.session(), "SELECT count(*)::INT FROM t").await[0][0]
