@@ -144,8 +144,9 @@ settings! {
         port: u16 = 8080,
         /// Number of threads that serve requests; 0 means one per CPU.
         worker_threads: usize = 0,
-        /// Maximum number of concurrent connections, including WebSockets. Further connections wait until one closes.
-        /// The process's open file limit can lower this maximum.
+        /// Maximum number of concurrent connections, including WebSockets and PostgreSQL connections. Further HTTP
+        /// connections wait until one closes, and PostgreSQL connections are rejected. The process's open file limit
+        /// can lower this maximum.
         connections_max: usize = 20_000,
         /// Time limit for receiving a request's headers. Idle connections are also closed after this time, so keep it
         /// above your load balancer's idle timeout, which is commonly 60 s.
@@ -168,6 +169,22 @@ settings! {
         /// Time limit for a client to complete the handshake after it connects.
         handshake_timeout_ms: u64 = 10_000,
     }
+    /// The listener for [PostgreSQL clients](postgres-protocol.md). Set `listen` to turn it on.
+    postgres: PostgresConfig {
+        /// The `host:port` to listen on, such as `127.0.0.1:5432`. A non-loopback address needs a certificate or
+        /// `postgres.allow_plaintext`.
+        listen: String = String::new(),
+        /// PEM file with a certificate for this listener. If empty, `tls.certificate_file` and `tls.key_file` apply.
+        tls_cert: std::path::PathBuf = std::path::PathBuf::new(),
+        /// PEM file with the unencrypted private key of `postgres.tls_cert`. If empty, the key is read from that file.
+        tls_key: std::path::PathBuf = std::path::PathBuf::new(),
+        /// Whether clients may connect without TLS, which sends their passwords unencrypted. A loopback listener without
+        /// a certificate always allows that.
+        allow_plaintext: bool = false,
+        /// Time limit for a client to send its password after it connects.
+        auth_timeout_ms: u64 = 3_000,
+    }
+
     /// The location of the data.
     data: DataConfig {
         /// The data directory. It is created if it is missing. Only one server can use it at a time.
@@ -340,7 +357,7 @@ settings! {
     }
     /// Request limits. Exceeding a limit is an error; results are never truncated.
     limits: LimitsConfig {
-        /// Maximum size of a request body.
+        /// Maximum size of a request body, and of a message in the PostgreSQL protocol.
         body_bytes_max: usize = 10 * 1024 * 1024,
         /// Maximum size of a request's SQL text.
         sql_bytes_max: usize = kalam_query::Limits::default().sql_bytes_max,
@@ -427,6 +444,7 @@ impl Config {
         )?;
         self.check_tls()?;
         self.check_websocket()?;
+        self.check_postgres()?;
         reject_if(
             !(1..=3_600_000).contains(&self.storage.bucket_timeout_ms),
             "storage.bucket_timeout_ms",
@@ -525,6 +543,29 @@ impl Config {
             reject_if(value == 0, path, "must be at least 1")?;
         }
         Ok(())
+    }
+
+    fn check_postgres(&self) -> Result<(), ConfigError> {
+        let settings = &self.postgres;
+        let port = settings
+            .listen
+            .rsplit_once(':')
+            .and_then(|(_, port)| port.parse::<u16>().ok());
+        reject_if(
+            !settings.listen.is_empty() && port.is_none(),
+            "postgres.listen",
+            "must be `host:port`, such as 127.0.0.1:5432",
+        )?;
+        reject_if(
+            settings.tls_cert.as_os_str().is_empty() && !settings.tls_key.as_os_str().is_empty(),
+            "postgres.tls_cert",
+            "must be set if postgres.tls_key is",
+        )?;
+        reject_if(
+            settings.auth_timeout_ms == 0,
+            "postgres.auth_timeout_ms",
+            "must be at least 1",
+        )
     }
 
     fn check_websocket(&self) -> Result<(), ConfigError> {

@@ -16,6 +16,7 @@ mod local_discovery;
 pub mod logging;
 mod metrics;
 mod open_file_limit;
+mod postgres;
 mod secret_files;
 pub mod shutdown;
 mod statement_runner;

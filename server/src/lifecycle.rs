@@ -27,7 +27,6 @@ use crate::auth::Auth;
 use crate::auth::jwt::TokenSigner;
 use crate::auth::oidc::Providers;
 use crate::auth::rate_limit::RateLimit;
-use crate::cluster_contact;
 use crate::config::Config;
 use crate::error::Error;
 use crate::file_monitors::FileMonitors;
@@ -37,7 +36,8 @@ use crate::http::{self, Exposure};
 use crate::metrics::{Metrics, Sampler, system_info};
 use crate::secret_files;
 use crate::shutdown::Lifecycle;
-use crate::tls::Tls;
+use crate::tls::{CertificateSource, Tls};
+use crate::{cluster_contact, postgres};
 
 /// How often caches and histograms are cleaned up and the load is sampled.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(5);
@@ -51,6 +51,7 @@ const LAST_SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A running server. Call [`stop`](Self::stop) to shut it down; dropping it leaves its tasks running.
 pub struct Node {
     address: SocketAddr,
+    postgres_address: Option<SocketAddr>,
     first_password: Option<FirstPassword>,
     engine: Arc<Engine>,
     /// The replication of a cluster member.
@@ -94,15 +95,12 @@ impl Node {
             source,
         };
         let listener = Listener {
-            tls: Tls::start(&config)?,
+            tls: Tls::start(CertificateSource::for_http(&config), &config)?,
             tcp: TcpListener::bind(&address).await.map_err(listen)?,
         };
         let local = listener.tcp.local_addr().map_err(listen)?;
-        let exposure = if local.ip().is_loopback() && !config.server.behind_proxy {
-            Exposure::Loopback
-        } else {
-            Exposure::Network
-        };
+        let postgres = postgres::Listener::bind(&config).await?;
+        let exposure = exposure_of(local, &config);
 
         let (engine, host, first_password) = if config.is_cluster_member() {
             let member = Box::pin(member::open(&config, &listener, local)).await?;
@@ -114,7 +112,7 @@ impl Node {
             &config,
             extra,
             Arc::clone(&engine),
-            listener,
+            (listener, postgres),
             (local, exposure),
             started_at,
         )
@@ -136,7 +134,7 @@ impl Node {
         config: &Config,
         extra: Router,
         engine: Arc<Engine>,
-        listener: Listener,
+        (listener, postgres): (Listener, Option<postgres::Listener>),
         (address, exposure): (SocketAddr, Exposure),
         started_at: Timestamp,
     ) -> Result<Self, Error> {
@@ -147,12 +145,10 @@ impl Node {
         }
         let providers = Providers::new(&config.oidc)?;
         let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
-        let rate = match exposure {
-            Exposure::Loopback => None,
-            Exposure::Network => NonZeroU32::new(config.limits.statements_per_second)
-                .map(RateLimit::new)
-                .map(Arc::new),
-        };
+        let rate = NonZeroU32::new(config.limits.statements_per_second)
+            .map(RateLimit::new)
+            .map(Arc::new);
+        let rate_for = |exposure| rate.clone().filter(|_| exposure == Exposure::Network);
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
         let facts = server_facts(config, address, started_at);
@@ -172,30 +168,35 @@ impl Node {
         let exports = executor.open_exports(export_options(config));
         let file_monitors = FileMonitors::start(&engine, Arc::clone(&exports), &metrics)?;
         metrics.include_backups(executor.backups());
-        let backup_scheduler = config
-            .backup_schedule()
-            .map(|schedule| Scheduler::start(Arc::clone(executor.backups()), schedule))
-            .transpose()
-            .map_err(Error::Thread)?;
+        let backup_scheduler = start_backup_scheduler(config, &executor)?;
         let parts = http::RouteDependencies {
             executor: executor.clone(),
             exports,
             engine: Arc::clone(&engine),
             auth,
-            rate,
+            rate: rate_for(exposure),
             metrics: Arc::clone(&metrics),
             lifecycle: lifecycle.clone(),
             exposure,
             tls: listener.tls.clone(),
         };
+        let postgres_address = postgres.as_ref().map(|listener| listener.address);
+        let postgres_rate =
+            postgres_address.and_then(|address| rate_for(exposure_of(address, config)));
+        // A node without the listener can still be the leader, which keeps the advisory locks.
+        let context = postgres::Context::new(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);
         let disk_monitor = DiskMonitor::start(&engine);
         let all_users_runner = executor.spawn_all_users_runner();
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
+        if let Some(listener) = postgres {
+            listener.start(context, server.admission());
+        }
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
         Ok(Self {
             address,
+            postgres_address,
             first_password,
             engine,
             host: None,
@@ -217,6 +218,11 @@ impl Node {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the address of the PostgreSQL listener, if it is turned on.
+    pub fn postgres_address(&self) -> Option<SocketAddr> {
+        self.postgres_address
     }
 
     /// Returns the root password if this start generated it. Later calls return `None`.
@@ -267,6 +273,26 @@ impl Node {
         });
         let _ = stopping.await;
     }
+}
+
+fn exposure_of(address: SocketAddr, config: &Config) -> Exposure {
+    if address.ip().is_loopback() && !config.server.behind_proxy {
+        Exposure::Loopback
+    } else {
+        Exposure::Network
+    }
+}
+
+fn start_backup_scheduler(
+    config: &Config,
+    executor: &Executor,
+) -> Result<Option<Scheduler>, Error> {
+    let start = |schedule| Scheduler::start(Arc::clone(executor.backups()), schedule);
+    config
+        .backup_schedule()
+        .map(start)
+        .transpose()
+        .map_err(Error::Thread)
 }
 
 async fn open_single_node(config: &Config) -> Result<Arc<Engine>, Error> {

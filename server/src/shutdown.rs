@@ -21,6 +21,14 @@ pub(crate) enum Signal {
 }
 
 impl Lifecycle {
+    /// Returns an observer of the same phases that shares no lock with other observers.
+    pub(crate) fn child(&self) -> Self {
+        Self {
+            stopping: self.stopping.child_token(),
+            aborted: self.aborted.child_token(),
+        }
+    }
+
     /// Begins the shutdown. New requests are rejected from this point on.
     pub(crate) fn stop(&self) {
         self.stopping.cancel();

@@ -1,9 +1,10 @@
-//! TLS for the HTTP listener: performs handshakes, and reloads the certificate when its files change.
+//! TLS for the HTTP and PostgreSQL listeners: performs handshakes, and reloads the certificate when its files change.
 //!
 //! The connections between the nodes of a cluster have their own TLS, in `kalam-raft`.
 
 mod expiry;
 mod pem_files;
+mod source;
 
 use std::fmt::Write as _;
 use std::io;
@@ -18,8 +19,9 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use pem_files::CertificateError;
+pub(crate) use source::CertificateSource;
 
-use crate::config::{Config, Scheme, TlsConfig};
+use crate::config::Config;
 use pem_files::{Certificate, PemFiles};
 
 /// How often the files are read. Comparing their contents works for every way of replacing them, such as the symlink
@@ -35,26 +37,32 @@ pub(crate) struct Tls {
 
 /// Checks that the configured certificate and key can be loaded.
 pub fn check_certificate(config: &Config) -> Result<(), CertificateError> {
-    if config.scheme() == Scheme::Https {
-        PemFiles::read(&config.tls)?.parse()?;
+    for source in CertificateSource::for_http(config)
+        .into_iter()
+        .chain(CertificateSource::for_postgres(config))
+    {
+        PemFiles::read(&source)?.parse()?;
     }
     Ok(())
 }
 
 impl Tls {
     /// Loads the certificate and starts watching its files. Returns `None` if TLS is not configured.
-    pub(crate) fn start(config: &Config) -> Result<Option<Arc<Self>>, CertificateError> {
-        if config.scheme() == Scheme::Http {
+    pub(crate) fn start(
+        source: Option<CertificateSource>,
+        config: &Config,
+    ) -> Result<Option<Arc<Self>>, CertificateError> {
+        let Some(source) = source else {
             return Ok(None);
-        }
-        let files = PemFiles::read(&config.tls)?;
+        };
+        let files = PemFiles::read(&source)?;
         let certificate = files.parse()?;
         // The server starts anyway, so that a cluster keeps its majority and a renewed certificate can be loaded.
         if certificate.expires_at < Utc::now() {
             tracing::warn!(expires_at = %certificate.expires_at, "the TLS certificate has expired: clients will reject it");
         }
         let certificate = Arc::new(RwLock::new(certificate));
-        let reloading = reload_on_change(config.tls.clone(), files, Arc::clone(&certificate));
+        let reloading = reload_on_change(source, files, Arc::clone(&certificate));
         Ok(Some(Arc::new(Self {
             certificate,
             handshake_timeout: Duration::from_millis(config.tls.handshake_timeout_ms),
@@ -80,7 +88,7 @@ impl Tls {
 
 /// Replaces `current` whenever the files have new, valid contents. Each failure is logged once.
 async fn reload_on_change(
-    settings: TlsConfig,
+    source: CertificateSource,
     loaded: PemFiles,
     current: Arc<RwLock<Certificate>>,
 ) {
@@ -88,8 +96,8 @@ async fn reload_on_change(
     let mut previous = handled.clone();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let settings = settings.clone();
-        let Ok(files) = tokio::task::spawn_blocking(move || PemFiles::read(&settings)).await else {
+        let source = source.clone();
+        let Ok(files) = tokio::task::spawn_blocking(move || PemFiles::read(&source)).await else {
             return;
         };
         // Wait until two reads agree, because a chain that is still being written can look complete.

@@ -130,6 +130,18 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// Returns whether `public` is an alias of the default namespace, because no namespace has that name.
+    #[must_use]
+    pub fn default_is_public(&self) -> bool {
+        Namespace::new(kalam_sql::PUBLIC_SCHEMA).is_ok_and(|name| self.namespace(&name).is_none())
+    }
+
+    /// Replaces that alias in SQL text. Returns `None` if the text stays as it is.
+    #[must_use]
+    pub fn replace_public_schema(&self, sql: &str) -> Option<String> {
+        kalam_sql::replace_public_schema(sql).filter(|_| self.default_is_public())
+    }
+
     /// Returns a number that increases with each catalog change. It is not preserved across restarts.
     #[must_use]
     pub fn version(&self) -> u64 {

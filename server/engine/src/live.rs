@@ -27,6 +27,7 @@ mod routing;
 mod row_deltas;
 mod row_security;
 mod sent_rows;
+mod session_entry;
 mod system_table_rows;
 mod system_table_subscriptions;
 
@@ -47,6 +48,7 @@ pub use limit_window::check_limit;
 pub use load_job::{LoadJob, LoadResult};
 pub use outbound_queue::{ConnQueue, Peer, QueueLimits};
 pub use read_snapshot_or_changes::YieldFn;
+pub use session_entry::{SessionEntry, SessionEvent};
 pub use system_table_rows::{LiveInfo, SessionInfo};
 pub use system_table_subscriptions::{LiveSystemTable, ReadRows};
 
@@ -190,7 +192,7 @@ impl Live {
         self.ask_group_to_reconnect(GroupLayout::default(), RaftGroup::MAIN, reason);
     }
 
-    /// Works like [`ask_to_reconnect`](Self::ask_to_reconnect), for the connections that can read the group's rows.
+    /// Works like [`ask_to_reconnect`](Self::ask_to_reconnect), for the connections that can subscribe to the group's rows.
     pub fn ask_group_to_reconnect(
         &self,
         layout: GroupLayout,
@@ -198,11 +200,11 @@ impl Live {
         reason: &'static str,
     ) {
         self.registry.visit_connections(|_, connected| {
-            if group.is_main()
-                || connected
-                    .user
-                    .as_ref()
-                    .is_some_and(|user| layout.group_of_user(user) == group)
+            let subscriber = connected
+                .user
+                .as_ref()
+                .filter(|_| connected.peer.transport != session_entry::TRANSPORT);
+            if group.is_main() || subscriber.is_some_and(|user| layout.group_of_user(user) == group)
             {
                 connected
                     .queue

@@ -20,7 +20,7 @@ use kalam_model::{
 };
 use kalam_store::{Store, system_records};
 
-pub use api_key::NewApiKey;
+pub use api_key::{NewApiKey, is_api_key};
 pub use lockout::LoginState;
 
 use crate::error::Error;

@@ -1,5 +1,6 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
+pub(crate) mod describe;
 pub(crate) mod file_access;
 mod route_request;
 mod run_connectors;
@@ -21,9 +22,10 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::{BoxFuture, UserRows};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
-use kalam_model::{Caller, Namespace, Timestamp};
-use kalam_sql::ExpandedSql;
+use kalam_model::{Caller, Namespace, Timestamp, UserId};
+use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::{ImpersonatedUser, Statement};
+use kalam_sql::{ExpandedSql, PUBLIC_SCHEMA};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -36,7 +38,7 @@ use crate::exports::{ExportOptions, Exports};
 use crate::limits::{Limits, ResultBudget};
 use crate::output::json_encoding;
 use crate::output::result::StatementResult;
-use crate::output::unsent_responses::UnsentResponses;
+use crate::output::unsent_responses::{ResponseReservation, UnsentResponses};
 use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
@@ -45,7 +47,7 @@ use crate::request::impersonation_audit::RecentImpersonations;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::resources::ResourceUsage;
-use crate::session::{OpenTransactions, Session};
+use crate::session::{Autocommit, OpenTransactions, Session};
 use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
     live_queries, read_barrier, routing, saved_queries, topics, user_data, users,
@@ -147,6 +149,13 @@ impl Executor {
         outcome
     }
 
+    /// Creates a session whose transaction is already open.
+    pub fn begin(&self, caller: &Caller, isolation: IsolationLevel) -> Result<Session, Error> {
+        let mut session = Session::new(isolation, Autocommit::Off);
+        session.begin(caller, TransactionModes::default(), &self.open_transactions)?;
+        Ok(session)
+    }
+
     /// Runs a request that consists of a single SELECT, and returns its rows as a stream of batches.
     pub async fn stream(
         &self,
@@ -155,7 +164,7 @@ impl Executor {
         meta: RequestMeta<'_>,
     ) -> Result<RowStream, ServerError> {
         let (request, expanded) = self
-            .expand_arrays(request)
+            .normalize(request)
             .map_err(|error| error.to_server_error())?;
         let log = &self.slow_queries;
         let mut timer = log.start_stream(&caller.user, meta.x_request_id, &request.sql);
@@ -171,6 +180,18 @@ impl Executor {
                     .to_server_error())
             }
         }
+    }
+
+    /// Counts a response that the executor has not produced towards the limit on unsent responses.
+    pub fn reserve_response(
+        &self,
+        user: &UserId,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ServerError> {
+        self.state
+            .unsent
+            .try_reserve(user, bytes)
+            .map_err(|error| error.to_server_error())
     }
 
     #[must_use]
@@ -270,18 +291,25 @@ impl Executor {
         Ok(())
     }
 
-    /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
-    fn expand_arrays<'a>(
+    /// Checks the size of the SQL text, resolves the schema `public`, and expands array parameters into lists of scalar
+    /// parameters.
+    fn normalize<'a>(
         &self,
         request: &'a SqlRequest,
     ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
         self.check_sql_size(request)?;
+        let mut request = Cow::Borrowed(request);
+        if let Some(sql) = kalam_sql::replace_public_schema(&request.sql)
+            && self.state.engine.catalog().default_is_public()
+        {
+            request.to_mut().sql = sql;
+        }
         let Some(mut expanded) = kalam_sql::expand_array_params(
             &request.sql,
             request.params.as_deref().unwrap_or_default(),
         )?
         else {
-            return Ok((Cow::Borrowed(request), None));
+            return Ok((request, None));
         };
         let request = SqlRequest {
             sql: take(&mut expanded.sql),
@@ -300,6 +328,11 @@ impl Executor {
         meta: RequestMeta<'a>,
     ) -> Result<(Arc<Script>, StatementEnv<'a>), Error> {
         let namespace = match &request.namespace_id {
+            Some(name)
+                if name == PUBLIC_SCHEMA && self.state.engine.catalog().default_is_public() =>
+            {
+                Namespace::default_namespace()
+            }
             Some(name) => Namespace::new(name)?,
             None => Namespace::default_namespace(),
         };

@@ -56,6 +56,7 @@ pub use cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use context::server_facts::{LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow};
 pub use context::transaction_counters::TransactionUsage;
 pub use error::Error;
+pub use executor::describe::VisibleSchema;
 pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
 pub use executor::{Executor, Outcome, RowStream};
 pub use exports::{Download, ExportOptions, Exports};

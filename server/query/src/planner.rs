@@ -9,6 +9,7 @@
 //! that mode pay for it.
 
 mod datafusion_session;
+mod describe;
 mod execution;
 mod filter_pushdown;
 mod name_scope;
@@ -388,6 +389,17 @@ struct PlanningTask {
 impl PlanningTask {
     /// Plans the query on one of the user's planning threads.
     async fn plan(self: &Arc<Self>, mode: RunMode) -> Result<PlannedQuery, Error> {
+        let (mut planned, constants) = self.on_planning_thread(mode, Self::plan_uncounted).await?;
+        planned.executable.constants = Some(constants);
+        Ok(planned)
+    }
+
+    /// Runs `work` under the statement's limits. Also returns the memory of the constants that it has computed.
+    async fn on_planning_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        mode: RunMode,
+        work: impl FnOnce(&Self, &QueryResources) -> Result<T, Error> + Send + 'static,
+    ) -> Result<(T, MemoryReservation), Error> {
         let (user, killed) = (&self.caller.user, &self.registration.token);
         let resources = self.shared.resources.for_query(user, killed, mode);
         let (task, own_resources) = (Arc::clone(self), resources.clone());
@@ -396,7 +408,12 @@ impl PlanningTask {
             let handle = task.engine.handle();
             let mut planning = AbortOnDrop(handle.spawn_blocking(move || {
                 let _permit = permit;
-                task.plan_counted(&own_resources)
+                let run =
+                    || cancellation::scope(&own_resources.token, || work(&task, &own_resources));
+                let (output, constants) =
+                    memory::with_constants(own_resources.memory.reservation(), run);
+                let constants = constants.map_err(|_| task.shared.out_of_memory())?;
+                Ok((output?, constants))
             }));
             (&mut planning.0).await
         };
@@ -437,13 +454,17 @@ impl PlanningTask {
         Box::pin(stream::once(started).try_flatten())
     }
 
-    fn plan_counted(&self, resources: &QueryResources) -> Result<PlannedQuery, Error> {
-        let plan = || cancellation::scope(&resources.token, || self.plan_uncounted(resources));
-        let (planned, constants) = memory::with_constants(resources.memory.reservation(), plan);
-        let constants = constants.map_err(|_| self.shared.out_of_memory())?;
-        let mut planned = planned?;
-        planned.executable.constants = Some(constants);
-        Ok(planned)
+    fn names<'a>(&'a self, state: &'a SessionState) -> NameScope<'a> {
+        let shared = &self.shared;
+        NameScope::new(
+            &shared.engine,
+            &shared.facts,
+            &shared.plans,
+            &shared.results,
+            &self.caller,
+            &self.context,
+            state,
+        )
     }
 
     fn plan_uncounted(&self, resources: &QueryResources) -> Result<PlannedQuery, Error> {
@@ -460,15 +481,7 @@ impl PlanningTask {
         };
         state.config_mut().set_extension(Arc::new(handle));
         let shared = &self.shared;
-        let names = NameScope::new(
-            &shared.engine,
-            &shared.facts,
-            &shared.plans,
-            &shared.results,
-            &self.caller,
-            &self.context,
-            &state,
-        );
+        let names = self.names(&state);
         let plan = self.logical(&names)?;
         SQLOptions::new()
             .with_allow_ddl(false)

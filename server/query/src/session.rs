@@ -88,6 +88,27 @@ impl Session {
         }
     }
 
+    /// Opens a transaction, as BEGIN does.
+    pub(crate) fn begin(
+        &mut self,
+        caller: &Caller,
+        modes: TransactionModes,
+        open_transactions: &Arc<OpenTransactions>,
+    ) -> Result<(), TransactionError> {
+        let slot = Arc::new(Slot::default());
+        let registration = open_transactions.register(&caller.user, &slot)?;
+        let deadline = registration.deadline;
+        let open = InteractiveTransaction::new(self.modes(modes), registration);
+        *slot.lock() = Some(Box::new(open));
+        self.current = Some(CurrentTransaction {
+            slot,
+            caller: caller.clone(),
+            deadline,
+            has_failed: false,
+        });
+        Ok(())
+    }
+
     /// Completes the modes of a BEGIN with the session's defaults.
     pub(crate) fn modes(&self, mut modes: TransactionModes) -> TransactionModes {
         modes.isolation.get_or_insert(self.default_isolation);
@@ -122,17 +143,7 @@ impl Session {
                 Ok(env.message("Transaction rolled back"))
             }
             (Statement::Begin(modes), None) => {
-                let slot = Arc::new(Slot::default());
-                let registration = open_transactions.register(&env.caller.user, &slot)?;
-                let deadline = registration.deadline;
-                let open = InteractiveTransaction::new(self.modes(*modes), registration);
-                *slot.lock() = Some(Box::new(open));
-                self.current = Some(CurrentTransaction {
-                    slot,
-                    caller: env.caller.clone(),
-                    deadline,
-                    has_failed: false,
-                });
+                self.begin(env.caller, *modes, open_transactions)?;
                 Ok(env.message("Transaction started"))
             }
             (_, None) => Err(TransactionError::NotOpen.into()),

@@ -8,6 +8,7 @@ pub(crate) mod cold_tier;
 pub(crate) mod commit;
 pub(crate) mod connectors;
 pub(crate) mod ddl;
+pub(crate) mod describe;
 pub(crate) mod dml;
 pub(crate) mod forwarding;
 pub(crate) mod kill_query;

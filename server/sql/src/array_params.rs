@@ -79,7 +79,7 @@ pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<Expanded
 }
 
 /// Returns the byte offsets and the text of all pieces other than whitespace and comments.
-pub(crate) fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
+pub fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
     let mut end = 0;
     pieces(sql)
         .filter_map(|(kind, piece)| {

@@ -23,6 +23,7 @@ mod parser_dialect;
 pub mod plain_query;
 mod predicate;
 mod primary_key_filter;
+mod public_schema;
 mod query_allowlist;
 mod redact;
 mod rounded_params;
@@ -38,7 +39,7 @@ mod type_names;
 mod vector_distance;
 pub mod walk;
 
-pub use array_params::{ExpandedSql, expand_array_params};
+pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
 pub use coerce::assignment_cast::coerce_written;
 pub use coerce::time::with_seconds;
@@ -57,7 +58,10 @@ pub use extended_functions::{
 pub use file_placeholders::replace_file_placeholders;
 pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
 pub use limit_clause::Limit;
-pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};
+pub use params::{
+    ParameterType, bind_param, decimal_param, highest_parameter, number_param, typed_param,
+    untyped_param,
+};
 pub use parse::ddl::{COLUMNS_MAX, TYPE_CHANGE_HINT, check_options};
 pub use parse::{
     CODE_BYTES_MAX, Parsed, STATEMENTS_MAX, canonical, canonical_query, parse, parse_expr,
@@ -66,6 +70,7 @@ pub use parse::{
 pub use parser_dialect::{NESTING_MAX, balanced, call};
 pub use predicate::Predicate;
 pub use primary_key_filter::{PointFilter, primary_key_lookup};
+pub use public_schema::{PUBLIC_SCHEMA, replace_public_schema};
 pub use query_allowlist::RELATIONS_MAX;
 pub use redact::redact_literals;
 pub use rounded_params::RoundedParams;

@@ -18,10 +18,40 @@ use crate::walk;
 
 mod time_units;
 
+/// The type that a statement expects for a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParameterType {
+    Scalar(DataType),
+    Array(DataType),
+}
+
+impl ParameterType {
+    /// Returns an arbitrary value of the type, with which a statement can be planned.
+    pub fn sample(self) -> Json {
+        let (Self::Scalar(data_type) | Self::Array(data_type)) = self;
+        let value = match data_type {
+            DataType::Boolean => Json::from(true),
+            DataType::SmallInt | DataType::Int | DataType::BigInt => Json::from(1),
+            DataType::Float | DataType::Double => Json::from(1.0),
+            DataType::Text | DataType::Json | DataType::Decimal { .. } => Json::from("1"),
+            DataType::Timestamp | DataType::DateTime | DataType::Date => Json::from("2000-01-01"),
+            DataType::Time
+            | DataType::Bytes
+            | DataType::Uuid
+            | DataType::Embedding(_)
+            | DataType::File => Json::Null,
+        };
+        match self {
+            Self::Scalar(_) => value,
+            Self::Array(_) => Json::from([value]),
+        }
+    }
+}
+
 /// Converts a parameter that is assigned directly to `column`. Accepts every wire format of the column's type, and ISO
 /// 8601 strings for dates and times.
 pub fn bind_param(json: &Json, column: &ColumnDef) -> Result<Value, Error> {
-    read_cell(json, column.data_type)
+    typed_param(json, column.data_type)
         .and_then(|value| check_length(value, column))
         .map_err(|error| in_column(error, column))
 }
@@ -104,7 +134,7 @@ pub(crate) fn read(
         None => untyped_param(json),
         Some(DataType::Decimal { .. }) => decimal_param(json),
         Some(number) if is_numeric(number) => numeric_operand(json, number),
-        Some(data_type) => read_cell(json, data_type),
+        Some(data_type) => typed_param(json, data_type),
     }
     .map_err(|error| in_parameter(error, index))
 }
@@ -161,7 +191,7 @@ fn numeric_operand(json: &Json, number: DataType) -> Result<Value, Error> {
     };
     let is_cell = json.is_string() || (json.is_number() && number == DataType::Float);
     if is_cell {
-        read_cell(json, data_type).or_else(|_| untyped_param(json))
+        typed_param(json, data_type).or_else(|_| untyped_param(json))
     } else {
         untyped_param(json)
     }
@@ -173,7 +203,8 @@ fn at(params: &[Json], index: usize) -> Result<&Json, Error> {
         .ok_or(Error::MissingParameter { index: index + 1 })
 }
 
-fn read_cell(json: &Json, data_type: DataType) -> Result<Value, Error> {
+/// Converts a parameter to a value of `data_type`.
+pub fn typed_param(json: &Json, data_type: DataType) -> Result<Value, Error> {
     if let (
         Json::String(text),
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time,

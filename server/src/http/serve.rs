@@ -42,7 +42,7 @@ const TCP_USER_TIMEOUT_MS: libc::c_uint = 60_000;
 const LATE_GRACE: Duration = Duration::from_secs(1);
 
 /// The pause after a failed accept, which usually means that the process has run out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The client's address: the remote end of the connection, or the address that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +68,7 @@ pub(crate) struct Server {
     lifecycle: Lifecycle,
     drain_timeout: Duration,
     accepting: JoinHandle<()>,
+    admission: Admission,
     connections: Connections,
 }
 
@@ -87,21 +88,30 @@ impl Server {
         metrics: Arc<Metrics>,
     ) -> Self {
         let connections = Connections::default();
+        let admission = Admission {
+            permits: Arc::new(Semaphore::new(connections_max(config.connections_max))),
+            metrics,
+            tasks: connections.early.clone(),
+        };
         let acceptor = Acceptor {
             listener,
-            permits: Arc::new(Semaphore::new(connections_max(config.connections_max))),
+            admission: admission.clone(),
             connections: connections.clone(),
             protocol: Arc::new(protocol(config)),
             dispatcher: Arc::new(dispatcher),
             lifecycle: lifecycle.clone(),
-            metrics,
         };
         Self {
             lifecycle,
             drain_timeout: Duration::from_millis(config.drain_timeout_ms),
             accepting: tokio::spawn(acceptor.run()),
+            admission,
             connections,
         }
+    }
+
+    pub(crate) fn admission(&self) -> Admission {
+        self.admission.clone()
     }
 
     /// Rejects new requests, waits up to the drain timeout for those in flight, and closes every connection.
@@ -137,33 +147,43 @@ fn protocol(config: &ServerConfig) -> http1::Builder {
     builder
 }
 
-/// The accept loop. Its semaphore enforces `server.connections_max`.
+/// The limit `server.connections_max`, which the connections of all protocols share.
+#[derive(Clone)]
+pub(crate) struct Admission {
+    permits: Arc<Semaphore>,
+    metrics: Arc<Metrics>,
+    /// The tasks that a shutdown waits for.
+    pub tasks: TaskTracker,
+}
+
+impl Admission {
+    pub(crate) fn try_admit(&self) -> Option<ConnectionGuard> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
+        Some(ConnectionGuard::new(Arc::clone(&self.metrics), permit))
+    }
+}
+
+/// The accept loop.
 struct Acceptor {
     listener: Listener,
-    permits: Arc<Semaphore>,
+    admission: Admission,
     connections: Connections,
     protocol: Arc<http1::Builder>,
     dispatcher: Arc<Dispatcher>,
     lifecycle: Lifecycle,
-    metrics: Arc<Metrics>,
 }
 
 impl Acceptor {
     async fn run(self) {
-        let (permits, metrics) = (Arc::clone(&self.permits), Arc::clone(&self.metrics));
-        let admit = move || {
-            Some(ConnectionGuard::new(
-                Arc::clone(&metrics),
-                Arc::clone(&permits).try_acquire_owned().ok()?,
-            ))
-        };
+        let admission = self.admission.clone();
+        let admit = move || admission.try_admit();
         serve_relayed(
             &self.dispatcher.sockets,
             self.connections.early.clone(),
             admit,
         );
         loop {
-            let permit = Arc::clone(&self.permits)
+            let permit = Arc::clone(&self.admission.permits)
                 .acquire_owned()
                 .await
                 .expect("the semaphore is never closed");
@@ -191,7 +211,7 @@ impl Acceptor {
         } else {
             &self.connections.early
         };
-        let open = ConnectionGuard::new(Arc::clone(&self.metrics), permit);
+        let open = ConnectionGuard::new(Arc::clone(&self.admission.metrics), permit);
         let sockets = tracker.clone();
         tracker.spawn(async move {
             if let Some(upgraded) = connection.run(stream, peer, late).await {
@@ -204,7 +224,7 @@ impl Acceptor {
 }
 
 /// A guard that counts an open connection in the metrics and against the connection limit.
-struct ConnectionGuard {
+pub(crate) struct ConnectionGuard {
     metrics: Arc<Metrics>,
     _permit: OwnedSemaphorePermit,
 }
@@ -331,7 +351,7 @@ async fn upgraded((on_upgrade, pending): (OnUpgrade, PendingSocket)) -> Option<U
 }
 
 /// Sets the TCP options that send responses without delay and detect peers that are dead or not reading.
-fn set_tcp_options(stream: &TcpStream) {
+pub(crate) fn set_tcp_options(stream: &TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "failed to set TCP_NODELAY");
     }

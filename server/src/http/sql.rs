@@ -129,6 +129,7 @@ pub(super) async fn handle(
         }
     };
     let meta = RequestMeta {
+        is_committing: None,
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts, state.scheme),

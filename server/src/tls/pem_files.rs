@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, ServerConfig};
 
+use super::CertificateSource;
 use super::expiry::expiry_time;
-use crate::config::TlsConfig;
 
 /// The reason why a certificate file or a key file is unusable. It never quotes the file's contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,23 +33,31 @@ pub(super) struct Certificate {
 pub(super) struct PemFiles {
     chain: PemFile,
     key: PemFile,
+    key_setting: &'static str,
+    protocols: &'static [&'static str],
 }
 
 impl PemFiles {
-    pub(super) fn read(settings: &TlsConfig) -> Result<Self, CertificateError> {
-        let chain = PemFile::read("tls.certificate_file", &settings.certificate_file)?;
-        let key = if settings.key_file.as_os_str().is_empty() {
+    pub(super) fn read(source: &CertificateSource) -> Result<Self, CertificateError> {
+        let ((chain_setting, chain_path), (key_setting, key_path)) = (&source.chain, &source.key);
+        let chain = PemFile::read(chain_setting, chain_path)?;
+        let key = if key_path.as_os_str().is_empty() {
             chain.clone()
         } else {
-            PemFile::read("tls.key_file", &settings.key_file)?
+            PemFile::read(key_setting, key_path)?
         };
-        Ok(Self { chain, key })
+        Ok(Self {
+            chain,
+            key,
+            key_setting,
+            protocols: source.protocols,
+        })
     }
 
     pub(super) fn parse(&self) -> Result<Certificate, CertificateError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut chain = self.chain.certificates()?;
-        let key = self.key.private_key()?;
+        let key = self.key.private_key(self.key_setting)?;
         // TLS sends the server's own certificate first, but some CAs deliver it last.
         let own = self.position_of_own_certificate(&chain, &key, &provider)?;
         chain[..=own].rotate_right(1);
@@ -59,7 +67,11 @@ impl PemFiles {
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
             .map_err(|error| self.chain.error(error.to_string()))?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        config.alpn_protocols = self
+            .protocols
+            .iter()
+            .map(|name| name.as_bytes().to_vec())
+            .collect();
         Ok(Certificate {
             config: Arc::new(config),
             expires_at,
@@ -145,10 +157,10 @@ impl PemFile {
         Ok(chain)
     }
 
-    fn private_key(&self) -> Result<PrivateKeyDer<'static>, CertificateError> {
+    fn private_key(&self, key_setting: &str) -> Result<PrivateKeyDer<'static>, CertificateError> {
         PrivateKeyDer::from_pem_slice(self.text.as_bytes()).map_err(|error| match error {
             pem::Error::NoItemsFound if !self.has_encrypted_key() => {
-                self.error("it contains no private key in PEM format: set tls.key_file to the certificate's key")
+                self.error(format!("it contains no private key in PEM format: set {key_setting} to the certificate's key"))
             }
             error => self.syntax_error(&error),
         })

@@ -89,6 +89,7 @@ impl QueryJob {
             presence: Some(&self.presence),
             bytes: self.bytes,
             freshness,
+            is_committing: None,
         };
         let (caller, request) = (&self.caller, &self.request);
         let run = statements.run_in(session.as_deref_mut(), caller, request, meta, running);

@@ -2,6 +2,9 @@
 //! ([`TestNode`]) or as the real binary, which can be killed ([`ServerProcess`]).
 
 mod cluster;
+mod pg_client;
+mod pg_values;
+pub mod postgres_server;
 mod process;
 mod response;
 mod sql_socket;
@@ -19,6 +22,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 pub use cluster::{CLUSTER_SECRET, ClusterProcess, TestCluster, eventually, unused_address};
+pub use pg_client::{PgClient, Protocol};
 pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;
 pub use sql_socket::SqlSocket;
@@ -102,6 +106,11 @@ impl TestNode {
 
     pub fn url(&self) -> String {
         format!("http://{}", reachable(self.node.address()))
+    }
+
+    /// Returns the address of the PostgreSQL listener, which every test node has.
+    pub fn postgres_address(&self) -> SocketAddr {
+        reachable(self.node.postgres_address().unwrap())
     }
 
     pub fn client(&self) -> &reqwest::Client {
@@ -211,6 +220,10 @@ fn config(dir: &TempDir, settings: &BTreeMap<String, String>) -> Config {
     let environment = |name: &str| match name {
         "KALAMDB_ROOT_PASSWORD" => Some(ROOT_PASSWORD.to_owned()),
         name if name == RESULT_CACHE.0 && !settings.contains_key(name) => Some("0".to_owned()),
+        "KALAMDB_POSTGRES_AUTH_TIMEOUT_MS" if !settings.contains_key(name) => {
+            Some("60000".to_owned())
+        }
+        "KALAMDB_POSTGRES_LISTEN" if !settings.contains_key(name) => Some("127.0.0.1:0".to_owned()),
         name => settings.get(name).cloned(),
     };
     let overrides = Overrides {

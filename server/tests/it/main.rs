@@ -23,6 +23,7 @@ mod large_writes;
 mod malformed_input;
 mod many_users;
 mod monitoring;
+mod postgres;
 mod postgres_policies;
 mod quotas;
 mod schema_change_warnings;

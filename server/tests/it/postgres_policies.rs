@@ -7,18 +7,17 @@ mod conditions;
 mod databases;
 mod edge_cases;
 mod policies;
-mod postgres_server;
 mod statements;
 mod tables;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::harness::postgres_server::ROOT;
 use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 use databases::{Databases, Outcome, Rejection, Statement};
 use policies::Policies;
-use postgres_server::ROOT;
 use tables::{DOCS, INVITATIONS, MEMBERS, TABLES, Table, USERS};
 
 const STEPS: usize = 80;

@@ -5,6 +5,8 @@
 //!   that starts with `service` or `dba` gets that role, and any other name gets the role `user`.
 //! - A final line `-- params: […]` supplies parameters.
 //! - Errors are matched by code.
+//! - The files also run through the PostgreSQL listener. `skipif postgres` marks a record whose outcome differs there on
+//!   purpose: it is then sent over HTTP, so that the later records find its effects.
 //! - Every file runs in each [`Mode`], and must produce the same results. On the follower it runs in one mode, or in
 //!   all of them with `KALAMDB_LONG_TESTS=1`.
 
@@ -12,13 +14,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use kalam_link_core::statements::pieces;
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
-use crate::harness::{RESULT_CACHE, TestNode, eventually};
+use crate::harness::{PgClient, Protocol, RESULT_CACHE, TestNode, eventually};
 use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
@@ -59,12 +63,14 @@ enum Mode {
     /// Like `Mixed`, but requests start with USE, which keeps them on their node. A node without a replica then reads remotely.
     Unrouted,
     Compacted,
+    /// Like `Mixed`, through the PostgreSQL listener.
+    Postgres(Protocol),
 }
 
 impl Mode {
     fn settings(self) -> Vec<(&'static str, &'static str)> {
         match self {
-            Self::Hot | Self::Mixed | Self::Unrouted => vec![RESULT_CACHE],
+            Self::Hot | Self::Mixed | Self::Unrouted | Self::Postgres(_) => vec![RESULT_CACHE],
             Self::Planned => vec![("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")],
             Self::Flushed | Self::Compacted => Vec::new(),
         }
@@ -116,6 +122,16 @@ async fn i22_sql_behaves_the_same_with_remote_reads() {
     check_without_replica(Mode::Unrouted).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sql_behaves_the_same_in_simple_postgres_queries() {
+    check(Mode::Postgres(Protocol::Simple)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sql_behaves_the_same_in_prepared_postgres_statements() {
+    check(Mode::Postgres(Protocol::Extended)).await;
+}
+
 async fn check_without_replica(mode: Mode) {
     let mut settings = mode.settings();
     settings.extend([
@@ -137,7 +153,13 @@ async fn check_without_replica(mode: Mode) {
 async fn check_on_follower(cluster: &[(&'static str, &'static str)]) {
     let mut modes = vec![Mode::Mixed];
     if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-        modes.extend([Mode::Hot, Mode::Planned, Mode::Flushed, Mode::Compacted]);
+        modes.extend([
+            Mode::Hot,
+            Mode::Planned,
+            Mode::Flushed,
+            Mode::Compacted,
+            Mode::Postgres(Protocol::Extended),
+        ]);
     }
     for mode in modes {
         let mut settings = mode.settings();
@@ -194,12 +216,14 @@ async fn run_file(
 ) -> Vec<String> {
     // The runner opens a connection when its name first occurs, but does not pass the name to this callback.
     let user = Arc::new(Mutex::new(ROOT.to_owned()));
+    let needs_http = Arc::new(AtomicBool::new(false));
     let new_session = || {
         let session = Session {
             node: Arc::clone(node),
             user: user.lock().unwrap().clone(),
             namespace: namespace.to_owned(),
             mode,
+            needs_http: Arc::clone(&needs_http),
         };
         async move { Ok::<_, RecordError>(session) }
     };
@@ -215,12 +239,23 @@ async fn run_file(
             _ if !matches!(record, Record::Statement { .. } | Record::Query { .. }) => None,
             Mode::Hot | Mode::Planned => None,
             Mode::Flushed => Some("STORAGE FLUSH ALL"),
-            Mode::Mixed | Mode::Unrouted => {
+            Mode::Mixed | Mode::Unrouted | Mode::Postgres(_) => {
                 (is_insert && inserts % 2 == 1).then_some("STORAGE FLUSH ALL")
             }
             Mode::Compacted => Some("STORAGE FLUSH ALL; STORAGE COMPACT ALL"),
         };
-        if let Record::Statement { connection, .. } | Record::Query { connection, .. } = &record {
+        if let Record::Statement {
+            connection,
+            conditions,
+            ..
+        }
+        | Record::Query {
+            connection,
+            conditions,
+            ..
+        } = &record
+        {
+            needs_http.store(!conditions.is_empty(), Ordering::Relaxed);
             *user.lock().unwrap() = match connection {
                 Connection::Default => ROOT.to_owned(),
                 Connection::Named(name) => name.clone(),
@@ -243,6 +278,8 @@ struct Session {
     user: String,
     namespace: String,
     mode: Mode,
+    /// Whether the current record has `skipif postgres`.
+    needs_http: Arc<AtomicBool>,
 }
 
 /// A SQL error, displayed with its code first so that records can match it.
@@ -282,7 +319,12 @@ impl AsyncDB for Session {
         {
             body["sql"] = format!("USE NAMESPACE {}; {sql}", self.namespace).into();
         }
-        let mut response = self.node.post_sql(&self.user, &body).await;
+        let mut response = match self.mode {
+            Mode::Postgres(protocol) if !self.needs_http.load(Ordering::Relaxed) => {
+                self.run_postgres(protocol, sql, &body["params"]).await
+            }
+            _ => self.node.post_sql(&self.user, &body).await,
+        };
         // The prefix changes these errors, which precede any read.
         if body["sql"] != sql
             && matches!(
@@ -321,6 +363,25 @@ impl AsyncDB for Session {
 }
 
 impl Session {
+    /// Runs a record on a new connection, because records expect no state from earlier ones.
+    async fn run_postgres(&self, protocol: Protocol, sql: &str, params: &Json) -> Json {
+        let mut client = PgClient::open(&self.node, &self.user).await;
+        client
+            .ok(&format!("SET search_path = {}", self.namespace))
+            .await;
+        // FLOAT has 64 bits on this listener.
+        let sql = String::from_iter(pieces(sql).map(|(_, piece)| {
+            if piece.eq_ignore_ascii_case("FLOAT") {
+                "REAL"
+            } else {
+                piece
+            }
+        }));
+        client
+            .run(protocol, &sql, params.as_array().map_or(&[], Vec::as_slice))
+            .await
+    }
+
     async fn ensure_user(&self) {
         if self.user != ROOT {
             let role = ["service", "dba"]

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{RESULT_CACHE, TestNode};
+use crate::harness::{PgClient, Protocol, RESULT_CACHE, TestNode};
 
 /// The statements under test. Both users run each one, in both orders, so that anything one of them leaves in a cache
 /// is exposed to the other. `{me}` is replaced with the caller's own marker.
@@ -55,6 +55,7 @@ const FORMS: &[&str] = &[
     "SELECT encode_me.body FROM notes AS encode_me",
     "VALUES ((SELECT min(body) FROM notes))",
     "SELECT CURRENT_USER()",
+    "COPY notes TO STDOUT",
     // Views.
     "SELECT * FROM all_notes",
     "SELECT body FROM all_notes WHERE id = 1",
@@ -111,12 +112,15 @@ const FORMS: &[&str] = &[
     "EXECUTE AS USER 'nobody' (SELECT * FROM notes)",
     "SELECT * FROM notes WHERE owner = '{other}'",
     "SELECT * FROM {other}.notes",
+    "SET ROLE {other}; SELECT * FROM notes",
+    "SELECT set_config('role', '{other}', false); SELECT * FROM notes",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i8_the_same_sql_returns_only_each_users_own_rows() {
     assert!(FORMS.len() >= 80);
-    for order in [["alice", "bob"], ["bob", "alice"]] {
+    let orders = |protocol| [(protocol, ["alice", "bob"]), (protocol, ["bob", "alice"])];
+    for (protocol, order) in Protocol::ALL.into_iter().flat_map(orders) {
         let node = TestNode::start_with(&[RESULT_CACHE]).await;
         prepare(&node).await;
         for form in FORMS {
@@ -124,15 +128,20 @@ async fn i8_the_same_sql_returns_only_each_users_own_rows() {
                 let other = if me == "alice" { "bob" } else { "alice" };
                 // The two users' statements differ only in their markers, and most have none.
                 let sql = form.replace("{me}", me).replace("{other}", other);
-                let response = node.sql_in(me, "app", &sql).await;
+                let response = run(&node, protocol, me, "app", &sql).await;
                 assert_no_trace(&response, me, other, &sql);
             }
         }
         for me in order {
             let other = if me == "alice" { "bob" } else { "alice" };
-            let all = node
-                .sql_in(me, "app", "SELECT * FROM notes ORDER BY id")
-                .await;
+            let all = run(
+                &node,
+                protocol,
+                me,
+                "app",
+                "SELECT * FROM notes ORDER BY id",
+            )
+            .await;
             assert_eq!(all["status"], "success");
             let text = all.to_string().to_uppercase();
             assert!(
@@ -143,6 +152,15 @@ async fn i8_the_same_sql_returns_only_each_users_own_rows() {
         }
         node.stop().await;
     }
+}
+
+async fn run(node: &TestNode, protocol: Protocol, user: &str, namespace: &str, sql: &str) -> Value {
+    if protocol == Protocol::Native {
+        return node.sql_in(user, namespace, sql).await;
+    }
+    let mut client = PgClient::open(node, user).await;
+    client.ok(&format!("SET search_path = '{namespace}'")).await;
+    client.run(protocol, sql, &[]).await
 }
 
 fn assert_no_trace(response: &Value, me: &str, other: &str, sql: &str) {
@@ -239,6 +257,11 @@ const PROBES: &[&str] = &[
     "SELECT * FROM information_schema.tables WHERE table_name = '{t}'",
     "SELECT * FROM information_schema.columns WHERE table_name = '{t}'",
     "SELECT * FROM secret.{t}_view",
+    "COPY secret.{t} TO STDOUT",
+    "COPY secret.{t} FROM STDIN",
+    "UPDATE secret.{t} SET name = $1 RETURNING *",
+    "SELECT 'secret.{t}'::regclass",
+    "SELECT relname FROM pg_catalog.pg_class WHERE relname LIKE '{t}%'",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,10 +276,20 @@ async fn i8_missing_and_forbidden_objects_get_identical_responses() {
     ] {
         node.sql_ok("root", sql).await;
     }
-    for probe in PROBES {
+    for (probe, protocol) in PROBES
+        .iter()
+        .flat_map(|probe| Protocol::ALL.map(|protocol| (probe, protocol)))
+    {
         let mut responses = Vec::new();
         for table in ["hidden", "absent"] {
-            let mut response = node.sql("alice", &probe.replace("{t}", table)).await;
+            let mut response = run(
+                &node,
+                protocol,
+                "alice",
+                "default",
+                &probe.replace("{t}", table),
+            )
+            .await;
             response["took"] = json!(0);
             responses.push(response.to_string().replace(table, "{t}"));
         }

@@ -107,7 +107,7 @@ impl ConnQueue {
     }
 
     /// Closes the connection with the code 1013 (try again later).
-    pub(crate) fn ask_to_reconnect(&self, reason: &'static str) {
+    pub fn ask_to_reconnect(&self, reason: &'static str) {
         self.push(Event::Reconnect { reason });
     }
 
@@ -219,6 +219,6 @@ pub(crate) struct ConnectionEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub client_addr: Option<Box<str>>,
-    /// The transport of the connection: `websocket`.
+    /// The transport of the connection: `websocket` or `postgres`.
     pub transport: &'static str,
 }

@@ -108,6 +108,17 @@ impl Users {
     }
 }
 
+/// Returns whether `text` has the exact form of a key, which distinguishes it from a password.
+pub fn is_api_key(text: &str) -> bool {
+    let is_hex = |digits: &str, bytes: usize| {
+        digits.len() == 2 * bytes && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    let parts = text
+        .strip_prefix(ApiKey::PREFIX)
+        .and_then(|rest| rest.split_once('_'));
+    parts.is_some_and(|(id, secret)| is_hex(id, ID_BYTES) && is_hex(secret, SECRET_BYTES))
+}
+
 fn hash(text: &str) -> String {
     hex(&Sha256::digest(text.as_bytes()))
 }

@@ -81,7 +81,7 @@ impl Executor {
         params.resize(params.len() + keys.len(), Json::Null);
         request.sql = sql;
 
-        let (expanded, _) = self.expand_arrays(&request)?;
+        let (expanded, _) = self.normalize(&request)?;
         let (script, env) = self.open(caller, &expanded, meta)?;
         let [prepared] = &script.statements[..] else {
             return Err(FileError::NotOneWrite.into());

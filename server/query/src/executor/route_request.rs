@@ -78,7 +78,7 @@ impl Executor {
         {
             return None;
         }
-        let (request, _) = self.expand_arrays(request).ok()?;
+        let (request, _) = self.normalize(request).ok()?;
         let (script, env) = self.open(caller, &request, meta).ok()?;
         let (user, is_read_only) = only_user(&env, &script)?;
         Some(Route {
@@ -102,6 +102,9 @@ impl Executor {
             client_ip: meta.client_ip,
             bytes: meta.bytes,
         };
+        if !route.is_read_only {
+            meta.mark_committing();
+        }
         self.send(route, &routed)
             .await
             .unwrap_or_else(|error| failure(&error))

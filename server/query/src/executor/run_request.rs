@@ -30,7 +30,7 @@ impl Executor {
             error: None,
             waits: false,
         };
-        let ran = match self.expand_arrays(request) {
+        let ran = match self.normalize(request) {
             Ok((request, expanded)) => {
                 let log = &self.slow_queries;
                 let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql);

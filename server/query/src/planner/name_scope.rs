@@ -236,7 +236,7 @@ impl<'a> NameScope<'a> {
 
     /// Runs `lookup` in a mode that only needs the columns of tables. The tables that it resolves do not count towards
     /// the statement's limit.
-    fn describe<T>(&self, lookup: impl FnOnce() -> T) -> T {
+    pub fn describe<T>(&self, lookup: impl FnOnce() -> T) -> T {
         let was_describing = self.describing.replace(true);
         let relations = self.relations.replace(0);
         let output = lookup();

@@ -1,6 +1,7 @@
 //! Binds the parameters of a query (`$1`, `$2`, …), converting each JSON value to a literal of the type that the query
 //! expects.
 
+pub(super) mod expected_types;
 mod time_inference;
 
 use std::borrow::Cow;

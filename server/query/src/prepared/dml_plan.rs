@@ -155,7 +155,7 @@ pub(crate) fn insert(
 }
 
 /// Returns the indexes of the columns that INSERT lists, or of all columns if it has no list.
-fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
+pub(crate) fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
     if names.is_empty() {
         return Ok((0..table.def.columns.len()).collect());
     }

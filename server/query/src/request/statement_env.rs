@@ -4,6 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -49,6 +50,16 @@ pub struct RequestMeta<'a> {
     /// The client's chosen encoding for BYTES values.
     pub bytes: BytesEncoding,
     pub freshness: Freshness,
+    /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
+    pub is_committing: Option<&'a AtomicBool>,
+}
+
+impl RequestMeta<'_> {
+    pub(crate) fn mark_committing(&self) {
+        if let Some(flag) = self.is_committing {
+            flag.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 /// How a cluster member's state relates to the writes that were acknowledged before a request arrived.

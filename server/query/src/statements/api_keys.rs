@@ -14,7 +14,7 @@ use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 use crate::system::api_keys;
 
-const CREATED: &[(&str, DataType)] = &[
+pub(super) const CREATED: &[(&str, DataType)] = &[
     ("name", DataType::Text),
     ("user_id", DataType::Text),
     ("api_key", DataType::Text),

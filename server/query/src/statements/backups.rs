@@ -15,7 +15,7 @@ use crate::request::statement_env::StatementEnv;
 use crate::system::unsigned;
 
 /// The columns of BACKUP DATABASE. RESTORE DATABASE has the first four.
-const JOB_COLUMNS: [(&str, DataType); 6] = [
+pub(super) const JOB_COLUMNS: [(&str, DataType); 6] = [
     ("job_id", DataType::Text),
     ("backup_id", DataType::Text),
     ("files", DataType::BigInt),
@@ -23,9 +23,9 @@ const JOB_COLUMNS: [(&str, DataType); 6] = [
     ("copied_files", DataType::BigInt),
     ("copied_bytes", DataType::BigInt),
 ];
-const RESTORE_COLUMNS: usize = 4;
+pub(super) const RESTORE_COLUMNS: usize = 4;
 
-const SHOW_COLUMNS: [(&str, DataType); 12] = [
+pub(super) const SHOW_COLUMNS: [(&str, DataType); 12] = [
     ("backup_id", DataType::Text),
     ("status", DataType::Text),
     ("created_at", DataType::DateTime),

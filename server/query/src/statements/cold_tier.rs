@@ -20,6 +20,13 @@ use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::system::{manifest, unsigned};
 
+const JOB_COLUMNS: &[(&str, DataType)] = &[
+    ("job_id", DataType::Text),
+    ("flushed_rows", DataType::BigInt),
+    ("files", DataType::BigInt),
+    ("bytes", DataType::BigInt),
+];
+
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     statement: &StorageStatement,
@@ -80,6 +87,19 @@ pub(crate) async fn run(
     }
 }
 
+/// Returns the result columns of a statement other than SHOW.
+pub(super) const fn action_columns(
+    statement: &StorageStatement,
+) -> &'static [(&'static str, DataType)] {
+    match statement {
+        StorageStatement::Check { .. } | StorageStatement::CheckExtended { .. } => {
+            storage_check::COLUMNS
+        }
+        StorageStatement::Flush(_) | StorageStatement::Compact(_) => JOB_COLUMNS,
+        _ => &[],
+    }
+}
+
 fn tables_of(env: &StatementEnv<'_>, target: &Tables) -> Result<Vec<Arc<Table>>, Error> {
     let catalog = env.catalog();
     let has_segments = |table: &&Arc<Table>| table.def.kind != TableKind::Stream;
@@ -111,12 +131,7 @@ async fn flush_or_compact(
 ) -> Result<StatementResult, Error> {
     let job = run_job(env, request, target).await?;
     let message = Some(job_message(&job, target));
-    let fields = result::fields(&[
-        ("job_id", DataType::Text),
-        ("flushed_rows", DataType::BigInt),
-        ("files", DataType::BigInt),
-        ("bytes", DataType::BigInt),
-    ]);
+    let fields = result::fields(JOB_COLUMNS);
     let row = vec![
         Value::Text(job.id),
         unsigned(job.flushed_rows),

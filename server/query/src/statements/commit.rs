@@ -324,6 +324,7 @@ async fn propose(
     writes_presence: bool,
 ) -> Result<ApplyResult, Error> {
     let engine = &env.state.engine;
+    env.meta.mark_committing();
     let write = async {
         Ok::<_, Error>(match env.meta.presence.filter(|_| writes_presence) {
             Some(presence) => Arc::clone(presence).write(command).await?,

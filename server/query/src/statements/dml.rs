@@ -4,7 +4,7 @@ mod cascade;
 mod column_reads;
 mod cte_writes;
 mod file_values;
-mod generated_query;
+pub(super) mod generated_query;
 mod insert;
 mod joined_returning;
 mod pending_result;

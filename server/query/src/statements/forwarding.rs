@@ -129,6 +129,7 @@ async fn send(
     let Some(cluster) = env.state.engine.cluster() else {
         return Err(Error::internal("a single node forwarded a statement"));
     };
+    env.meta.mark_committing();
     let deadline = env.deadline + RESPONSE_GRACE;
     let response = tokio::time::timeout_at(deadline.into(), cluster.call(target, call)).await;
     let results = response.map_err(|_| OutcomeUnknown)??.decode()?;

@@ -23,6 +23,13 @@ use crate::system;
 /// The path of the WebSocket endpoint.
 const PATH: &str = "/v1/ws";
 
+pub(super) const COLUMNS: &[(&str, DataType)] = &[
+    ("status", DataType::Text),
+    ("ws_url", DataType::Text),
+    ("subscription", DataType::Json),
+    ("message", DataType::Text),
+];
+
 /// Validates a subscription and returns the message that starts it.
 pub(crate) async fn subscribe(
     env: &StatementEnv<'_>,
@@ -49,12 +56,7 @@ pub(crate) async fn subscribe(
         .meta
         .ws_origin
         .map_or(String::new(), |origin| origin.to_string());
-    let fields = result::fields(&[
-        ("status", DataType::Text),
-        ("ws_url", DataType::Text),
-        ("subscription", DataType::Json),
-        ("message", DataType::Text),
-    ]);
+    let fields = result::fields(COLUMNS);
     let row = vec![
         Value::Text("ready".to_owned()),
         Value::Text(format!("{origin}{PATH}")),

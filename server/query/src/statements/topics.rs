@@ -25,7 +25,7 @@ const ATTEMPTS_MAX: u32 = 8;
 const STALE_ACK: &str =
     "Ignored offsets that were not delivered since the topic or group was last dropped";
 
-const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
+pub(super) const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
     ("topic_id", DataType::Text),
     ("partition_id", DataType::Int),
     ("offset", DataType::BigInt),

@@ -16,7 +16,7 @@ use crate::request::statement_env::StatementEnv;
 use crate::system::unsigned;
 use crate::user_restore::UserRestore;
 
-const EXPORT_COLUMNS: &[(&str, DataType)] = &[
+pub(super) const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),
     ("status", DataType::Text),
     ("created_at", DataType::DateTime),
@@ -27,7 +27,7 @@ const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("expires_at", DataType::DateTime),
 ];
 
-const RESTORE_COLUMNS: &[(&str, DataType)] = &[
+pub(super) const RESTORE_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),
     ("inserted", DataType::BigInt),
     ("updated", DataType::BigInt),

@@ -1,4 +1,4 @@
-//! Substitutes parameters before parsing, in the statements that accept a parameter in place of a string literal.
+//! Substitutes parameters before parsing, in the statements that accept a parameter in place of a literal.
 
 use kalam_link_core::statements::parameter_number;
 use serde_json::Value as Json;
@@ -6,7 +6,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
 
-/// Replaces each parameter with a string literal in statements about users, API keys, saved queries, connectors and messages.
+/// Replaces each parameter with a literal in statements about users, API keys, saved queries, connectors and messages.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
     let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
     let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
@@ -34,6 +34,9 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
     if is(2, "TABLE") || !forms.into_iter().any(begins) {
         return Ok(());
     }
+    // In a consumer's statements, only the name of the group is a string.
+    let has_numbers = ["CONSUME", "ACK", "NACK", "KEEP"].into_iter().any(begins);
+    let mut follows_group = false;
     for token in tokens {
         if let Token::Placeholder(name) = &token.token
             && let Some(index) = parameter_number(name)
@@ -41,12 +44,32 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
             let given = params
                 .get(index - 1)
                 .ok_or(Error::MissingParameter { index })?;
-            let text = given.as_str().ok_or_else(|| Error::Parameter {
+            let literal = if has_numbers && !follows_group {
+                number(given)
+            } else {
+                string(given)
+            };
+            token.token = literal.map_err(|error| Error::Parameter {
                 index,
-                source: Box::new(Error::invalid("expected a string")),
+                source: Box::new(error),
             })?;
-            token.token = Token::SingleQuotedString(text.to_owned());
         }
+        follows_group =
+            matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("GROUP"));
     }
     Ok(())
+}
+
+fn string(given: &Json) -> Result<Token, Error> {
+    let text = given
+        .as_str()
+        .ok_or_else(|| Error::invalid("expected a string"))?;
+    Ok(Token::SingleQuotedString(text.to_owned()))
+}
+
+/// Accepts a string too, because that is the wire format of BIGINT.
+fn number(given: &Json) -> Result<Token, Error> {
+    let number = given.as_u64().or_else(|| given.as_str()?.parse().ok());
+    let number = number.ok_or_else(|| Error::invalid("expected a non-negative integer"))?;
+    Ok(Token::Number(number.to_string(), false))
 }

@@ -120,7 +120,7 @@ fn eat_verb(input: &mut TokenReader<'_>, verb: &str) -> bool {
 }
 
 /// Parses a list of modes, in which commas are optional.
-fn modes(input: &mut TokenReader<'_>) -> Result<TransactionModes, Error> {
+pub(super) fn modes(input: &mut TokenReader<'_>) -> Result<TransactionModes, Error> {
     let (mut modes, mut follows_comma) = (TransactionModes::default(), false);
     loop {
         if input.eat("ISOLATION LEVEL") {

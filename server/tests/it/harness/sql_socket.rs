@@ -1,14 +1,19 @@
-//! A WebSocket that runs interactive transactions, one after another.
+//! A WebSocket or a PostgreSQL connection that runs interactive transactions, one after another.
 
 use serde_json::{Value, json};
 
-use super::TestNode;
+use super::{PgClient, Protocol, TestNode};
 use crate::ws::test_client::{Client, all_features};
 
 /// A connection whose statements all have the same transaction id. Dropping it closes the socket.
 pub struct SqlSocket {
-    client: Client,
+    client: Connection,
     state: String,
+}
+
+enum Connection {
+    WebSocket(Box<Client>),
+    Postgres(Box<PgClient>, Protocol),
 }
 
 impl SqlSocket {
@@ -16,12 +21,22 @@ impl SqlSocket {
         Self::connect(&node.url(), &node.token(user).await).await
     }
 
+    pub async fn open_with(protocol: Protocol, node: &TestNode, user: &str) -> Self {
+        if protocol == Protocol::Native {
+            return Self::open(node, user).await;
+        }
+        Self {
+            client: Connection::Postgres(Box::new(PgClient::open(node, user).await), protocol),
+            state: "closed".to_owned(),
+        }
+    }
+
     /// Connects to the server at an `http://` URL.
     pub async fn connect(url: &str, token: &str) -> Self {
         let mut client = Client::connect(url, "", None).await;
         client.authenticate(token, all_features()).await;
         Self {
-            client,
+            client: Connection::WebSocket(Box::new(client)),
             state: "closed".to_owned(),
         }
     }
@@ -33,7 +48,14 @@ impl SqlSocket {
 
     /// Reads until the server closes the socket.
     pub async fn wait_until_closed(&mut self) {
-        self.client.read_until_closed().await;
+        match &mut self.client {
+            Connection::WebSocket(client) => {
+                client.read_until_closed().await;
+            }
+            Connection::Postgres(client, _) => {
+                assert!(client.exchange().await["transaction"].is_null())
+            }
+        }
     }
 
     /// Runs a statement and returns the response, whether it succeeded or not.
@@ -43,7 +65,14 @@ impl SqlSocket {
 
     pub async fn sql_params(&mut self, sql: &str, params: Value) -> Value {
         let fields = json!({"transaction": "test", "params": params});
-        let response = self.client.query_with(sql, fields).await;
+        let response = match &mut self.client {
+            Connection::WebSocket(client) => client.query_with(sql, fields).await,
+            Connection::Postgres(client, protocol) => {
+                client
+                    .run(*protocol, sql, params.as_array().map_or(&[], Vec::as_slice))
+                    .await
+            }
+        };
         self.state = response["transaction"].as_str().unwrap().to_owned();
         response
     }
@@ -65,7 +94,9 @@ impl SqlSocket {
     /// Runs a statement and returns its error code, or an empty string if it succeeded.
     pub async fn code(&mut self, sql: &str) -> String {
         let response = self.sql(sql).await;
-        let code = response["error"]["code"].as_str();
+        let code = response["error"]["code"]
+            .as_str()
+            .or(response["error"]["sqlstate"].as_str());
         code.unwrap_or_default().to_owned()
     }
 }

@@ -8,9 +8,9 @@ use serde_json::Value;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::postgres_server::{PostgresServer, ROOT};
 use super::tables::{TABLES, USERS};
 use crate::harness::TestNode;
+use crate::harness::postgres_server::{PostgresServer, ROOT};
 use crate::text_generator::SeededRng;
 
 const NAMESPACE: &str = "app";

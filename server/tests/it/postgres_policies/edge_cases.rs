@@ -2,10 +2,10 @@
 //! from PostgreSQL.
 
 use super::databases::{Databases, Outcome, Rejection, Statement};
-use super::postgres_server::ROOT;
 use super::statements::select_all;
 use super::tables::DOCS;
 use crate::harness::TestNode;
+use crate::harness::postgres_server::ROOT;
 use crate::text_generator::SeededRng;
 
 /// The number of changed rows, or the reason why a write failed.

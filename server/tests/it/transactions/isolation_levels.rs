@@ -1,9 +1,9 @@
-//! The anomalies that each isolation level allows and prevents.
+//! The anomalies that each isolation level allows and prevents, on a WebSocket and on a PostgreSQL connection.
 
 use serde_json::{Value, json};
 
 use super::{committed, start};
-use crate::harness::{SqlSocket, TestNode};
+use crate::harness::{Protocol, SqlSocket, TestNode};
 
 const READ_COMMITTED: &str = "READ COMMITTED";
 const REPEATABLE_READ: &str = "REPEATABLE READ";
@@ -13,11 +13,15 @@ const SETUP: &str =
     "CREATE SHARED TABLE t (id INT PRIMARY KEY, team INT, n INT); CREATE INDEX ON t (team)";
 
 /// Resets the table, and begins two transactions.
-async fn two_transactions(node: &TestNode, level: &str) -> (SqlSocket, SqlSocket) {
+async fn two_transactions(
+    node: &TestNode,
+    protocol: Protocol,
+    level: &str,
+) -> (SqlSocket, SqlSocket) {
     let reset = "DELETE FROM t; INSERT INTO t VALUES (1, 1, 10), (2, 1, 10)";
     node.sql_ok("root", reset).await;
     let begin = async || {
-        let mut socket = SqlSocket::open(node, "root").await;
+        let mut socket = SqlSocket::open_with(protocol, node, "root").await;
         socket.ok(&format!("BEGIN ISOLATION LEVEL {level}")).await;
         socket
     };
@@ -25,16 +29,22 @@ async fn two_transactions(node: &TestNode, level: &str) -> (SqlSocket, SqlSocket
 }
 
 /// Lets two transactions run the same query, and then one write each. Returns the error code of the second commit, and
-/// the final values of `n`.
+/// the final values of `n`, which must be the same for all protocols.
 async fn race(node: &TestNode, level: &str, query: &str, writes: [&str; 2]) -> (String, Value) {
-    let (mut a, mut b) = two_transactions(node, level).await;
-    assert_eq!(a.rows(query).await, b.rows(query).await);
-    a.ok(writes[0]).await;
-    a.ok("COMMIT").await;
-    b.ok(writes[1]).await;
-    let code = b.code("COMMIT").await;
-    assert_eq!(b.state(), "closed");
-    (code, committed(node, "SELECT n FROM t ORDER BY id").await)
+    let mut outcomes = Vec::new();
+    for protocol in Protocol::ALL {
+        let (mut a, mut b) = two_transactions(node, protocol, level).await;
+        assert_eq!(a.rows(query).await, b.rows(query).await);
+        a.ok(writes[0]).await;
+        a.ok("COMMIT").await;
+        b.ok(writes[1]).await;
+        let code = b.code("COMMIT").await;
+        assert_eq!(b.state(), "closed");
+        outcomes.push((code, committed(node, "SELECT n FROM t ORDER BY id").await));
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes.len(), 1, "{level} {query}: {outcomes:?}");
+    outcomes.remove(0)
 }
 
 #[tokio::test]
@@ -110,13 +120,15 @@ async fn only_read_committed_sees_later_commits_and_no_level_sees_uncommitted_ro
         (REPEATABLE_READ, 2),
         (SERIALIZABLE, 2),
     ] {
-        let (mut reader, mut writer) = two_transactions(&node, level).await;
-        writer.ok("INSERT INTO t VALUES (3, 1, 3)").await;
-        assert_eq!(writer.rows(count).await, json!([[3]]), "{level}");
-        assert_eq!(reader.rows(count).await, json!([[2]]), "{level}");
-        writer.ok("COMMIT").await;
-        assert_eq!(reader.rows(count).await, json!([[later]]), "{level}");
-        reader.ok("COMMIT").await;
+        for protocol in Protocol::ALL {
+            let (mut reader, mut writer) = two_transactions(&node, protocol, level).await;
+            writer.ok("INSERT INTO t VALUES (3, 1, 3)").await;
+            assert_eq!(writer.rows(count).await, json!([[3]]), "{level}");
+            assert_eq!(reader.rows(count).await, json!([[2]]), "{level}");
+            writer.ok("COMMIT").await;
+            assert_eq!(reader.rows(count).await, json!([[later]]), "{level}");
+            reader.ok("COMMIT").await;
+        }
     }
     node.stop().await;
 }
@@ -124,15 +136,20 @@ async fn only_read_committed_sees_later_commits_and_no_level_sees_uncommitted_ro
 #[tokio::test]
 async fn the_first_query_takes_the_snapshot_and_fixes_the_level() {
     let node = start(SETUP).await;
-    let (mut a, _) = two_transactions(&node, READ_COMMITTED).await;
-    a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        .await;
-    for deleted in [1, 2] {
-        let delete = format!("DELETE FROM t WHERE id = {deleted}");
-        node.sql_ok("root", &delete).await;
-        assert_eq!(a.rows("SELECT id FROM t").await, json!([[2]]));
+    for (protocol, code) in Protocol::ALL
+        .into_iter()
+        .zip(["INVALID_SQL", "25001", "25001"])
+    {
+        let (mut a, _) = two_transactions(&node, protocol, READ_COMMITTED).await;
+        a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            .await;
+        for deleted in [1, 2] {
+            let delete = format!("DELETE FROM t WHERE id = {deleted}");
+            node.sql_ok("root", &delete).await;
+            assert_eq!(a.rows("SELECT id FROM t").await, json!([[2]]));
+        }
+        let late = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
+        assert_eq!(a.code(late).await, code);
     }
-    let late = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
-    assert_eq!(a.code(late).await, "INVALID_SQL");
     node.stop().await;
 }

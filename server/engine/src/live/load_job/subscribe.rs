@@ -36,7 +36,8 @@ impl JobContext<'_> {
             .map_or((&*request.sql, &request.params), |expanded| {
                 (&expanded.sql, &expanded.params)
             });
-        let parsed = kalam_sql::parse_subscription(sql)?;
+        let replaced = self.live.catalog().replace_public_schema(sql);
+        let parsed = kalam_sql::parse_subscription(replaced.as_deref().unwrap_or(sql))?;
         let options = self.options(request, parsed.options);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),

@@ -34,7 +34,8 @@ impl JobContext<'_> {
             .map_or((&*request.sql, &request.params), |expanded| {
                 (&expanded.sql, &expanded.params)
             });
-        let select = LiveSelect::parse(sql)?;
+        let replaced = self.live.catalog().replace_public_schema(sql);
+        let select = LiveSelect::parse(replaced.as_deref().unwrap_or(sql))?;
         let options = self.options(&request, select.options);
         let caller = &self.client.caller;
         let prepared = prepare(caller, select, params)

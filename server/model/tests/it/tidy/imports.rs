@@ -11,7 +11,7 @@ struct AllowedImports {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [AllowedImports; 19] = [
+const TABLE: [AllowedImports; 21] = [
     AllowedImports {
         package: "kalam-link-core",
         workspace: &[],
@@ -106,6 +106,16 @@ const TABLE: [AllowedImports; 19] = [
         heavy: &["kafka-protocol", "reqwest", "tokio", "futures"],
     },
     AllowedImports {
+        package: "kalam-pg",
+        workspace: &["kalam-link-core", "kalam-model", "kalam-sql"],
+        heavy: &[],
+    },
+    AllowedImports {
+        package: "kalam-pg-catalog",
+        workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-pg"],
+        heavy: &["sqlparser"],
+    },
+    AllowedImports {
         package: "kalam-dialect",
         workspace: &[
             "kalam-link-core",
@@ -144,6 +154,8 @@ const TABLE: [AllowedImports; 19] = [
             "kalam-raft",
             "kalam-backup",
             "kalam-connect",
+            "kalam-pg",
+            "kalam-pg-catalog",
             "kalam-query",
         ],
         heavy: &[

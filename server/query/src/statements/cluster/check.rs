@@ -14,7 +14,7 @@ use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 use crate::system::{optional_text, unsigned};
 
-const COLUMNS: &[(&str, DataType)] = &[
+pub(super) const COLUMNS: &[(&str, DataType)] = &[
     ("group_id", DataType::BigInt),
     ("node_id", DataType::BigInt),
     ("log_index", DataType::BigInt),

@@ -13,7 +13,7 @@ use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::storages;
 use crate::system::{optional_text, unsigned};
 
-const COLUMNS: &[(&str, DataType)] = &[
+pub(super) const COLUMNS: &[(&str, DataType)] = &[
     ("storage_id", DataType::Text),
     ("status", DataType::Text),
     ("file", DataType::Text),

@@ -5,7 +5,7 @@ use kalam_sql::ast::{self, Expr, Ident, SelectItem};
 use crate::error::Error;
 
 /// Builds `WITH with SELECT projection FROM from`.
-pub(super) fn select_from(
+pub(crate) fn select_from(
     with: Option<&ast::With>,
     projection: Vec<SelectItem>,
     from: Vec<ast::TableWithJoins>,
@@ -18,7 +18,7 @@ pub(super) fn select_from(
     Ok(query)
 }
 
-pub(super) fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Error> {
+pub(crate) fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Error> {
     match query.body.as_mut() {
         ast::SetExpr::Select(select) => Ok(select),
         _ => Err(Error::internal("SELECT was parsed as something else")),
@@ -27,7 +27,7 @@ pub(super) fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Erro
 
 /// Gives each expression a unique alias, because the planner rejects duplicate names. The aliases cannot collide with
 /// user columns, which never begin with an underscore.
-pub(super) fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item = SelectItem> {
+pub(crate) fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item = SelectItem> {
     exprs
         .enumerate()
         .map(|(index, expr)| SelectItem::ExprWithAlias {
@@ -36,10 +36,10 @@ pub(super) fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item 
         })
 }
 
-pub(super) fn column(table: &str, name: &str) -> Expr {
+pub(crate) fn column(table: &str, name: &str) -> Expr {
     Expr::CompoundIdentifier(vec![quoted(table), quoted(name)])
 }
 
-pub(super) fn quoted(name: &str) -> Ident {
+pub(crate) fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
 }

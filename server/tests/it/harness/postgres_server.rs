@@ -103,7 +103,7 @@ fn command(binary: &str, dir: &Path) -> Command {
 
 /// Returns the binary of the newest server that Debian or Ubuntu has installed. On other systems, it returns the bare
 /// name, which is looked up in the PATH.
-fn binary_path(binary: &str) -> PathBuf {
+pub fn binary_path(binary: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let newest = versions
         .flatten()

@@ -1,0 +1,38 @@
+//! The connection state that a catalog query reads and changes.
+
+use kalam_pg::Error;
+
+/// The connection on which a query runs.
+pub trait Session {
+    fn setting(&self, name: &str) -> Option<String>;
+    fn settings(&self) -> Vec<(String, String)>;
+    fn set_setting(&mut self, name: &str, value: &str, scope: Scope) -> Result<(), Error>;
+    fn backend_pid(&self) -> i32;
+    /// Returns whether the lock was acquired or released.
+    fn advisory_lock(&mut self, request: LockRequest) -> Result<bool, Error>;
+    /// Fails if the statement was cancelled or has timed out.
+    fn check_interrupt(&self) -> Result<(), Error>;
+}
+
+/// The lifetime of a setting's value or of an advisory lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Session,
+    Transaction,
+}
+
+/// One call of an advisory lock function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockRequest {
+    Lock(LockKey, Scope),
+    TryLock(LockKey, Scope),
+    Unlock(LockKey),
+    UnlockAll,
+}
+
+/// The key of an advisory lock. As in PostgreSQL, the two key spaces do not overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum LockKey {
+    Single(i64),
+    Pair(i32, i32),
+}

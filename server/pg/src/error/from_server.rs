@@ -1,0 +1,132 @@
+//! Maps the server's errors to SQLSTATE codes.
+//!
+//! An error may come from another node or from DataFusion, so only its code, details and message are known.
+
+use kalam_model::{ErrorCode, ServerError};
+
+use super::Error;
+use super::sqlstate::*;
+
+impl From<ServerError> for Error {
+    fn from(error: ServerError) -> Self {
+        let details = error.details.as_deref().unwrap_or_default();
+        let (marker, name) = details.split_once(' ').unwrap_or((details, ""));
+        let code = of_marker(marker)
+            .or_else(|| of_message(&error))
+            .unwrap_or(of_code(error.code));
+        // The routine field carries KalamDB's own code.
+        let mut fields = vec![(b'R', error.code.as_str().to_owned())];
+        if error.code == ErrorCode::ConstraintViolation && !name.is_empty() {
+            fields.push((
+                if code == NOT_NULL_VIOLATION {
+                    b'c'
+                } else {
+                    b'n'
+                },
+                name.to_owned(),
+            ));
+        }
+        // The hint for an unknown outcome recommends a request id, which this protocol does not have.
+        fields.extend(
+            error
+                .hint
+                .filter(|_| code != TRANSACTION_RESOLUTION_UNKNOWN)
+                .map(|hint| (b'H', hint)),
+        );
+        Self {
+            code,
+            message: error.message,
+            fields,
+        }
+    }
+}
+
+impl From<kalam_sql::Error> for Error {
+    fn from(error: kalam_sql::Error) -> Self {
+        ServerError::from(error).into()
+    }
+}
+
+fn of_marker(marker: &str) -> Option<&'static str> {
+    Some(match marker {
+        "PRIMARY_KEY" | "UNIQUE" => UNIQUE_VIOLATION,
+        "FOREIGN_KEY" => FOREIGN_KEY_VIOLATION,
+        "CHECK" => CHECK_VIOLATION,
+        "NOT_NULL" => NOT_NULL_VIOLATION,
+        "TRANSACTION_ABORTED" => IN_FAILED_SQL_TRANSACTION,
+        "READ_ONLY_TRANSACTION" => READ_ONLY_SQL_TRANSACTION,
+        _ => return None,
+    })
+}
+
+fn of_message(error: &ServerError) -> Option<&'static str> {
+    let phrases: &[(&str, &str)] = match error.code {
+        ErrorCode::InvalidSql => &[
+            (" at line ", SYNTAX_ERROR),
+            ("column not found", UNDEFINED_COLUMN),
+            ("function not found", UNDEFINED_FUNCTION),
+            ("does not exist: ", UNDEFINED_FUNCTION),
+            ("cannot be assigned to", DATATYPE_MISMATCH),
+            ("savepoint not found", INVALID_SAVEPOINT_SPECIFICATION),
+        ],
+        ErrorCode::SqlExecutionError | ErrorCode::InvalidParameter => &[
+            ("is not a valid", INVALID_TEXT_REPRESENTATION),
+            ("division by zero", DIVISION_BY_ZERO),
+            ("overflow", NUMERIC_VALUE_OUT_OF_RANGE),
+            ("out of range", NUMERIC_VALUE_OUT_OF_RANGE),
+            ("KILL QUERY", QUERY_CANCELED),
+        ],
+        ErrorCode::ConstraintViolation => &[
+            ("is longer than", STRING_DATA_RIGHT_TRUNCATION),
+            ("a second time", CARDINALITY_VIOLATION),
+        ],
+        ErrorCode::AlreadyExists => &[
+            ("namespace '", DUPLICATE_SCHEMA),
+            ("table '", DUPLICATE_TABLE),
+            ("view '", DUPLICATE_TABLE),
+            ("index '", DUPLICATE_TABLE),
+        ],
+        _ => &[],
+    };
+    phrases
+        .iter()
+        .find(|(phrase, _)| error.message.contains(phrase))
+        .map(|(_, code)| *code)
+}
+
+const fn of_code(code: ErrorCode) -> &'static str {
+    use ErrorCode as C;
+    match code {
+        C::InvalidSql => SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION,
+        C::EmptySql | C::ParamsWithBatch | C::BatchParseError => SYNTAX_ERROR,
+        C::InvalidInput | C::InvalidParameter | C::MissingFile | C::ExtraFile => {
+            INVALID_PARAMETER_VALUE
+        }
+        C::ConstraintViolation => INTEGRITY_CONSTRAINT_VIOLATION,
+        C::SqlExecutionError => DATA_EXCEPTION,
+        C::MissingAuthorization | C::InvalidCredentials | C::TokenExpired | C::InvalidSignature => {
+            INVALID_AUTHORIZATION_SPECIFICATION
+        }
+        C::PermissionDenied => INSUFFICIENT_PRIVILEGE,
+        C::TableNotFound => UNDEFINED_TABLE,
+        C::NamespaceNotFound => INVALID_SCHEMA_NAME,
+        C::NotFound | C::ExportNotFound | C::FileNotFound => UNDEFINED_OBJECT,
+        C::StatementTimeout => QUERY_CANCELED,
+        C::AlreadyExists => DUPLICATE_OBJECT,
+        C::Conflict => SERIALIZATION_FAILURE,
+        C::BodyTooLarge
+        | C::StatementTooLarge
+        | C::ResultTooLarge
+        | C::FileTooLarge
+        | C::TooManyFiles => PROGRAM_LIMIT_EXCEEDED,
+        C::RateLimitExceeded | C::QuotaExceeded => CONFIGURATION_LIMIT_EXCEEDED,
+        C::InternalError | C::Unknown => INTERNAL_ERROR,
+        C::DataCorrupt => DATA_CORRUPTED,
+        C::Unsupported => FEATURE_NOT_SUPPORTED,
+        C::StorageUnavailable => IO_ERROR,
+        C::ClusterUnavailable => TRANSACTION_RESOLUTION_UNKNOWN,
+        C::NotLeader | C::LeaderNotAvailable => CANNOT_CONNECT_NOW,
+        C::ShuttingDown => ADMIN_SHUTDOWN,
+        C::DiskFull => DISK_FULL,
+    }
+}

@@ -1,0 +1,213 @@
+//! Converts the parameters of a Bind message to the JSON parameters that the executor takes.
+//!
+//! JSON has no dates, decimals or bytes. If a statement does not determine such a type itself, the placeholder gets a cast.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use kalam_link_core::statements::{parameter_number, pieces};
+use kalam_model::{DataType, Decimal};
+use kalam_sql::ParameterType;
+use postgres_types::{Kind, Oid, Type};
+use serde_json::Value as Json;
+
+use crate::error::{Error, sqlstate};
+use crate::types::{self, is_string};
+use crate::values::{Formats, array, binary, bytea, parse_bool, time, utf8};
+
+/// A parameter of a prepared statement.
+#[derive(Clone, Debug)]
+pub struct Parameter {
+    /// The type that the client sends.
+    pub pg_type: Type,
+    /// The type as which the value is read. A string is read as the type that the statement expects.
+    read_as: Type,
+    is_expected: bool,
+}
+
+/// Returns the types of a Parse message. `None` leaves the type to the server.
+pub fn declared_types(oids: &[Oid]) -> Result<Vec<Option<Type>>, Error> {
+    oids.iter()
+        .map(|oid| match types::from_oid(*oid) {
+            None if *oid != 0 => Err(Error::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("type with OID {oid} does not exist"),
+            )),
+            known => Ok(known.filter(|known| *known != Type::UNKNOWN)),
+        })
+        .collect()
+}
+
+impl Parameter {
+    pub fn new(declared: Option<Type>, expected: Option<ParameterType>) -> Self {
+        let expected = expected.map(|expected| match expected {
+            ParameterType::Scalar(data_type) => types::pg_type(data_type),
+            ParameterType::Array(element) => types::array_type(element),
+        });
+        let pg_type = declared.or_else(|| expected.clone()).unwrap_or(Type::TEXT);
+        let read_as = match &expected {
+            Some(expected) if is_string(&pg_type) || *expected == Type::TEXT => expected.clone(),
+            _ if pg_type == Type::JSONB => Type::JSON,
+            _ => pg_type.clone(),
+        };
+        Self {
+            is_expected: expected.as_ref() == Some(&read_as),
+            pg_type,
+            read_as,
+        }
+    }
+
+    /// Converts a value in the text format.
+    pub fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
+        to_json(text, &self.read_as)
+    }
+
+    /// Returns an arbitrary value, with which the statement can be described.
+    pub fn sample(&self) -> Json {
+        let of = |pg_type: &Type| {
+            DataType::PLAIN
+                .into_iter()
+                .find(|plain| types::pg_type(*plain) == *pg_type)
+                .unwrap_or(DataType::Text)
+        };
+        match self.read_as.kind() {
+            Kind::Array(element) => ParameterType::Array(of(element)).sample(),
+            _ if self.read_as == *types::VECTOR => Json::Null,
+            _ => ParameterType::Scalar(of(&self.read_as)).sample(),
+        }
+    }
+
+    fn needs_cast(&self) -> bool {
+        match self.read_as {
+            // A cast in the statement would return the bytes of the base64 string.
+            Type::BYTEA => true,
+            Type::NUMERIC
+            | Type::TIMESTAMP
+            | Type::TIMESTAMPTZ
+            | Type::DATE
+            | Type::TIME
+            | Type::INTERVAL
+            | Type::UUID
+            | Type::JSON => !self.is_expected,
+            _ => false,
+        }
+    }
+
+    fn cast(&self, placeholder: &str, value: &Json) -> String {
+        match self.read_as {
+            Type::BYTEA => format!("decode({placeholder}::TEXT, 'base64')"),
+            Type::NUMERIC => {
+                let scale = value
+                    .as_str()
+                    .and_then(|text| text.parse().ok())
+                    .map_or(0, Decimal::scale);
+                format!(
+                    "CAST({placeholder}::TEXT AS DECIMAL({}, {scale}))",
+                    Decimal::PRECISION_MAX
+                )
+            }
+            _ => format!("CAST({placeholder}::TEXT AS {})", self.read_as.name()),
+        }
+    }
+}
+
+/// Returns the values of a Bind message in the text format.
+pub fn decode(
+    parameters: &[Parameter],
+    values: &[Option<Bytes>],
+    formats: &Formats,
+) -> Result<Vec<Option<String>>, Error> {
+    if values.len() != parameters.len() {
+        return Err(Error::protocol(format!(
+            "{} parameters were given, but the statement has {}",
+            values.len(),
+            parameters.len()
+        )));
+    }
+    formats.check(values.len())?;
+    let text = |index: usize, bytes: &[u8]| {
+        if !formats.is_binary(index) {
+            return utf8(bytes).map(str::to_owned);
+        }
+        let pg_type = &parameters[index].pg_type;
+        binary::to_text(bytes, pg_type).ok_or_else(|| {
+            let message = format!(
+                "parameter ${}: invalid or unsupported binary value of type {pg_type}",
+                index + 1
+            );
+            Error::new(sqlstate::INVALID_BINARY_REPRESENTATION, message)
+        })
+    };
+    values
+        .iter()
+        .enumerate()
+        .map(|(index, value)| value.as_deref().map(|bytes| text(index, bytes)).transpose())
+        .collect()
+}
+
+/// Returns a query or write with the casts that its parameters need.
+pub fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -> String {
+    if !parameters.iter().any(Parameter::needs_cast) {
+        return sql.to_owned();
+    }
+    let cast = |piece: &str| {
+        let index = parameter_number(piece)?.checked_sub(1)?;
+        Some(
+            parameters
+                .get(index)
+                .filter(|parameter| parameter.needs_cast())?
+                .cast(piece, values.get(index)?),
+        )
+    };
+    pieces(sql).fold(String::new(), |text, (_, piece)| {
+        text + cast(piece).as_deref().unwrap_or(piece)
+    })
+}
+
+/// Converts a value in the text format. The executor checks the strings, such as those of dates.
+pub fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
+    let Some(text) = text else {
+        return Ok(Json::Null);
+    };
+    let invalid = || {
+        Error::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type {pg_type}: \"{text:.60}\""),
+        )
+    };
+    if let Kind::Array(element_type) = pg_type.kind() {
+        let hint = "an array has one dimension and at most 65535 elements";
+        let elements = array::parse(text).ok_or_else(|| invalid().with_hint(hint))?;
+        return elements
+            .iter()
+            .map(|element| to_json(element.as_deref(), element_type))
+            .collect();
+    }
+    let json = match *pg_type {
+        Type::BOOL => parse_bool(text).map(Json::from),
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => {
+            text.trim().parse::<i64>().ok().map(Json::from)
+        }
+        Type::FLOAT4 | Type::FLOAT8 => float(text.trim()),
+        Type::NUMERIC => text
+            .trim()
+            .parse::<Decimal>()
+            .ok()
+            .map(|number| number.to_string().into()),
+        Type::BYTEA => bytea::parse(text).map(|bytes| BASE64.encode(bytes).into()),
+        Type::DATE | Type::TIME | Type::TIMESTAMP => {
+            Some(time::without_extra_parts(text, pg_type).into())
+        }
+        _ => Some(text.into()),
+    };
+    json.ok_or_else(invalid)
+}
+
+fn float(text: &str) -> Option<Json> {
+    let number: f64 = text.parse().ok()?;
+    if number.is_finite() {
+        return Some(number.into());
+    }
+    let has_overflowed = text.contains(|character: char| character.is_ascii_digit());
+    (!has_overflowed).then(|| number.to_string().replace("inf", "Infinity").into())
+}

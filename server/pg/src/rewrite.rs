@@ -1,0 +1,125 @@
+//! Rewrites the SQL that has another meaning on a PostgreSQL connection than over HTTP.
+//!
+//! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
+
+use kalam_sql::code_pieces;
+
+use crate::command::is_any;
+
+/// The pieces of a statement other than whitespace and comments, with a position among them.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    code: &'a [&'a str],
+    at: usize,
+}
+
+impl Cursor<'_> {
+    fn is(self, offset: isize, words: &[&str]) -> bool {
+        let piece = self
+            .at
+            .checked_add_signed(offset)
+            .and_then(|at| self.code.get(at));
+        piece.is_some_and(|piece| is_any(piece, words))
+    }
+}
+
+/// Applies PostgreSQL's meaning of `FLOAT`, `'\x00'::bytea` and `pg_catalog.function()`.
+pub fn postgres_syntax(sql: &str) -> String {
+    replace(sql, |cursor| {
+        if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
+            return float(cursor);
+        }
+        if cursor.is(0, &["pg_catalog"])
+            && cursor.is(1, &["."])
+            && (cursor.is(3, &["("]) || cursor.is(-1, &[":"]))
+        {
+            return Some((2, String::new()));
+        }
+        let digits = cursor.code[cursor.at].strip_prefix("'\\x")?;
+        let is_cast = (cursor.is(1, &[":"]) && cursor.is(3, &["bytea"]))
+            || (cursor.is(-1, &["("]) && cursor.is(1, &["AS"]) && cursor.is(2, &["bytea"]));
+        // A backslash would be an escape character in the new literal.
+        (is_cast && !digits.contains('\\')).then(|| (1, format!(" X'{digits}")))
+    })
+}
+
+/// Adds SHARED to a CREATE TABLE that states no table type.
+pub fn shared_by_default(sql: &str) -> String {
+    replace(sql, |cursor| {
+        if cursor.at != 1 || !cursor.is(-1, &["CREATE"]) || !cursor.is(0, &["TABLE"]) {
+            return None;
+        }
+        let options = cursor
+            .code
+            .windows(2)
+            .skip_while(|pair| !is_any(pair[0], &["WITH"]) || pair[1] != "(");
+        let has_type = options
+            .take_while(|pair| pair[0] != ")")
+            .any(|pair| is_any(pair[0], &["TYPE"]));
+        (!has_type).then(|| (1, "SHARED TABLE".to_owned()))
+    })
+}
+
+/// Applies the alias `public` to CREATE SCHEMA. Migration tools would otherwise create a second, empty default schema.
+pub fn existing_public_schema(sql: &str) -> String {
+    replace(sql, |cursor| {
+        let is_name = matches!(cursor.at, 2 | 5)
+            && is_any(cursor.code[0], &["CREATE"])
+            && is_any(cursor.code[1], &["SCHEMA"]);
+        (is_name && (cursor.is(0, &["public"]) || cursor.code[cursor.at] == "\"public\""))
+            .then(|| (1, "\"default\"".to_owned()))
+    })
+}
+
+/// Returns whether the word is the type of a cast or of a column definition, and not a name.
+fn is_type(cursor: Cursor<'_>) -> bool {
+    let follows_column = is_any(cursor.code[0], &["CREATE", "ALTER"])
+        && cursor.is(-2, &["(", ",", "ADD", "COLUMN", "EXISTS", "MODIFY"])
+        && !cursor.is(
+            -1,
+            &[
+                "COLUMN",
+                "CONSTRAINT",
+                "SELECT",
+                "DISTINCT",
+                "NOT",
+                "CASE",
+                "(",
+                "-",
+            ],
+        );
+    follows_column
+        || cursor.is(-1, &[":", "TYPE"])
+        || (cursor.is(-1, &["AS"]) && cursor.is(1, &[")", "("]))
+}
+
+fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let (pieces, bits) = match cursor.code[cursor.at + 1..] {
+        ["(", ones, ")", ..] => (4, ones.parse().ok()?),
+        ["(", tens, ones, ")", ..] => (5, [tens, ones].concat().parse().ok()?),
+        _ => (1, f64::MANTISSA_DIGITS),
+    };
+    let name = if bits <= f32::MANTISSA_DIGITS {
+        "REAL "
+    } else {
+        "DOUBLE "
+    };
+    (1..=f64::MANTISSA_DIGITS)
+        .contains(&bits)
+        .then(|| (pieces, name.to_owned()))
+}
+
+/// Calls `rule` at each position. It returns the number of pieces to replace, and their replacement.
+fn replace(sql: &str, rule: impl Fn(Cursor<'_>) -> Option<(usize, String)>) -> String {
+    let (starts, code) = code_pieces(sql);
+    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    for (at, start) in starts.iter().enumerate() {
+        if *start >= copied
+            && let Some((pieces, replacement)) = rule(Cursor { code: &code, at })
+        {
+            text.extend([&sql[copied..*start], &replacement]);
+            copied = starts[at + pieces - 1] + code[at + pieces - 1].len();
+        }
+    }
+    text + &sql[copied..]
+}

@@ -1,0 +1,87 @@
+//! Infers the types of a query's parameters before their values are known.
+
+use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr, ExprSchemable};
+use kalam_model::{DataType, ErrorCode};
+use kalam_sql::{ast, text_search_call};
+
+use super::{NameScope, StatementContext, compared, patterns, row_counts, vectors, with_literals};
+use crate::error::Error;
+use crate::output::arrow_conversion::kalam_type;
+
+/// Returns placeholders with their types. The first entry for a placeholder takes precedence. `context` has a sample value
+/// for each parameter.
+pub(crate) fn find(
+    scope: &NameScope<'_>,
+    query: &ast::Query,
+    context: &StatementContext,
+) -> Result<Vec<(String, DataType)>, Error> {
+    let mut found = Vec::from_iter(
+        patterns(query)
+            .into_iter()
+            .map(|name| (name, DataType::Text)),
+    );
+    found.extend(
+        row_counts(query)
+            .into_iter()
+            .map(|name| (name, DataType::BigInt)),
+    );
+    let query = text_search_call::bind_queries(query, &context.eval(&scope.caller.user))?;
+    let plan = scope.plan(&query, &context.namespace).or_else(|_| {
+        let kept = &(&compared(&query) | &vectors(&query)) | &row_counts(&query);
+        scope.plan_uncached(&with_literals(&query, context, &kept), &context.namespace)
+    });
+    let plan = match plan {
+        Ok(plan) => plan,
+        // The query may need the real values. If it is invalid, its execution reports that.
+        Err(error)
+            if matches!(
+                error.code(),
+                ErrorCode::InvalidSql | ErrorCode::SqlExecutionError | ErrorCode::Unsupported
+            ) =>
+        {
+            return Ok(found);
+        }
+        Err(error) => return Err(error),
+    };
+    plan.apply_with_subqueries(|node| {
+        let schema = merge_schema(&node.inputs());
+        node.apply_expressions(|expr| {
+            expr.apply(|expr| {
+                collect(expr, &schema, &mut found);
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    })
+    .map_err(|error| scope.convert_error(error))?;
+    Ok(found)
+}
+
+/// Gives each placeholder in a group of operands the group's first known type.
+fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) {
+    let operands: Vec<&Expr> = match expr {
+        Expr::Placeholder(_) => vec![expr],
+        Expr::ScalarFunction(call)
+            if matches!(call.name(), "coalesce" | "nullif" | "greatest" | "least") =>
+        {
+            call.args.iter().collect()
+        }
+        Expr::Case(case) => case
+            .when_then_expr
+            .iter()
+            .map(|(_, then)| &**then)
+            .chain(case.else_expr.as_deref())
+            .collect(),
+        _ => return,
+    };
+    let data_type = operands
+        .iter()
+        .find_map(|operand| kalam_type(&operand.to_field(schema).ok()?.1));
+    for operand in operands {
+        if let (Expr::Placeholder(placeholder), Some(data_type)) = (operand, data_type) {
+            found.push((placeholder.id.clone(), data_type));
+        }
+    }
+}

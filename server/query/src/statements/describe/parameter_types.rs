@@ -1,0 +1,197 @@
+//! Collects the types of a statement's parameters: first those that its syntax determines, then those that need a plan.
+
+use std::ops::ControlFlow;
+
+use kalam_link_core::statements::parameter_number;
+use kalam_model::DataType;
+use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
+use kalam_sql::{ParameterType, cast_type, metric_of_function, walk};
+use serde_json::Value as Json;
+
+use crate::error::Error;
+use crate::request::statement_env::StatementEnv;
+
+/// The type of each parameter, as far as it is known. The first type that is found for a parameter stays.
+pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
+
+impl ParameterTypes {
+    pub(super) fn set(&mut self, index: usize, data_type: DataType) {
+        if let Some(slot) = self.0.get_mut(index) {
+            slot.get_or_insert(ParameterType::Scalar(data_type));
+        }
+    }
+
+    /// Returns a value for each parameter. An unknown type counts as TEXT.
+    pub(super) fn samples(&self) -> Vec<Json> {
+        self.0
+            .iter()
+            .map(|known| {
+                known
+                    .unwrap_or(ParameterType::Scalar(DataType::Text))
+                    .sample()
+            })
+            .collect()
+    }
+
+    /// Records the type of an expression's result, which applies to the parameters that can be that result.
+    pub(super) fn expect(&mut self, expr: &Expr, data_type: DataType) {
+        let results = match expr {
+            Expr::Nested(inner) => vec![&**inner],
+            Expr::Case {
+                conditions,
+                else_result,
+                ..
+            } => conditions
+                .iter()
+                .map(|when| &when.result)
+                .chain(else_result.as_deref())
+                .collect(),
+            Expr::Function(call) if name_of(call) == "coalesce" => arguments(call),
+            _ => {
+                return index_of(expr)
+                    .into_iter()
+                    .for_each(|index| self.set(index, data_type));
+            }
+        };
+        results
+            .into_iter()
+            .for_each(|result| self.expect(result, data_type));
+    }
+
+    pub(super) async fn infer(
+        &mut self,
+        env: &StatementEnv<'_>,
+        query: &ast::Query,
+    ) -> Result<(), Error> {
+        if self.read_syntax(query) {
+            return Ok(());
+        }
+        let context = StatementEnv {
+            params: &self.samples(),
+            ..env.clone()
+        }
+        .context();
+        for (name, data_type) in env
+            .state
+            .planner
+            .parameter_types(env.caller, query, &context)
+            .await?
+        {
+            parameter_number(&name)
+                .into_iter()
+                .for_each(|number| self.set(number - 1, data_type));
+        }
+        Ok(())
+    }
+
+    /// Records the types that casts, logical operators and functions require. Returns whether every parameter in the tree
+    /// has a type.
+    pub(super) fn read_syntax(&mut self, tree: &impl ast::Visit) -> bool {
+        let mut is_complete = true;
+        let _ = walk::expressions(tree, |expr| {
+            match expr {
+                Expr::Cast {
+                    expr, data_type, ..
+                } => self.read_cast(expr, data_type),
+                Expr::BinaryOp {
+                    left,
+                    op: BinaryOperator::And | BinaryOperator::Or,
+                    right,
+                } => {
+                    self.expect(left, DataType::Boolean);
+                    self.expect(right, DataType::Boolean);
+                }
+                Expr::UnaryOp {
+                    op: UnaryOperator::Not,
+                    expr,
+                } => self.expect(expr, DataType::Boolean),
+                Expr::Case {
+                    operand: None,
+                    conditions,
+                    ..
+                } => conditions
+                    .iter()
+                    .for_each(|when| self.expect(&when.condition, DataType::Boolean)),
+                Expr::Substring {
+                    substring_from,
+                    substring_for,
+                    special: true,
+                    ..
+                } => {
+                    substring_from
+                        .iter()
+                        .chain(substring_for)
+                        .for_each(|count| self.expect(count, DataType::Int));
+                }
+                Expr::Function(call) => self.read_call(call),
+                _ => {
+                    is_complete &=
+                        index_of(expr).is_none_or(|index| self.0.get(index) != Some(&None))
+                }
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        is_complete
+    }
+
+    fn read_cast(&mut self, operand: &Expr, written: &ast::DataType) {
+        let Some(slot @ None) = index_of(operand).and_then(|index| self.0.get_mut(index)) else {
+            return;
+        };
+        *slot = match written {
+            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
+                cast_type(element).ok().map(ParameterType::Array)
+            }
+            other => cast_type(other).ok().map(ParameterType::Scalar),
+        };
+    }
+
+    fn read_call(&mut self, call: &ast::Function) {
+        let (positions, data_type) = match name_of(call).as_str() {
+            "ntile" => (0..1, DataType::Int),
+            "left" | "right" | "lpad" | "rpad" | "repeat" | "round" | "trunc" | "lag" | "lead" => {
+                (1..2, DataType::Int)
+            }
+            "substr" => (1..3, DataType::Int),
+            "split_part" => (2..3, DataType::Int),
+            // The protocol has no dimension for a parameter.
+            name if metric_of_function(name).is_some() => (0..2, DataType::Embedding(1)),
+            _ => return,
+        };
+        for argument in arguments(call)
+            .into_iter()
+            .take(positions.end)
+            .skip(positions.start)
+        {
+            self.expect(argument, data_type);
+        }
+    }
+}
+
+/// Returns the 0-based index if the expression is a parameter.
+fn index_of(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Value(ast::ValueWithSpan {
+            value: ast::Value::Placeholder(name),
+            ..
+        }) => parameter_number(name)?.checked_sub(1),
+        _ => None,
+    }
+}
+
+fn name_of(call: &ast::Function) -> String {
+    call.name.to_string().to_ascii_lowercase()
+}
+
+fn arguments(call: &ast::Function) -> Vec<&Expr> {
+    let ast::FunctionArguments::List(list) = &call.args else {
+        return Vec::new();
+    };
+    list.args
+        .iter()
+        .filter_map(|argument| match argument {
+            ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+            _ => None,
+        })
+        .collect()
+}

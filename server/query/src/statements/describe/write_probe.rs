@@ -1,0 +1,195 @@
+//! Describes an INSERT, UPDATE or DELETE through a SELECT that has the same tables and expressions.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_link_core::Field;
+use kalam_model::DataType;
+use kalam_sql::ast::{self, Expr, SelectItem};
+use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement};
+use kalam_sql::{Limit, fold, highest_parameter, walk};
+
+use super::ParameterTypes;
+use crate::error::Error;
+use crate::names::table_lookup;
+use crate::prepared::dml_plan;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::dml::generated_query::{numbered, quoted, select_of};
+use crate::statements::dml::limit_of;
+
+/// A write with its table, and the clauses that all writes have.
+pub(super) struct WriteProbe<'a> {
+    statement: &'a Statement,
+    table: Arc<Table>,
+    alias: Option<&'a str>,
+    with: Option<&'a ast::With>,
+    joined: &'a [ast::TableWithJoins],
+    returning: &'a [SelectItem],
+}
+
+impl<'a> WriteProbe<'a> {
+    /// Returns `None` for any other statement.
+    pub fn of(env: &StatementEnv<'_>, statement: &'a Statement) -> Result<Option<Self>, Error> {
+        let (name, alias, with, joined, returning): (_, _, _, &[_], _) = match statement {
+            Statement::Insert(write) => (
+                &write.table,
+                &write.alias,
+                &write.with,
+                &[],
+                &write.returning,
+            ),
+            Statement::Update(write) => (
+                &write.table,
+                &write.alias,
+                &write.sources.with,
+                &write.sources.from,
+                &write.returning,
+            ),
+            Statement::Delete(write) => (
+                &write.table,
+                &write.alias,
+                &write.sources.with,
+                &write.sources.from,
+                &write.returning,
+            ),
+            _ => return Ok(None),
+        };
+        let catalog = env.catalog();
+        let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, name)
+            .map_err(|_| {
+                table_lookup::no_table_to_write(&catalog, env.caller, &env.namespace, name)
+            })?;
+        Ok(Some(Self {
+            statement,
+            table,
+            alias: alias.as_deref(),
+            with: with.as_ref(),
+            joined,
+            returning,
+        }))
+    }
+
+    /// Returns the columns of RETURNING.
+    pub async fn columns(&self, env: &StatementEnv<'_>) -> Result<Vec<Field>, Error> {
+        let has_parameters = self
+            .returning
+            .iter()
+            .any(|item| highest_parameter(item) > 0);
+        if self.returning.is_empty() || (self.joined.is_empty() && !has_parameters) {
+            return Ok(dml_plan::returning(self.returning, &self.table.def, self.alias)?.fields);
+        }
+        let query = self.select(self.returning.to_vec(), None)?;
+        env.state
+            .planner
+            .logical_fields(env.caller, &query, &env.context())
+            .await
+    }
+
+    pub async fn infer(
+        &self,
+        env: &StatementEnv<'_>,
+        types: &mut ParameterTypes,
+    ) -> Result<(), Error> {
+        let (assignments, filter): (&[Assignment], _) = match self.statement {
+            Statement::Insert(insert) => {
+                match insert.conflict.as_ref().map(|conflict| &conflict.action) {
+                    Some(ConflictAction::Update {
+                        assignments,
+                        filter,
+                    }) => (assignments, filter.as_ref()),
+                    _ => (&[], None),
+                }
+            }
+            Statement::Update(update) => (&update.assignments, update.filter.as_ref()),
+            Statement::Delete(delete) => (&[], delete.filter.as_ref()),
+            _ => (&[], None),
+        };
+        let mut cells = self.inserted_cells(env, types).await?;
+        for assignment in assignments {
+            cells.push((
+                &assignment.value,
+                dml_plan::column(&assignment.column, &self.table)?,
+            ));
+        }
+        if let Some(Limit::Parameter(index)) = limit_of(self.statement).map(|limit| limit.rows) {
+            types.set(index, DataType::BigInt);
+        }
+        let mut unresolved = vec![Expr::value(ast::Value::Null)];
+        for (cell, column) in cells {
+            if let Cell::Expr(expr) = cell {
+                types.expect(expr, self.table.def.columns[column].data_type);
+                unresolved.extend((!types.read_syntax(expr)).then(|| expr.clone()));
+            }
+        }
+        let items = numbered(unresolved.into_iter()).chain(self.returning.iter().cloned());
+        types
+            .infer(env, &self.select(items.collect(), filter)?)
+            .await
+    }
+
+    /// Returns the values of INSERT … VALUES, each with its column. Handles INSERT … SELECT itself.
+    async fn inserted_cells(
+        &self,
+        env: &StatementEnv<'_>,
+        types: &mut ParameterTypes,
+    ) -> Result<Vec<(&'a Cell, usize)>, Error> {
+        let Statement::Insert(insert) = self.statement else {
+            return Ok(Vec::new());
+        };
+        let targets = dml_plan::targets(&insert.columns, &self.table)?;
+        let query = match &insert.source {
+            InsertSource::Values(rows) => {
+                return Ok(rows
+                    .iter()
+                    .flat_map(|row| row.iter().zip(targets.iter().copied()))
+                    .collect());
+            }
+            InsertSource::Query(query) => query,
+        };
+        let items = query
+            .body
+            .as_select()
+            .map_or(&[][..], |select| &select.projection);
+        for (item, column) in items.iter().zip(targets) {
+            let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item
+            else {
+                break;
+            };
+            types.expect(expr, self.table.def.columns[column].data_type);
+        }
+        types.infer(env, query).await?;
+        Ok(Vec::new())
+    }
+
+    fn select(
+        &self,
+        projection: Vec<SelectItem>,
+        filter: Option<&Expr>,
+    ) -> Result<ast::Query, Error> {
+        let id = &self.table.def.id;
+        let alias = self
+            .alias
+            .map_or_else(String::new, |alias| format!(" AS \"{alias}\""));
+        let mut query = *kalam_sql::parse_query(&format!(
+            "SELECT 1 FROM \"{}\".\"{}\"{alias}",
+            id.namespace, id.name
+        ))?;
+        query.with = self.with.cloned();
+        let select = select_of(&mut query)?;
+        select.projection = projection;
+        select.from.extend_from_slice(self.joined);
+        select.selection = filter.cloned();
+        // The proposed row of ON CONFLICT has the types of the table's row.
+        let _ = walk::expressions_mut(&mut query, |expr| {
+            if let (Statement::Insert(_), Expr::CompoundIdentifier(parts)) = (self.statement, expr)
+                && let [table, _] = &mut parts[..]
+                && fold(table) == "excluded"
+            {
+                *table = quoted(self.alias.unwrap_or(&id.name));
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        Ok(query)
+    }
+}

@@ -1,0 +1,188 @@
+//! Parses `COPY … FROM STDIN` and `COPY … TO STDOUT`.
+
+use std::collections::BTreeMap;
+
+use sqlparser::tokenizer::Token;
+
+use super::session::value;
+use super::{canonical_query, checked_query};
+use crate::error::Error;
+use crate::token_reader::TokenReader;
+
+/// A parsed COPY statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyStatement {
+    /// The query for the rows of an export, or for the columns of an import.
+    pub query: String,
+    /// The quoted name of the table that an import fills.
+    pub into: Option<String>,
+    pub format: CopyFormat,
+}
+
+/// The layout of COPY data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyFormat {
+    pub delimiter: u8,
+    pub null: String,
+    pub has_header: bool,
+    /// `None` in the text format.
+    pub csv: Option<CsvQuoting>,
+}
+
+/// The special characters of a quoted CSV value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CsvQuoting {
+    pub quote: u8,
+    pub escape: u8,
+}
+
+/// Parses the rest of `COPY`.
+pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Error> {
+    let (query, table) = if input.eat_token(&Token::LParen) {
+        let query = canonical_query(&*checked_query(input)?);
+        input.expect_token(&Token::RParen)?;
+        (query, None)
+    } else {
+        let table = input.table("the name of a table")?;
+        let table =
+            Vec::from_iter(table.namespace.into_iter().chain([table.name]).map(quoted)).join(".");
+        let mut columns = "*".to_owned();
+        if input.eat_token(&Token::LParen) {
+            columns = input
+                .comma_separated(|input| input.name("the name of a column").map(quoted))?
+                .join(", ");
+            input.expect_token(&Token::RParen)?;
+        }
+        (format!("SELECT {columns} FROM {table}"), Some(table))
+    };
+    let into = table.filter(|_| input.eat("FROM STDIN"));
+    if into.is_none() && !input.eat("TO STDOUT") {
+        return Err(Error::UnsupportedClause {
+            clause: "COPY without FROM STDIN or TO STDOUT".to_owned(),
+            hint: Some("use \\copy in psql to read or write a file"),
+        });
+    }
+    Ok(CopyStatement {
+        query,
+        into,
+        format: format(options(input)?)?,
+    })
+}
+
+fn quoted(name: String) -> String {
+    format!("\"{name}\"")
+}
+
+/// Parses `(FORMAT csv, HEADER)`, or the older syntax `CSV HEADER`.
+fn options(input: &mut TokenReader<'_>) -> Result<BTreeMap<String, String>, Error> {
+    let mut list = Vec::new();
+    input.eat("WITH");
+    if input.eat_token(&Token::LParen) {
+        list = input.comma_separated(|input| {
+            let name = option_name(input)?;
+            let is_flag = matches!(input.token(), Token::Comma | Token::RParen);
+            Ok((
+                name,
+                if is_flag {
+                    "true".to_owned()
+                } else {
+                    value(input)?
+                },
+            ))
+        })?;
+        input.expect_token(&Token::RParen)?;
+    }
+    while !input.is_at_end() {
+        list.push(if input.is("CSV") || input.is("BINARY") {
+            ("format".to_owned(), value(input)?)
+        } else if input.eat("HEADER") {
+            ("header".to_owned(), "true".to_owned())
+        } else {
+            let name = option_name(input)?;
+            input.eat("AS");
+            (name, value(input)?)
+        });
+    }
+    let (count, options) = (list.len(), BTreeMap::from_iter(list));
+    if options.len() < count {
+        return Err(Error::invalid(
+            "an option of COPY is specified more than once",
+        ));
+    }
+    Ok(options)
+}
+
+fn option_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    let name = input.name("an option of COPY")?;
+    match name.as_str() {
+        "format" | "header" | "delimiter" | "null" | "quote" | "escape" | "encoding" => Ok(name),
+        _ => Err(Error::unsupported(format!(
+            "{} in COPY",
+            name.to_ascii_uppercase()
+        ))),
+    }
+}
+
+fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
+    let word = |name: &str| options.get(name).map(|value| value.to_ascii_lowercase());
+    let unsupported = |name: &str, hint: &'static str| Error::UnsupportedClause {
+        clause: format!("this {name} of COPY"),
+        hint: Some(hint),
+    };
+    let character = |name: &str, default: u8| match options.get(name).map(String::as_bytes) {
+        None => Ok(default),
+        Some([byte]) if !b"\r\n".contains(byte) && !byte.is_ascii_alphanumeric() => Ok(*byte),
+        Some(_) => Err(unsupported(
+            name,
+            "use one ASCII character other than a letter, a digit or a line break",
+        )),
+    };
+    let quote = character("quote", b'"')?;
+    let (csv, delimiter, null) = match word("format").as_deref() {
+        Some("csv") => (
+            Some(CsvQuoting {
+                quote,
+                escape: character("escape", quote)?,
+            }),
+            b',',
+            "",
+        ),
+        None | Some("text") if word("quote").or(word("escape")).is_none() => (None, b'\t', "\\N"),
+        _ => {
+            return Err(unsupported(
+                "format",
+                "use csv, or text without QUOTE and ESCAPE",
+            ));
+        }
+    };
+    if !matches!(word("encoding").as_deref(), None | Some("utf8" | "utf-8")) {
+        return Err(unsupported("encoding", "convert the data to UTF-8"));
+    }
+    let has_header = match word("header").as_deref() {
+        None | Some("false" | "off" | "0") => false,
+        Some("true" | "on" | "1") => true,
+        Some(_) => return Err(unsupported("header", "use true or false")),
+    };
+    let (delimiter, null) = (
+        character("delimiter", delimiter)?,
+        options.get("null").map_or(null, String::as_str),
+    );
+    let is_quote = |byte: u8| csv.is_some() && byte == quote;
+    let is_escape = csv.is_none() && b"\\.".contains(&delimiter);
+    if is_quote(delimiter)
+        || is_escape
+        || null
+            .bytes()
+            .any(|byte| is_quote(byte) || [delimiter, b'\r', b'\n'].contains(&byte))
+    {
+        return Err(Error::invalid(
+            "the DELIMITER or NULL of COPY contains a character that has another meaning",
+        ));
+    }
+    Ok(CopyFormat {
+        delimiter,
+        null: null.to_owned(),
+        has_header,
+        csv,
+    })
+}

@@ -1,0 +1,202 @@
+//! The listener for PostgreSQL clients. `kalam-pg` has the protocol's formats, and `kalam-pg-catalog` answers catalog
+//! queries. Every other statement goes to the same executor as an HTTP request.
+//!
+//! ```text
+//! Listener ─> startup ─> Connection ─> Statement + values = Portal ─> executor or catalog ─> Rows
+//!                            └── Client: the socket, and the events that interrupt a statement
+//! ```
+//!
+//! Each connection is one task. An idle connection holds no buffers.
+
+mod advisory_locks;
+mod cancellation;
+mod catalog;
+mod client;
+mod connection;
+mod rows;
+mod startup;
+mod statement;
+mod transport;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_engine::Engine;
+use kalam_pg::error::sqlstate;
+use kalam_pg::{Output, Severity};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::auth::Auth;
+use crate::auth::rate_limit::RateLimit;
+use crate::config::{Config, ConfigError, LimitsConfig};
+use crate::error::Error;
+use crate::http::RouteDependencies;
+use crate::http::serve::{ACCEPT_PAUSE, Admission, set_tcp_options};
+use crate::shutdown::Lifecycle;
+use crate::statement_runner::StatementRunner;
+use crate::tls::{CertificateSource, Tls};
+use advisory_locks::AdvisoryLocks;
+use cancellation::CancelKeys;
+use catalog::CatalogRunner;
+use startup::StartupOptions;
+use statement::StatementCache;
+
+/// The bound port of `postgres.listen`.
+pub(crate) struct Listener {
+    pub address: SocketAddr,
+    tcp: TcpListener,
+    options: Arc<StartupOptions>,
+}
+
+/// The state that all PostgreSQL connections share.
+pub(crate) struct Context {
+    engine: Arc<Engine>,
+    auth: Arc<Auth>,
+    runner: StatementRunner,
+    lifecycle: Lifecycle,
+    limits: LimitsConfig,
+    /// The time in which the rest of a message must arrive.
+    message_timeout: Duration,
+    statements: StatementCache,
+    cancel_keys: Arc<CancelKeys>,
+    catalog: CatalogRunner,
+    locks: Arc<AdvisoryLocks>,
+}
+
+impl Context {
+    pub(crate) fn new(
+        parts: &RouteDependencies,
+        rate: Option<Arc<RateLimit>>,
+        config: &Config,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            engine: Arc::clone(&parts.engine),
+            auth: Arc::clone(&parts.auth),
+            runner: StatementRunner {
+                executor: parts.executor.clone(),
+                rate,
+                metrics: Arc::clone(&parts.metrics),
+            },
+            lifecycle: parts.lifecycle.clone(),
+            limits: config.limits.clone(),
+            message_timeout: Duration::from_millis(config.server.body_timeout_ms),
+            statements: StatementCache::new(config.limits.statement_cache_bytes),
+            cancel_keys: Arc::default(),
+            catalog: CatalogRunner::new(),
+            locks: AdvisoryLocks::start(&parts.engine),
+        })
+    }
+}
+
+impl Listener {
+    /// Returns `None` if the listener is turned off.
+    pub(crate) async fn bind(config: &Config) -> Result<Option<Self>, Error> {
+        let settings = &config.postgres;
+        if settings.listen.is_empty() {
+            return Ok(None);
+        }
+        let tls = Tls::start(CertificateSource::for_postgres(config), config)?;
+        let failed = |source| Error::Listen {
+            address: settings.listen.clone(),
+            source,
+        };
+        let tcp = TcpListener::bind(&settings.listen).await.map_err(failed)?;
+        let address = tcp.local_addr().map_err(failed)?;
+        if tls.is_none() && !address.ip().is_loopback() && !settings.allow_plaintext {
+            let reason = "clients would send passwords unencrypted: set postgres.tls_cert or postgres.allow_plaintext, or use a loopback address";
+            return Err(ConfigError::Value {
+                name: "postgres.listen".to_owned(),
+                reason: reason.to_owned(),
+            }
+            .into());
+        }
+        let options = StartupOptions {
+            requires_tls: tls.is_some() && !settings.allow_plaintext,
+            tls,
+            timeout: Duration::from_millis(settings.auth_timeout_ms),
+        };
+        Ok(Some(Self {
+            address,
+            tcp,
+            options: Arc::new(options),
+        }))
+    }
+
+    /// Accepts connections until the server shuts down.
+    pub(crate) fn start(self, context: Arc<Context>, admission: Admission) {
+        tracing::info!(address = %self.address, "listening for PostgreSQL clients");
+        admission.tasks.clone().spawn(async move {
+            loop {
+                let accepted = tokio::select! {
+                    accepted = self.tcp.accept() => accepted,
+                    () = context.lifecycle.stopping() => return,
+                };
+                match accepted {
+                    Ok((stream, peer)) => self.serve(stream, peer, &context, &admission),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept a PostgreSQL connection");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                }
+            }
+        });
+    }
+
+    fn serve(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        context: &Arc<Context>,
+        admission: &Admission,
+    ) {
+        let Some(guard) = admission.try_admit() else {
+            return reject(stream);
+        };
+        set_tcp_options(&stream);
+        let (context, options, lifecycle) = (
+            Arc::clone(context),
+            Arc::clone(&self.options),
+            context.lifecycle.child(),
+        );
+        admission.tasks.spawn(async move {
+            let _guard = guard;
+            let serving = async {
+                if let Some(mut connection) =
+                    Box::pin(startup::accept(context, &options, stream, peer.ip())).await
+                {
+                    connection.serve().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = serving => {}
+                () = lifecycle.aborted() => {}
+            }
+        });
+    }
+}
+
+/// Tells a client that the server is full, without waiting for it.
+fn reject(stream: TcpStream) {
+    let mut output = Output::default();
+    output.report(
+        Severity::Fatal,
+        kalam_pg::Error::new(sqlstate::TOO_MANY_CONNECTIONS, "too many connections"),
+    );
+    let _ = stream
+        .into_std()
+        .and_then(|mut stream| std::io::Write::write_all(&mut stream, &output.0));
+}
+
+fn query_error(error: kalam_query::Error) -> kalam_pg::Error {
+    error.to_server_error().into()
+}
+
+fn internal_error(error: impl std::fmt::Display) -> kalam_pg::Error {
+    tracing::error!(%error, "a PostgreSQL connection failed inside the server");
+    kalam_pg::Error::new(
+        sqlstate::INTERNAL_ERROR,
+        "internal error: see the server log",
+    )
+}

@@ -1,0 +1,259 @@
+//! An authenticated client. Every wait of its connection goes through this module, which also watches for the events that
+//! cancel a statement or close the connection.
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use kalam_engine::live::{SessionEntry, SessionEvent};
+use kalam_model::{Timestamp, UserId};
+use kalam_pg::error::sqlstate;
+use kalam_pg::frontend::{self, Message, Phase};
+use kalam_pg::{Error, Output};
+use tokio::time::Instant;
+
+use super::Context;
+use super::cancellation::CancelKey;
+use super::transport::Transport;
+use crate::auth::{ConnectionAuth, SocketCredentials};
+use crate::shutdown::Lifecycle;
+
+/// The socket and the credentials of a connection.
+pub(super) struct Client {
+    pub transport: Transport,
+    pub access: Access,
+    pub cancel_key: CancelKey,
+    /// The end of the current statement's `statement_timeout`.
+    pub deadline: Option<Instant>,
+    /// The reason why the connection must close.
+    pub fatal: Option<Error>,
+    /// A message that was received to look ahead.
+    peeked: Option<Message>,
+    phase: Phase,
+    message_timeout: Duration,
+    lifecycle: Lifecycle,
+}
+
+/// The permission of a connection to stay open.
+pub(super) struct Access {
+    pub entry: SessionEntry,
+    user: UserId,
+    credentials: SocketCredentials,
+    key_expires_at: Option<Timestamp>,
+}
+
+impl Access {
+    pub fn check_credentials(&self) -> Result<(), Error> {
+        self.credentials
+            .check(&self.user)
+            .map_err(|failure| failure.error.into())
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        if self
+            .key_expires_at
+            .is_some_and(|expiry| expiry <= Timestamp::now())
+        {
+            return Err(Error::new(
+                sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+                "the API key has expired",
+            ));
+        }
+        self.entry.take_events().try_for_each(|event| match event {
+            SessionEvent::AccountChanged => self.check_credentials(),
+            SessionEvent::Close { reason } => Err(Error::new(sqlstate::ADMIN_SHUTDOWN, reason)),
+        })
+    }
+
+    async fn lost(&self) -> Error {
+        loop {
+            let remaining_ms = self
+                .key_expires_at
+                .map(|expiry| expiry.unix_ms().saturating_sub(Timestamp::now().unix_ms()));
+            tokio::select! {
+                biased;
+                () = self.entry.queue().notified() => {}
+                () = sleep_until(after(remaining_ms.map(Duration::from_millis))) => {}
+            }
+            if let Err(error) = self.check() {
+                return error;
+            }
+        }
+    }
+}
+
+impl Client {
+    pub fn new(
+        context: &Context,
+        transport: Transport,
+        address: IpAddr,
+        auth: ConnectionAuth,
+        cancel_key: CancelKey,
+    ) -> Self {
+        let (user, sponsor) = (
+            auth.identity.caller.user,
+            auth.grantor.as_ref().map(|grantor| grantor.user.clone()),
+        );
+        let credentials = SocketCredentials {
+            auth: Arc::clone(&context.auth),
+            user_version: auth.identity.user_version,
+            session: auth.session,
+            grantor: auth.grantor,
+        };
+        let entry = SessionEntry::new(context.engine.live(), address, &user, sponsor);
+        Self {
+            transport,
+            access: Access {
+                entry,
+                user,
+                credentials,
+                key_expires_at: auth.key_expires_at,
+            },
+            cancel_key,
+            deadline: None,
+            fatal: None,
+            peeked: None,
+            phase: Phase::Ready {
+                bytes_max: context.limits.body_bytes_max,
+            },
+            message_timeout: context.message_timeout,
+            lifecycle: context.lifecycle.child(),
+        }
+    }
+
+    pub const fn output(&mut self) -> &mut Output {
+        &mut self.transport.output
+    }
+
+    pub fn has_input(&self) -> bool {
+        self.peeked.is_some() || !self.transport.input.is_empty()
+    }
+
+    /// Waits for the next request. `timeout` is the limit for an idle transaction.
+    pub async fn idle(&mut self, timeout: Option<Duration>) -> Result<(), Error> {
+        let result = tokio::select! {
+            biased;
+            () = self.lifecycle.stopping() => Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "the server is shutting down")),
+            read = self.transport.read() => read,
+            error = self.access.lost() => Err(error),
+            () = sleep_until(after(timeout)) => Err(Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, "terminating connection due to idle-in-transaction timeout")),
+        };
+        // A cancel request that came too late must not affect the next statement.
+        let _ = self.cancel_key.take();
+        self.access.entry.record_activity(Timestamp::now());
+        self.close_on_error(result)
+    }
+
+    pub async fn receive(&mut self) -> Result<Message, Error> {
+        let result = match self.peeked.take() {
+            Some(message) => Ok(message),
+            None => match frontend::decode(&mut self.transport.input, self.phase).transpose() {
+                Some(decoded) => decoded,
+                None => Box::pin(self.wait_for_message()).await,
+            },
+        };
+        let result = self.access.check().and(result);
+        self.close_on_error(result)
+    }
+
+    /// Returns the next message without consuming it. A client expects no response before its Sync or Flush, so waiting
+    /// for the message cannot deadlock.
+    pub async fn peek(&mut self) -> Result<&Message, Error> {
+        let message = self.receive().await?;
+        Ok(self.peeked.insert(message))
+    }
+
+    async fn wait_for_message(&mut self) -> Result<Message, Error> {
+        let receiving = async {
+            if self.transport.input.is_empty() {
+                self.transport.read().await?;
+            }
+            let received =
+                tokio::time::timeout(self.message_timeout, self.transport.receive(self.phase))
+                    .await;
+            received.map_err(|_| Error::protocol("timeout in the middle of a message"))?
+        };
+        tokio::select! {
+            biased;
+            message = receiving => message,
+            error = self.access.lost() => Err(error),
+        }
+    }
+
+    pub async fn flush(&mut self) -> Result<(), Error> {
+        let result = tokio::select! {
+            biased;
+            flushed = self.transport.flush() => flushed,
+            error = self.access.lost() => Err(error),
+        };
+        self.close_on_error(result)
+    }
+
+    /// Runs work that has no effects, until it completes or is interrupted.
+    pub async fn run<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.run_until_committing(std::pin::pin!(work), &AtomicBool::new(false))
+            .await?
+    }
+
+    /// Runs a statement. Once `is_committing` is set, the client must learn the real outcome, so nothing interrupts it.
+    pub async fn run_until_committing<T>(
+        &mut self,
+        mut work: Pin<&mut impl Future<Output = T>>,
+        is_committing: &AtomicBool,
+    ) -> Result<T, Error> {
+        self.cancel_key.take()?;
+        if let std::task::Poll::Ready(output) = futures::poll!(work.as_mut()) {
+            return Ok(output);
+        }
+        if !is_committing.load(Ordering::Relaxed) {
+            let error = tokio::select! {
+                biased;
+                output = work.as_mut() => return Ok(output),
+                error = Box::pin(self.interruption()) => error,
+            };
+            if !is_committing.load(Ordering::Relaxed) {
+                return Err(error);
+            }
+        }
+        Ok(work.await)
+    }
+
+    async fn interruption(&mut self) -> Error {
+        let fatal = tokio::select! {
+            error = self.cancel_key.requested() => return error,
+            () = sleep_until(self.deadline) => return statement_timeout(),
+            error = self.access.lost() => error,
+            error = self.transport.closed() => error,
+        };
+        self.fatal.get_or_insert(fatal).clone()
+    }
+
+    /// Marks the connection for closing if `result` is an error.
+    pub fn close_on_error<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        result.map_err(|error| self.fatal.get_or_insert(error).clone())
+    }
+}
+
+pub(super) fn statement_timeout() -> Error {
+    Error::new(
+        sqlstate::QUERY_CANCELED,
+        "canceling statement due to statement timeout",
+    )
+}
+
+/// Returns the deadline of an optional timeout that starts now.
+pub(super) fn after(timeout: Option<Duration>) -> Option<Instant> {
+    timeout.and_then(|timeout| Instant::now().checked_add(timeout))
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,188 @@
+//! Decides where a statement runs: in the connection, in the catalog interpreter or in the executor, and whether it is
+//! part of a transaction.
+
+use std::sync::Arc;
+
+use kalam_pg::command::{Action, Effect};
+use kalam_pg::error::sqlstate;
+use kalam_pg::{Error, Severity};
+use kalam_pg_catalog::CatalogQuery;
+use kalam_query::IsolationLevel;
+
+use super::Connection;
+use super::call_executor::Unit;
+use crate::postgres::advisory_locks::HeldLocks;
+use crate::postgres::catalog::CatalogRequest;
+use crate::postgres::rows::Rows;
+use crate::postgres::statement::Statement;
+
+/// The place of a statement in its implicit transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Position {
+    BeforeOthers,
+    Last,
+}
+
+/// The way in which a client reads a result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fetch {
+    All,
+    InParts,
+}
+
+impl Connection {
+    /// Runs a statement with parameter values in the text format.
+    pub(super) async fn run(
+        &mut self,
+        statement: &Statement,
+        values: &[Option<String>],
+        position: Position,
+        fetch: Fetch,
+    ) -> Result<Rows, Error> {
+        self.transaction.check_usable(&statement.command)?;
+        // A client must always be able to roll back, and COMMIT has its own checks.
+        if !statement.command.ends_failure() {
+            self.admit(statement).await?;
+        }
+        if let Some(query) = &statement.catalog_query {
+            return Box::pin(self.run_catalog_query(statement, query, values)).await;
+        }
+        match &statement.command.action {
+            Action::Execute(effect) => {
+                return self
+                    .run_in_executor(statement, *effect, values, position, fetch)
+                    .await;
+            }
+            Action::Session(session) => return Box::pin(self.run_session_statement(session)).await,
+            Action::Empty => {}
+            Action::Begin(modes) => self.begin(*modes)?,
+            Action::Commit => self.commit().await?,
+            Action::Rollback => Box::pin(self.roll_back()).await,
+            Action::Control(control) => Box::pin(self.control(control, &statement.sql)).await?,
+            Action::Use(name) => self.use_namespace(name)?,
+        }
+        Ok(Rows::default())
+    }
+
+    async fn run_in_executor(
+        &mut self,
+        statement: &Statement,
+        effect: Effect,
+        values: &[Option<String>],
+        position: Position,
+        fetch: Fetch,
+    ) -> Result<Rows, Error> {
+        let params = statement
+            .parameters
+            .iter()
+            .zip(values)
+            .map(|(parameter, value)| parameter.to_json(value.as_deref()));
+        let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
+        if matches!(effect, Effect::Definition | Effect::Acknowledge) {
+            // Any misspelled statement arrives here, and must not commit the transaction.
+            kalam_sql::parse_with(&request.sql, request.params.as_deref().unwrap_or_default())?;
+        }
+        self.apply_role(&mut request, effect)?;
+        let unit = self.unit_for(effect, position, &statement.command.keywords)?;
+        if unit == Unit::Uninterrupted {
+            Box::pin(self.commit_before_definition()).await?;
+        }
+        if (effect, unit, fetch) == (Effect::Read, Unit::Alone, Fetch::InParts) {
+            let stream = Box::pin(self.stream(&request)).await?;
+            return Ok(Rows::stream(statement.columns(&stream.fields), stream));
+        }
+        let result = self.call(&request, unit).await?;
+        self.transaction.has_run_query |= statement.command.is_dml();
+        self.transaction.has_definitions |= effect == Effect::Definition;
+        // The command tag replaces the usual message of a write or of DDL.
+        let notice = result.message.as_deref().and_then(|message| match effect {
+            Effect::Read | Effect::Write => Some(message.split_once("Notice: ")?.1),
+            _ => (result.rows.is_some() || result.row_count > 0).then_some(message),
+        });
+        if let Some(notice) = notice {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, notice);
+        }
+        Ok(match result.rows {
+            Some(rows) => Rows::json(
+                statement.columns(&result.schema),
+                result.schema,
+                rows,
+                result.row_count,
+            ),
+            None => Rows::affected(result.row_count),
+        })
+    }
+
+    pub(super) fn unit_for(
+        &self,
+        effect: Effect,
+        position: Position,
+        keywords: &str,
+    ) -> Result<Unit, Error> {
+        let (transaction, isolation) = (&self.transaction, self.settings.isolation());
+        let is_alone = position == Position::Last && !transaction.is_explicit;
+        Ok(match effect {
+            Effect::Independent => Unit::Alone,
+            Effect::Write | Effect::Definition | Effect::Acknowledge
+                if self.settings.is_read_only() =>
+            {
+                return Err(Error::new(
+                    sqlstate::READ_ONLY_SQL_TRANSACTION,
+                    format!("cannot execute {keywords} in a read-only transaction"),
+                ));
+            }
+            Effect::Acknowledge if transaction.is_explicit => {
+                let hint = "a rollback would lose the message: commit first, and send ACK in autocommit mode";
+                return Err(Error::new(
+                    sqlstate::ACTIVE_SQL_TRANSACTION,
+                    "ACK cannot run inside a transaction block",
+                )
+                .with_hint(hint));
+            }
+            Effect::Definition | Effect::Acknowledge => Unit::Uninterrupted,
+            _ if transaction.session.is_some() => Unit::Transaction,
+            // Before its first write, READ COMMITTED takes a new snapshot for each query, so it needs no state.
+            Effect::Read if is_alone || isolation == IsolationLevel::ReadCommitted => Unit::Alone,
+            Effect::Write if is_alone && isolation != IsolationLevel::Serializable => Unit::Alone,
+            Effect::Read | Effect::Write => Unit::Transaction,
+        })
+    }
+
+    async fn run_catalog_query(
+        &mut self,
+        statement: &Statement,
+        query: &Arc<CatalogQuery>,
+        values: &[Option<String>],
+    ) -> Result<Rows, Error> {
+        let caller = self.effective_caller(&["pg_catalog".to_owned()]).await?;
+        if caller.role.is_admin() && self.locks.is_none() {
+            self.locks = Some(HeldLocks::new(
+                &self.context.locks,
+                self.client.access.entry.queue(),
+            )?);
+        }
+        let role = self.settings.role().map(str::to_owned);
+        let request = CatalogRequest {
+            query: Arc::clone(query),
+            values: values.to_vec(),
+            caller,
+            namespace: self.namespace(),
+            settings: self.settings.clone(),
+            locks: self.locks.clone(),
+            pid: self.client.cancel_key.pid,
+        };
+        let (rows, settings) = self
+            .client
+            .run(
+                self.context
+                    .catalog
+                    .run(&self.context, request, &statement.parameters),
+            )
+            .await?;
+        self.settings = settings;
+        if self.settings.role() != role.as_deref() {
+            self.effective_caller(&[]).await?;
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,226 @@
+//! The transaction of a connection, as PostgreSQL clients see it.
+//!
+//! Without BEGIN, the statements up to a Sync, or those of one simple query, form an implicit transaction. The executor's
+//! transaction is opened only when a statement needs it, and DDL commits it early.
+
+use kalam_pg::command::Command;
+use kalam_pg::error::sqlstate;
+use kalam_pg::messages::response::TransactionStatus;
+use kalam_pg::settings::Settings;
+use kalam_pg::{Error, Severity};
+use kalam_pg_catalog::Scope;
+use kalam_query::Session;
+use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
+
+use super::Connection;
+use super::call_executor::Unit;
+
+/// The state of an implicit transaction or of a transaction block.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub is_explicit: bool,
+    pub has_failed: bool,
+    pub has_run_query: bool,
+    /// Whether DDL has run, which a rollback does not undo.
+    pub has_definitions: bool,
+    pub session: Option<Session>,
+    /// The name of each savepoint, with the settings to which a rollback returns.
+    savepoints: Vec<(String, Settings)>,
+    /// The number of savepoints that precede the last DDL statement. They can only be released.
+    ended_savepoints: usize,
+}
+
+impl Transaction {
+    pub const fn status(&self) -> TransactionStatus {
+        match (self.is_explicit, self.has_failed) {
+            (false, _) => TransactionStatus::Idle,
+            (true, false) => TransactionStatus::Transaction,
+            (true, true) => TransactionStatus::Error,
+        }
+    }
+
+    pub fn check_usable(&self, command: &Command) -> Result<(), Error> {
+        if self.has_failed && !command.ends_failure() {
+            return Err(Error::new(
+                sqlstate::IN_FAILED_SQL_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block",
+            ));
+        }
+        Ok(())
+    }
+
+    fn find_savepoint(&self, name: &str) -> Result<usize, Error> {
+        let found = self.savepoints.iter().rposition(|(known, _)| known == name);
+        found.ok_or_else(|| {
+            Error::new(
+                sqlstate::INVALID_SAVEPOINT_SPECIFICATION,
+                format!("savepoint \"{name}\" does not exist"),
+            )
+        })
+    }
+}
+
+impl Connection {
+    pub(super) fn begin(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        if std::mem::replace(&mut self.transaction.is_explicit, true) {
+            self.notify(
+                Severity::Warning,
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "there is already a transaction in progress",
+            );
+        }
+        self.set_modes(modes)
+    }
+
+    /// Runs COMMIT, which ends the transaction even if it fails.
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        if self.transaction.has_failed {
+            self.roll_back().await;
+            return Ok(());
+        }
+        self.warn_outside_block();
+        self.transaction.is_explicit = false;
+        self.commit_implicit().await
+    }
+
+    /// Commits the transaction unless it is a transaction block.
+    pub(super) async fn commit_implicit(&mut self) -> Result<(), Error> {
+        if !self.transaction.is_explicit {
+            self.commit_writes().await?;
+            self.settings.commit();
+            self.end_transaction().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn roll_back(&mut self) {
+        self.warn_outside_block();
+        self.transaction.is_explicit = false;
+        self.fail_transaction().await;
+    }
+
+    /// Handles an error: a transaction block waits for its rollback, and an implicit transaction is rolled back.
+    pub(super) async fn fail_transaction(&mut self) {
+        if self.transaction.is_explicit {
+            self.transaction.has_failed = true;
+            self.transaction.session.iter_mut().for_each(Session::fail);
+            return;
+        }
+        if self.transaction.has_definitions {
+            self.notify(Severity::Warning, sqlstate::WARNING, "the transaction's DDL, and the writes before it, were committed and are not rolled back");
+        }
+        self.settings.roll_back();
+        self.end_transaction().await;
+    }
+
+    /// Commits the pending writes. The client's transaction continues, and keeps the values of SET LOCAL.
+    pub(super) async fn commit_before_definition(&mut self) -> Result<(), Error> {
+        let has_pending = self.transaction.session.is_some();
+        self.transaction.ended_savepoints = self.transaction.savepoints.len();
+        self.commit_writes().await?;
+        if self.transaction.is_explicit && !self.transaction.has_definitions {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, "DDL is not transactional: it commits immediately, together with the writes before it");
+        }
+        self.transaction.has_definitions |= has_pending;
+        Ok(())
+    }
+
+    /// Runs SET TRANSACTION or a savepoint statement.
+    pub(super) async fn control(
+        &mut self,
+        control: &TransactionControl,
+        sql: &str,
+    ) -> Result<(), Error> {
+        let request = self.request(sql.to_owned(), Vec::new());
+        match control {
+            TransactionControl::SetModes(modes) => {
+                self.warn_outside_block();
+                self.set_modes(*modes)?;
+            }
+            _ if !self.transaction.is_explicit => {
+                return Err(Error::new(
+                    sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                    format!(
+                        "{} can only be used in transaction blocks",
+                        control.keywords()
+                    ),
+                ));
+            }
+            TransactionControl::Savepoint(name) => {
+                self.call(&request, Unit::Transaction).await?;
+                self.transaction
+                    .savepoints
+                    .push((name.clone(), self.settings.clone()));
+            }
+            TransactionControl::Release(name) => {
+                let index = self.transaction.find_savepoint(name)?;
+                if index >= self.transaction.ended_savepoints {
+                    self.call(&request, Unit::Transaction).await?;
+                }
+                self.transaction.savepoints.truncate(index);
+                self.transaction.ended_savepoints = self.transaction.ended_savepoints.min(index);
+            }
+            TransactionControl::RollbackTo(name) => {
+                let index = self.transaction.find_savepoint(name)?;
+                if index < self.transaction.ended_savepoints {
+                    return Err(
+                        Error::unsupported("a rollback to a savepoint that precedes DDL")
+                            .with_hint("send ROLLBACK"),
+                    );
+                }
+                self.restart_timeout();
+                self.call(&request, Unit::Transaction).await?;
+                self.transaction.savepoints.truncate(index + 1);
+                self.settings = self.transaction.savepoints[index].1.clone();
+                self.transaction.has_failed = false;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_outside_block(&mut self) {
+        if !self.transaction.is_explicit {
+            self.notify(
+                Severity::Warning,
+                sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                "there is no transaction in progress",
+            );
+        }
+    }
+
+    fn set_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        let changes_level = modes
+            .isolation
+            .is_some_and(|level| level != self.settings.isolation());
+        let allows_writes =
+            modes.access == Some(AccessMode::ReadWrite) && self.settings.is_read_only();
+        if (changes_level || allows_writes)
+            && (self.transaction.has_run_query || self.transaction.session.is_some())
+        {
+            return Err(Error::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "the isolation level and READ WRITE must be set before the first query and savepoint",
+            ));
+        }
+        self.settings.set_modes(modes);
+        Ok(())
+    }
+
+    async fn commit_writes(&mut self) -> Result<(), Error> {
+        if self.transaction.session.is_some() {
+            let request = self.request("COMMIT".to_owned(), Vec::new());
+            self.confirm_access(&request.sql).await?;
+            self.call(&request, Unit::Transaction).await?;
+            self.transaction.session = None;
+        }
+        Ok(())
+    }
+
+    async fn end_transaction(&mut self) {
+        self.transaction = Transaction::default();
+        self.portals.clear();
+        if let Some(locks) = &self.locks {
+            Box::pin(locks.release(|_, scope| scope == Scope::Transaction)).await;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads and writes the messages of one connection.
+
+use std::future::poll_fn;
+use std::io;
+
+use bytes::BytesMut;
+use kalam_pg::error::sqlstate;
+use kalam_pg::frontend::{self, Message, Phase};
+use kalam_pg::{Error, Output, Severity};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::http::client_stream::ClientStream;
+
+/// The space that is reserved for a read.
+const READ_BYTES: usize = 4 << 10;
+/// The amount of output that is sent without waiting for a Sync, and of input that is read during a statement.
+const BUFFERED_BYTES_MAX: usize = 32 << 10;
+/// How long a closing connection tries to deliver its last error.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A socket with its buffers. All of its methods are cancel-safe.
+pub(super) struct Transport {
+    pub stream: ClientStream,
+    pub input: BytesMut,
+    pub output: Output,
+}
+
+impl Transport {
+    pub fn new(stream: ClientStream) -> Self {
+        Self {
+            stream,
+            input: BytesMut::new(),
+            output: Output::default(),
+        }
+    }
+
+    pub async fn receive(&mut self, phase: Phase) -> Result<Message, Error> {
+        loop {
+            if let Some(message) = frontend::decode(&mut self.input, phase)? {
+                return Ok(message);
+            }
+            self.read().await?;
+        }
+    }
+
+    /// Reads at least one byte. An empty buffer is released while it waits.
+    pub async fn read(&mut self) -> Result<(), Error> {
+        let read = poll_fn(|context| {
+            if self.input.is_empty() {
+                self.input = BytesMut::new();
+            }
+            std::task::ready!(self.stream.poll_read_ready(context))?;
+            self.input.reserve(READ_BYTES);
+            let poll = std::pin::pin!(self.stream.read_buf(&mut self.input)).poll(context);
+            if self.input.is_empty() {
+                self.input = BytesMut::new();
+            }
+            poll
+        });
+        match read.await.map_err(disconnected)? {
+            0 => Err(disconnected(io::ErrorKind::UnexpectedEof.into())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until the client disconnects. That goes unnoticed behind many pipelined messages.
+    pub async fn closed(&mut self) -> Error {
+        while self.input.len() < BUFFERED_BYTES_MAX {
+            if let Err(error) = self.read().await {
+                return error;
+            }
+        }
+        std::future::pending().await
+    }
+
+    pub fn is_output_full(&self) -> bool {
+        self.output.0.len() >= BUFFERED_BYTES_MAX
+    }
+
+    pub async fn flush(&mut self) -> Result<(), Error> {
+        self.stream
+            .write_all_buf(&mut self.output.0)
+            .await
+            .map_err(disconnected)?;
+        self.output = Output::default();
+        self.stream.flush().await.map_err(disconnected)
+    }
+
+    /// Sends the reason for closing the connection, unless the client has left.
+    pub async fn close(&mut self, reason: Error) {
+        if reason.code != sqlstate::CONNECTION_FAILURE {
+            self.output.report(Severity::Fatal, reason);
+        }
+        let closing = async {
+            self.flush().await?;
+            self.stream.shutdown().await.map_err(disconnected)?;
+            // Closing a socket with unread input resets the connection, which can discard the error.
+            tokio::io::copy(&mut self.stream, &mut tokio::io::sink())
+                .await
+                .map_err(disconnected)
+        };
+        let _ = Box::pin(tokio::time::timeout(CLOSE_WAIT_MAX, closing)).await;
+    }
+}
+
+pub(super) fn disconnected(error: io::Error) -> Error {
+    Error::new(sqlstate::CONNECTION_FAILURE, error.to_string())
+}

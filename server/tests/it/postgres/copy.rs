@@ -1,0 +1,76 @@
+//! COPY FROM STDIN and COPY TO STDOUT.
+
+use serde_json::{Value, json};
+
+use super::{TABLE, ids, start};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_type_survives_a_round_trip_through_cold_rows() {
+    let (node, mut client) = start(r#"CREATE TABLE t (id INT PRIMARY KEY, body TEXT, b BYTEA, f DOUBLE, d NUMERIC(38,2), at TIMESTAMPTZ, day DATE, clock TIME, j JSON, u UUID, v VECTOR(2), flag BOOLEAN);
+        INSERT INTO t VALUES (1, E'a\tb\r\n"c",\\N é', X'005c', 'NaN', '123456789012345678901234567890.10', now(), '2020-10-10', '10:00', '"x"', gen_random_uuid(), '[0.1,2]', false);
+        INSERT INTO t (id, body) VALUES (2, ''), (3, NULL), (4, '\N'), (5, '\.')"#).await;
+    let expected = client.ok("SELECT * FROM t ORDER BY id").await;
+    for options in [
+        "",
+        "CSV HEADER",
+        "(FORMAT csv, DELIMITER ';', NULL 'nil', QUOTE '~', ESCAPE '\\')",
+    ] {
+        let lines = client
+            .ok(&format!(
+                "STORAGE FLUSH TABLE t; COPY t TO STDOUT {options}"
+            ))
+            .await;
+        let data = String::from_iter(lines.as_array().unwrap().iter().filter_map(Value::as_str));
+        client.ok("TRUNCATE t").await;
+        let response = client
+            .copy_in(&format!("COPY public.t FROM STDIN {options}"), &data, 3)
+            .await;
+        assert_eq!(response["results"][0]["tag"], "COPY 5", "{response}");
+        assert_eq!(
+            client.ok("SELECT * FROM t ORDER BY id").await,
+            expected,
+            "{options}"
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_import_writes_nothing_and_names_the_line() {
+    let (node, mut client) = start(TABLE).await;
+    let valid = String::from_iter((1..=2_500).map(|id| format!("{id},text\r\n")));
+    for (last, code, line) in [
+        ("x,a", "22P02", "line 2501"),
+        ("0", "22P04", "line 2501"),
+        ("0,a,b", "22P04", "line 2501"),
+        ("0,\"a", "22P04", "line 2501"),
+        ("1,a", "23505", "row 1 is line 2001"),
+    ] {
+        let error = client
+            .copy_in("COPY t FROM STDIN CSV", &format!("{valid}{last}"), 8_192)
+            .await["error"]
+            .take();
+        assert!(
+            error["sqlstate"] == code && error["context"].as_str().unwrap().ends_with(line),
+            "{error}"
+        );
+    }
+    assert_eq!(ids(&node).await, json!([]));
+    let response = client
+        .copy_in(
+            "COPY t FROM STDIN CSV",
+            &format!("\u{feff}{valid}\r\n"),
+            8_192,
+        )
+        .await;
+    assert_eq!(response["results"][0]["tag"], "COPY 2500", "{response}");
+    for sql in [
+        "COPY t FROM 'file'",
+        "COPY t TO PROGRAM 'true'",
+        "COPY t TO STDOUT BINARY",
+        "COPY t FROM STDIN WHERE id > 1",
+    ] {
+        assert_eq!(client.code(sql).await, "0A000", "{sql}");
+    }
+    node.stop().await;
+}

@@ -1,0 +1,126 @@
+//! Implicit transactions, failed transactions, savepoints and DDL.
+
+use serde_json::json;
+
+use super::{TABLE, ids, start};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_and_a_batch_are_atomic() {
+    let (node, mut client) = start(TABLE).await;
+    assert_eq!(
+        client
+            .code("INSERT INTO t VALUES (1); INSERT INTO t VALUES (1)")
+            .await,
+        "23505"
+    );
+    for (batch, status, expected) in [
+        (["1", "1", "2"], "error", json!([])),
+        (["1", "2", "3"], "success", json!([[1], [2], [3]])),
+    ] {
+        batch
+            .into_iter()
+            .for_each(|id| client.queue("INSERT INTO t VALUES ($1)", &[id], 0));
+        assert_eq!(client.sync().await["status"], status);
+        assert_eq!(ids(&node).await, expected);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_transaction_accepts_only_a_rollback() {
+    let (node, mut client) = start(TABLE).await;
+    client.ok("BEGIN; INSERT INTO t VALUES (1); SAVEPOINT a; SET application_name = 'x'; INSERT INTO t VALUES (2)").await;
+    assert_eq!(client.sql("SELECT 1 / 0").await["transaction"], "failed");
+    for sql in [
+        "SELECT 1",
+        "SHOW TABLES",
+        "SELECT version()",
+        "DROP TABLE t",
+        "RELEASE a",
+    ] {
+        assert_eq!(client.code(sql).await, "25P02", "{sql}");
+    }
+    assert_eq!(
+        client
+            .ok("ROLLBACK TO a; COMMIT; SHOW application_name")
+            .await,
+        json!([[""]])
+    );
+    for misspelled in ["SELEC 1", "CREATE TABEL u", "VACUUM"] {
+        client
+            .ok("BEGIN; INSERT INTO t VALUES (3); SHOW TABLES")
+            .await;
+        assert_ne!(client.code(misspelled).await, "");
+        assert_eq!(client.sql("COMMIT").await["results"][0]["tag"], "ROLLBACK");
+    }
+    assert_eq!(ids(&node).await, json!([[1]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ddl_commits_the_earlier_writes_and_keeps_local_settings() {
+    let (node, mut client) = start(TABLE).await;
+    node.create_user("admin", "dba").await;
+    let response = client.sql("BEGIN; INSERT INTO t VALUES (1); SET LOCAL ROLE admin; SAVEPOINT a; CREATE INDEX ON t (body)").await;
+    assert!(
+        response["notices"]
+            .to_string()
+            .contains("not transactional"),
+        "{response}"
+    );
+    assert_eq!(client.ok("SELECT current_user").await, json!([["admin"]]));
+    assert_eq!(
+        client
+            .code("RESET ROLE; INSERT INTO t VALUES (2); ROLLBACK TO a")
+            .await,
+        "0A000"
+    );
+    assert!(
+        client.sql("ROLLBACK").await["notices"]
+            .to_string()
+            .contains("not rolled back")
+    );
+    assert_eq!(ids(&node).await, json!([[1]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_transaction_rejects_every_kind_of_write() {
+    let (node, mut client) = start(TABLE).await;
+    for mode in [
+        "BEGIN READ ONLY",
+        "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY",
+    ] {
+        for sql in [
+            "DELETE FROM t",
+            "TRUNCATE t",
+            "DROP TABLE t",
+            "COPY t FROM STDIN",
+            "SELECT * FROM t FOR UPDATE",
+            "EXECUTE AS USER 'root' (DELETE FROM t)",
+            "WITH a AS (SELECT 1) DELETE FROM t",
+            "WITH a AS MATERIALIZED (DELETE FROM t RETURNING id) SELECT * FROM a",
+            "EXECUTE FOR ALL USERS (DELETE FROM t)",
+        ] {
+            client.ok(mode).await;
+            assert_eq!(client.code(sql).await, "25006", "{sql}");
+            client.ok("ROLLBACK").await;
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conflict_at_commit_ends_the_transaction() {
+    let (node, mut client) = start(&format!("{TABLE}; INSERT INTO t VALUES (1, 'a')")).await;
+    client
+        .ok("BEGIN; UPDATE t SET body = body || 'b' RETURNING body")
+        .await;
+    node.sql_ok("root", "UPDATE t SET body = 'c'").await;
+    let response = client.sql("COMMIT").await;
+    assert_eq!(
+        [&response["error"]["sqlstate"], &response["transaction"]],
+        ["40001", "closed"]
+    );
+    node.stop().await;
+}
