@@ -15,6 +15,8 @@ use crate::{Result, compile, types};
 
 const PG_CLASS_OID: Oid = 1_259;
 const PG_NAMESPACE_OID: Oid = 2_615;
+/// The only row of `pg_opclass`.
+const OPCLASS_OID: Oid = 16_003;
 
 /// Collects the rows of one relation from named values.
 pub(super) struct RowWriter<'w, 'a> {
@@ -236,7 +238,7 @@ fn indexes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> 
             indexrelid: *oid, indrelid: index.table, indnatts: count, indnkeyatts: count,
             indisunique: index.is_unique, indisprimary: index.is_primary, indisvalid: index.is_valid,
             indimmediate: true, indisready: true, indislive: true,
-            indkey: Value::vector(index.columns.clone()), indclass: Value::vector(vec![0; count]),
+            indkey: Value::vector(index.columns.clone()), indclass: Value::vector(vec![OPCLASS_OID; count]),
             indcollation: Value::vector(attributes.map(|one| type_rows::Layout::of(&one.pg_type).collation)),
             indoption: Value::vector(index.descending.iter().map(|is_set| i64::from(*is_set) * DESC_NULLS_FIRST)),
         };

@@ -5,6 +5,10 @@ CREATE VIEW pg_catalog.pg_am AS
 SELECT * FROM (VALUES (2, 'heap', 't'), (403, 'btree', 'i'), (16001, 'fulltext', 'i'), (16002, 'vector', 'i'))
   AS methods (oid, amname, amtype);
 
+-- KalamDB has no operator classes, but SQLAlchemy 2.0 expects every indexed column to have one.
+CREATE VIEW pg_catalog.pg_opclass AS
+SELECT 16003 AS oid, 403 AS opcmethod, 'default_ops' AS opcname, 11 AS opcnamespace, 10 AS opcowner, true AS opcdefault;
+
 CREATE VIEW pg_catalog.pg_collation AS
 SELECT *, 11 AS collnamespace, 10 AS collowner, true AS collisdeterministic, -1 AS collencoding
 FROM (VALUES (100, 'default', 'd'), (950, 'C', 'c'), (951, 'POSIX', 'c')) AS collations (oid, collname, collprovider);

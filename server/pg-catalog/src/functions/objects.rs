@@ -86,7 +86,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     ("shobj_description(oid, name) text", null),
     ("pg_get_triggerdef pg_get_ruledef(oid, bool?) text", null),
     (
-        "pg_get_function_result pg_get_function_arguments pg_get_functiondef(oid) text",
+        "pg_get_function_result pg_get_function_arguments pg_get_function_sqlbody(oid) text",
         null,
     ),
     (

@@ -37,8 +37,8 @@ fn on_table(call: &mut Call<'_, '_>) -> Result<Value> {
         RelationKind::Table(table) if caller.may_write(&table.def).is_ok() => Some(&table.def),
         _ => None,
     };
-    let changeable = writable.filter(|table| table.kind != TableKind::Stream);
-    let may_update = changeable.is_some_and(|table| {
+    let updatable = writable.filter(|table| table.kind != TableKind::Stream);
+    let may_update = updatable.is_some_and(|table| {
         let mut columns = table
             .columns
             .iter()
@@ -56,7 +56,7 @@ fn on_table(call: &mut Call<'_, '_>) -> Result<Value> {
             ("SELECT", true),
             ("INSERT", writable.is_some()),
             ("UPDATE", may_update),
-            ("DELETE", changeable.is_some()),
+            ("DELETE", writable.is_some()),
             ("TRUNCATE", may_alter),
             ("REFERENCES", may_alter),
             ("TRIGGER", false),
