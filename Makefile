@@ -12,11 +12,11 @@ export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
-.PHONY: setup setup-rust setup-postgres setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
+.PHONY: setup setup-rust setup-postgres setup-clients setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
 
-setup: setup-rust setup-postgres setup-js
+setup: setup-rust setup-postgres setup-clients setup-js
 
-setup-rust setup-postgres setup-js setup-ui: setup-%:
+setup-rust setup-postgres setup-clients setup-js setup-ui: setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -77,11 +77,13 @@ test-wasm: setup-rust setup-js
 	CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUNNER=wasm-bindgen-test-runner cargo test --locked \
 		--package kalam-link-core --package kalam-link-wasm --lib --tests --target $(WASM)
 
-# Tests the npm package and the Admin UI in Node and Chromium, against a development build of the server.
-test-js: setup-rust setup-js ui
+# Tests the npm package and the Admin UI in Node and Chromium, and PostgreSQL clients, against a development build of
+# the server.
+test-js: setup-rust setup-clients setup-js ui
 	cargo build --quiet --locked --workspace --bins --examples
 	npm run --silent --workspace kalam-link test
 	npm run --silent --workspace ui test
+	npm run --silent --workspace kalam-postgres-clients test
 
 check: check-rust check-js
 
@@ -97,6 +99,7 @@ check-js: setup-rust setup-js $(LINK)
 	npm run --silent lint
 	npm run --silent --workspace kalam-link check
 	npm run --silent --workspace ui check
+	npm run --silent --workspace kalam-postgres-clients check
 
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.

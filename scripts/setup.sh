@@ -4,6 +4,7 @@
 #   scripts/setup.sh            everything
 #   scripts/setup.sh rust       the dependencies of the server and its tests, except PostgreSQL
 #   scripts/setup.sh postgres   the PostgreSQL binaries, with which a test compares row-level security
+#   scripts/setup.sh clients    psql and the Python drivers for the listener's tests; with KALAMDB_LONG_TESTS=1 also JDBC
 #   scripts/setup.sh js         the dependencies of the npm packages and their tests
 #   scripts/setup.sh ui         the same without a browser, which is enough to build the Admin UI
 #   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
@@ -95,6 +96,33 @@ install_postgres() (
     echo 'create_main_cluster = false' | as_root tee "$settings" >/dev/null
     install_packages postgresql
 )
+
+missing_client_packages() {
+    # On Debian and Ubuntu, psql is a wrapper that can exist without a client, and ensurepip is a separate package.
+    psql --version >/dev/null 2>&1 || echo postgresql-client
+    python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
+    if [ -n "${KALAMDB_LONG_TESTS:-}" ]; then
+        has javac || echo default-jdk-headless
+        [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
+    fi
+}
+
+python_home=$HOME/.cache/kalamdb/python
+python_requirements=server/tests/postgres-clients/python/requirements.txt
+
+# The virtual environment keeps a copy of the requirements that it was installed from. The import fails if the
+# environment's Python was upgraded or removed.
+has_python_packages() {
+    cmp -s "$python_requirements" "$python_home/requirements.txt" &&
+        "$python_home/bin/python" -c 'import psycopg' 2>/dev/null
+}
+
+install_python_packages() {
+    say "installing Python packages into $python_home"
+    python3 -m venv --clear "$python_home"
+    "$python_home/bin/pip" install --quiet --disable-pip-version-check --requirement "$python_requirements" >&2
+    cp "$python_requirements" "$python_home/requirements.txt"
+}
 
 # The tests connect to chromedriver through `localhost`, which containers and minimal systems may not resolve.
 has_localhost() { getent hosts localhost >/dev/null; }
@@ -237,6 +265,15 @@ fi
 
 if wants postgres; then
     has_postgres || install_postgres
+fi
+
+if wants clients; then
+    mapfile -t packages < <(missing_client_packages)
+    if [ "${#packages[@]}" -gt 0 ]; then
+        has apt-get || fail "please install the equivalents of these Debian packages, then try again: ${packages[*]}"
+        install_packages "${packages[@]}"
+    fi
+    has_python_packages || install_python_packages
 fi
 
 if wants js; then

@@ -20,6 +20,8 @@ export class TestServer {
   readonly #settings: Record<string, string>;
   #process: ChildProcess | undefined;
   url = "";
+  /** What the server has printed since its last start. */
+  output = "";
 
   constructor(settings: Record<string, string> = {}) {
     this.folder = mkdtempSync(join(tmpdir(), "kalam-link-"));
@@ -48,18 +50,18 @@ export class TestServer {
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#process = child;
-    let output = "";
+    this.output = "";
     this.url = await new Promise<string>((resolve, reject) => {
       const onOutput = (chunk: Buffer) => {
-        output += chunk.toString();
-        const found = /ready at (https?:\S+)/.exec(output);
+        this.output += chunk.toString();
+        const found = /ready at (https?:\S+)/.exec(this.output);
         if (found?.[1]) resolve(found[1]);
       };
       child.stdout?.on("data", onOutput);
       child.stderr?.on("data", onOutput);
       child.once("error", reject);
       child.once("exit", (code) =>
-        reject(new Error(`the server exited with ${code}: ${output}`)),
+        reject(new Error(`the server exited with ${code}: ${this.output}`)),
       );
     });
   }
