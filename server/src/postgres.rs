@@ -25,6 +25,7 @@ use std::time::Duration;
 use kalam_engine::Engine;
 use kalam_pg::error::sqlstate;
 use kalam_pg::{Output, Severity};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::auth::Auth;
@@ -41,6 +42,9 @@ use cancellation::CancelKeys;
 use catalog::CatalogRunner;
 use startup::StartupOptions;
 use statement::StatementCache;
+
+/// The idle time after which TCP probes a client. The protocol has no ping, and a vanished client would keep its locks.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
 /// The bound port of `postgres.listen`.
 pub(crate) struct Listener {
@@ -154,6 +158,11 @@ impl Listener {
             return reject(stream);
         };
         set_tcp_options(&stream);
+        if let Err(error) = SockRef::from(&stream)
+            .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))
+        {
+            tracing::debug!(%error, "failed to turn on TCP keepalive");
+        }
         let (context, options, lifecycle) = (
             Arc::clone(context),
             Arc::clone(&self.options),

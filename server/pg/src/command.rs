@@ -32,8 +32,8 @@ pub enum Effect {
     Write,
     /// A statement such as SHOW TABLES or CONSUME, which runs beside the transaction.
     Independent,
-    /// ACK, which must follow the commit of the work that it acknowledges.
-    Acknowledge,
+    /// ACK or EXECUTE FOR ALL USERS. A client would lose data if it expected a rollback to undo them.
+    OutsideBlock,
     /// DDL or an administrative statement, which cannot be rolled back.
     Definition,
 }
@@ -102,6 +102,11 @@ impl Command {
         matches!(self.action, Action::Execute(Effect::Read | Effect::Write))
     }
 
+    /// Returns whether the main statement is an INSERT, UPDATE or DELETE.
+    pub fn is_write(&self) -> bool {
+        is_any(&self.keywords, &WRITES)
+    }
+
     /// Returns whether the statement may run in a failed transaction.
     pub const fn ends_failure(&self) -> bool {
         matches!(
@@ -118,6 +123,7 @@ impl Command {
         match self.keywords.as_str() {
             "INSERT" => format!("INSERT 0 {rows}"),
             "CONSUME" => format!("SELECT {rows}"),
+            "CREATE TABLE" if rows > 0 => format!("SELECT {rows}"),
             verb @ ("SELECT" | "UPDATE" | "DELETE" | "COPY" | "NACK" | "KEEP") => {
                 format!("{verb} {rows}")
             }
@@ -167,7 +173,8 @@ fn classify(code: &[&str]) -> (Effect, String) {
             (Effect::Independent, first)
         }
         "CLUSTER" if is_any(&word(code, 1), &["STATUS", "LIST"]) => (Effect::Independent, first),
-        "ACK" => (Effect::Acknowledge, first),
+        "ACK" => (Effect::OutsideBlock, first),
+        "EXECUTE" if word(code, 4) == "(" => (Effect::OutsideBlock, classify_query(&code[5..]).1),
         "CREATE" | "ALTER" | "DROP" => {
             let object = match word(code, 1).as_str() {
                 "USER" | "SHARED" | "STREAM" if word(code, 2) == "TABLE" => word(code, 2),
@@ -184,12 +191,11 @@ fn classify(code: &[&str]) -> (Effect, String) {
 
 /// Looks for a locking clause, and for writes inside and after a WITH clause.
 fn classify_query(code: &[&str]) -> (Effect, String) {
-    let (mut effect, mut verb, mut depth) = (Effect::Read, None, 0_isize);
-    let has_with = is_any(code[0], &["WITH"]);
+    let (mut effect, mut depth, has_with) = (Effect::Read, 0_isize, word(code, 0) == "WITH");
+    let mut verb = code.first().copied().filter(|first| is_any(first, &WRITES));
     for pair in code.windows(2) {
         depth += isize::from(pair[0] == "(") - isize::from(pair[0] == ")");
-        let is_write =
-            has_with && verb.is_none() && is_any(pair[0], &["(", ")"]) && is_any(pair[1], &WRITES);
+        let is_write = has_with && is_any(pair[0], &["(", ")"]) && is_any(pair[1], &WRITES);
         if is_write
             || (is_any(pair[0], &["FOR"]) && is_any(pair[1], &["UPDATE", "SHARE", "NO", "KEY"]))
         {

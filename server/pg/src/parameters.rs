@@ -22,7 +22,7 @@ pub struct Parameter {
     pub pg_type: Type,
     /// The type as which the value is read. A string is read as the type that the statement expects.
     read_as: Type,
-    is_expected: bool,
+    expected: Option<Type>,
 }
 
 /// Returns the types of a Parse message. `None` leaves the type to the server.
@@ -43,6 +43,7 @@ impl Parameter {
         let expected = expected.map(|expected| match expected {
             ParameterType::Scalar(data_type) => types::pg_type(data_type),
             ParameterType::Array(element) => types::array_type(element),
+            ParameterType::Interval => Type::INTERVAL,
         });
         let pg_type = declared.or_else(|| expected.clone()).unwrap_or(Type::TEXT);
         let read_as = match &expected {
@@ -51,9 +52,9 @@ impl Parameter {
             _ => pg_type.clone(),
         };
         Self {
-            is_expected: expected.as_ref() == Some(&read_as),
             pg_type,
             read_as,
+            expected,
         }
     }
 
@@ -72,12 +73,13 @@ impl Parameter {
         };
         match self.read_as.kind() {
             Kind::Array(element) => ParameterType::Array(of(element)).sample(),
+            _ if self.read_as == Type::INTERVAL => ParameterType::Interval.sample(),
             _ if self.read_as == *types::VECTOR => Json::Null,
             _ => ParameterType::Scalar(of(&self.read_as)).sample(),
         }
     }
 
-    fn needs_cast(&self) -> bool {
+    fn needs_cast(&self, value: &Json) -> bool {
         match self.read_as {
             // A cast in the statement would return the bytes of the base64 string.
             Type::BYTEA => true,
@@ -88,7 +90,12 @@ impl Parameter {
             | Type::TIME
             | Type::INTERVAL
             | Type::UUID
-            | Type::JSON => !self.is_expected,
+            | Type::JSON => self.expected.as_ref() != Some(&self.read_as),
+            // NaN and the infinities are strings. A cast to an integer must round, as it does for a float literal.
+            Type::FLOAT4 | Type::FLOAT8 => {
+                value.is_string()
+                    || matches!(self.expected, Some(Type::INT2 | Type::INT4 | Type::INT8))
+            }
             _ => false,
         }
     }
@@ -106,6 +113,7 @@ impl Parameter {
                     Decimal::PRECISION_MAX
                 )
             }
+            Type::FLOAT4 | Type::FLOAT8 => format!("CAST({placeholder} AS DOUBLE)"),
             _ => format!("CAST({placeholder}::TEXT AS {})", self.read_as.name()),
         }
     }
@@ -147,17 +155,19 @@ pub fn decode(
 
 /// Returns a query or write with the casts that its parameters need.
 pub fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -> String {
-    if !parameters.iter().any(Parameter::needs_cast) {
+    if !parameters
+        .iter()
+        .zip(values)
+        .any(|(parameter, value)| parameter.needs_cast(value))
+    {
         return sql.to_owned();
     }
     let cast = |piece: &str| {
         let index = parameter_number(piece)?.checked_sub(1)?;
-        Some(
-            parameters
-                .get(index)
-                .filter(|parameter| parameter.needs_cast())?
-                .cast(piece, values.get(index)?),
-        )
+        let (parameter, value) = parameters.get(index).zip(values.get(index))?;
+        parameter
+            .needs_cast(value)
+            .then(|| parameter.cast(piece, value))
     };
     pieces(sql).fold(String::new(), |text, (_, piece)| {
         text + cast(piece).as_deref().unwrap_or(piece)
@@ -176,9 +186,7 @@ pub fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
         )
     };
     if let Kind::Array(element_type) = pg_type.kind() {
-        let hint = "an array has one dimension and at most 65535 elements";
-        let elements = array::parse(text).ok_or_else(|| invalid().with_hint(hint))?;
-        return elements
+        return array::parse(text)?
             .iter()
             .map(|element| to_json(element.as_deref(), element_type))
             .collect();
@@ -198,6 +206,7 @@ pub fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
         Type::DATE | Type::TIME | Type::TIMESTAMP => {
             Some(time::without_extra_parts(text, pg_type).into())
         }
+        Type::INTERVAL => Some(time::interval_with_units(text).into()),
         _ => Some(text.into()),
     };
     json.ok_or_else(invalid)

@@ -23,7 +23,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `'\x00'::bytea` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `FLOAT`, `::vector`, `'\x00'::bytea` and `pg_catalog.function()`.
 pub fn postgres_syntax(sql: &str) -> String {
     replace(sql, |cursor| {
         if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
@@ -34,6 +34,14 @@ pub fn postgres_syntax(sql: &str) -> String {
             && (cursor.is(3, &["("]) || cursor.is(-1, &[":"]))
         {
             return Some((2, String::new()));
+        }
+        // A string is accepted wherever a vector is, but a cast needs the dimension.
+        if cursor.is(0, &[":"])
+            && cursor.is(1, &[":"])
+            && cursor.is(2, &["vector"])
+            && !cursor.is(3, &["("])
+        {
+            return Some((3, " ".to_owned()));
         }
         let digits = cursor.code[cursor.at].strip_prefix("'\\x")?;
         let is_cast = (cursor.is(1, &[":"]) && cursor.is(3, &["bytea"]))

@@ -62,7 +62,11 @@ fn to_text(cell: &str, data_type: DataType) -> Option<Cow<'_, str>> {
             time::format(text.parse().ok()?, &types::pg_type(data_type))?.into()
         }
         DataType::Bytes => bytea::format(&BASE64.decode(&*text).ok()?).into(),
-        DataType::Embedding(_) => text.replace('"', "").into(),
+        DataType::Embedding(_) => text
+            .replace('"', "")
+            .replace(".0,", ",")
+            .replace(".0]", "]")
+            .into(),
         _ => text,
     })
 }

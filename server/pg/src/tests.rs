@@ -235,7 +235,7 @@ fn command_tags_name_the_main_statement() {
         ),
         ("EXECUTE AS USER 'a' (UPDATE t SET n = 1)", "UPDATE 2"),
         ("/* note */ (VALUES (1))", "SELECT 2"),
-        ("CREATE SHARED TABLE t (id INT)", "CREATE TABLE"),
+        ("DROP SHARED TABLE t", "DROP TABLE"),
         ("CREATE OR REPLACE VIEW v AS SELECT 1", "CREATE VIEW"),
     ] {
         assert_eq!(Command::of(sql).unwrap().tag(2), tag, "{sql}");

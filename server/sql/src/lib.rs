@@ -72,6 +72,7 @@ pub use predicate::Predicate;
 pub use primary_key_filter::{PointFilter, primary_key_lookup};
 pub use public_schema::{PUBLIC_SCHEMA, replace_public_schema};
 pub use query_allowlist::RELATIONS_MAX;
+pub use query_allowlist::array_literal::parse_array_literal;
 pub use redact::redact_literals;
 pub use rounded_params::RoundedParams;
 pub use scalar_functions::upper;

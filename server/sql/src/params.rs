@@ -23,12 +23,15 @@ mod time_units;
 pub enum ParameterType {
     Scalar(DataType),
     Array(DataType),
+    Interval,
 }
 
 impl ParameterType {
     /// Returns an arbitrary value of the type, with which a statement can be planned.
     pub fn sample(self) -> Json {
-        let (Self::Scalar(data_type) | Self::Array(data_type)) = self;
+        let (Self::Scalar(data_type) | Self::Array(data_type)) = self else {
+            return Json::from("1 day");
+        };
         let value = match data_type {
             DataType::Boolean => Json::from(true),
             DataType::SmallInt | DataType::Int | DataType::BigInt => Json::from(1),
@@ -42,8 +45,8 @@ impl ParameterType {
             | DataType::File => Json::Null,
         };
         match self {
-            Self::Scalar(_) => value,
             Self::Array(_) => Json::from([value]),
+            _ => value,
         }
     }
 }

@@ -377,9 +377,23 @@ impl Session {
                 piece
             }
         }));
-        client
+        let mut response = client
             .run(protocol, &sql, params.as_array().map_or(&[], Vec::as_slice))
-            .await
+            .await;
+        // The errors that the listener finds itself have only a SQLSTATE.
+        match (
+            response["error"]["code"].as_str(),
+            response["error"]["sqlstate"].as_str(),
+        ) {
+            (None, Some("08P01" | "22P02")) => {
+                response["error"]["code"] = "INVALID_PARAMETER".into()
+            }
+            (None, Some("25001" | "25006" | "25P01" | "3B001")) => {
+                response["error"]["code"] = "INVALID_SQL".into()
+            }
+            _ => {}
+        }
+        response
     }
 
     async fn ensure_user(&self) {

@@ -38,6 +38,8 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
+use crate::workarounds::qualify_wildcards::qualify_wildcards;
+use crate::workarounds::strip_values_metadata::strip_values_metadata;
 use cte_scopes::CteScopes;
 use from_clause::{FromReader, joins_by_name};
 use generated_names::name_subqueries;
@@ -125,6 +127,10 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
     ) -> Result<(), R::Error> {
         match body {
             SetExpr::Select(select) => self.rewrite(select, order_by),
+            SetExpr::Values(values) => {
+                strip_values_metadata(values);
+                Ok(())
+            }
             SetExpr::SetOperation { left, right, .. } => {
                 self.rewrite_all(left, None)?;
                 self.rewrite_all(right, None)
@@ -134,6 +140,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
     }
 
     fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
+        qualify_wildcards(select);
         let by_name = select.from.iter_mut().any(joins_by_name);
         // A name that USING has merged belongs to no single table.
         if !by_name {

@@ -136,7 +136,7 @@ fn array_from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Option<()>
                 .collect(),
             0,
         ),
-        _ => (array::parse(text)?, 1),
+        _ => (array::parse(text).ok()?, 1),
     };
     let len = i32::try_from(elements.len()).ok()?;
     let dimension = (len > 0).then_some(wire::ArrayDimension { len, lower_bound });

@@ -217,7 +217,10 @@ pub(crate) fn apply_assignments(
             value = file_values::resolve(env, &table.def, column, &value)?;
         }
         // Generated upserts assign every column, including those of the key.
-        if table.def.is_key(column.id) && value != row[*index] {
+        if table.def.is_key(column.id)
+            && value != row[*index]
+            && !(values.excluded.is_empty() && update_delete::may_change_key(env, table))
+        {
             return Err(Error::KeyColumn {
                 column: column.name.clone(),
             });

@@ -27,7 +27,7 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error>
     if input.is("RESTART IDENTITY") {
         return unsupported(
             "TRUNCATE … RESTART IDENTITY",
-            "generated ids are based on the time, so they cannot restart",
+            "restart a serial column with ALTER TABLE … ALTER COLUMN … RESTART WITH n",
         );
     }
     // CONTINUE IDENTITY and RESTRICT name PostgreSQL's default behaviour, which is also KalamDB's.

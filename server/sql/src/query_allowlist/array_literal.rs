@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::tokenize::PARAMETERS_MAX;
 
 /// Returns the elements, each a string or NULL.
-pub(crate) fn parse_array_literal(text: &str, elements_max: usize) -> Result<Vec<Value>, Error> {
+pub fn parse_array_literal(text: &str, elements_max: usize) -> Result<Vec<Value>, Error> {
     let malformed = || Error::Invalid {
         message: "malformed array literal".to_owned(),
         hint: Some("write an array with one dimension as '{1,2}' or ARRAY[1, 2]"),

@@ -61,10 +61,12 @@ impl Connection {
                 .statements
                 .iter()
                 .filter(|(name, _)| !name.is_empty())
-                .map(|(_, other)| &other.statement);
+                .map(|(name, other)| (name, &other.statement));
             check_limits(
                 "prepared statements",
-                others.chain([&statement]).map(|one| one.memory_bytes()),
+                others
+                    .chain([(&name, &statement)])
+                    .map(|(name, one)| name.len() + one.memory_bytes()),
                 STATEMENTS_MAX,
             )?;
         }
@@ -99,12 +101,12 @@ impl Connection {
                 .portals
                 .iter()
                 .filter(|(name, _)| !name.is_empty())
-                .map(|(_, other)| &other.values);
+                .map(|(name, other)| (name, &other.values));
             check_limits(
                 "portals",
-                others
-                    .chain([&values])
-                    .map(|values| values.iter().flatten().map(String::len).sum()),
+                others.chain([(&name, &values)]).map(|(name, values)| {
+                    values.iter().flatten().chain([name]).map(String::len).sum()
+                }),
                 PORTALS_MAX,
             )?;
         }

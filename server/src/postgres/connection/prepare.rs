@@ -60,7 +60,7 @@ impl Connection {
                 .map(|pg_type| Parameter::new(Some(pg_type), None))
                 .collect());
         }
-        let mut expected = if command.is_dml() || command.keywords == "EXECUTE" {
+        let mut expected = if command.is_dml() || command.is_write() {
             self.admit(statement).await?;
             let request = self.request(statement.sql.clone(), Vec::new());
             let inferring = self.context.runner.executor.parameter_types(

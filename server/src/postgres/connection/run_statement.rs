@@ -78,7 +78,7 @@ impl Connection {
             .zip(values)
             .map(|(parameter, value)| parameter.to_json(value.as_deref()));
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
-        if matches!(effect, Effect::Definition | Effect::Acknowledge) {
+        if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
             // Any misspelled statement arrives here, and must not commit the transaction.
             kalam_sql::parse_with(&request.sql, request.params.as_deref().unwrap_or_default())?;
         }
@@ -97,7 +97,7 @@ impl Connection {
         // The command tag replaces the usual message of a write or of DDL.
         let notice = result.message.as_deref().and_then(|message| match effect {
             Effect::Read | Effect::Write => Some(message.split_once("Notice: ")?.1),
-            _ => (result.rows.is_some() || result.row_count > 0).then_some(message),
+            _ => result.rows.as_ref().map(|_| message),
         });
         if let Some(notice) = notice {
             self.notify(Severity::Notice, sqlstate::SUCCESS, notice);
@@ -123,7 +123,7 @@ impl Connection {
         let is_alone = position == Position::Last && !transaction.is_explicit;
         Ok(match effect {
             Effect::Independent => Unit::Alone,
-            Effect::Write | Effect::Definition | Effect::Acknowledge
+            Effect::Write | Effect::Definition | Effect::OutsideBlock
                 if self.settings.is_read_only() =>
             {
                 return Err(Error::new(
@@ -131,15 +131,16 @@ impl Connection {
                     format!("cannot execute {keywords} in a read-only transaction"),
                 ));
             }
-            Effect::Acknowledge if transaction.is_explicit => {
-                let hint = "a rollback would lose the message: commit first, and send ACK in autocommit mode";
+            Effect::OutsideBlock if transaction.is_explicit => {
+                let hint =
+                    "a rollback could not undo it: commit first, and send it in autocommit mode";
                 return Err(Error::new(
                     sqlstate::ACTIVE_SQL_TRANSACTION,
-                    "ACK cannot run inside a transaction block",
+                    "this statement cannot run inside a transaction block",
                 )
                 .with_hint(hint));
             }
-            Effect::Definition | Effect::Acknowledge => Unit::Uninterrupted,
+            Effect::Definition | Effect::OutsideBlock => Unit::Uninterrupted,
             _ if transaction.session.is_some() => Unit::Transaction,
             // Before its first write, READ COMMITTED takes a new snapshot for each query, so it needs no state.
             Effect::Read if is_alone || isolation == IsolationLevel::ReadCommitted => Unit::Alone,

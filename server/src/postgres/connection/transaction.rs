@@ -15,6 +15,9 @@ use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionM
 use super::Connection;
 use super::call_executor::Unit;
 
+/// A limit that matters only across DDL, because the executor's memory limit is lower by default.
+const SAVEPOINTS_MAX: usize = 10_000;
+
 /// The state of an implicit transaction or of a transaction block.
 #[derive(Default)]
 pub(super) struct Transaction {
@@ -145,6 +148,15 @@ impl Connection {
                         control.keywords()
                     ),
                 ));
+            }
+            TransactionControl::Savepoint(_)
+                if self.transaction.savepoints.len() == SAVEPOINTS_MAX =>
+            {
+                return Err(kalam_sql::Error::TooMany {
+                    what: "savepoints",
+                    max: SAVEPOINTS_MAX,
+                }
+                .into());
             }
             TransactionControl::Savepoint(name) => {
                 self.call(&request, Unit::Transaction).await?;

@@ -4,12 +4,10 @@ use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{assert_closed, ids, start};
-use crate::harness::{
-    PgClient, ROOT_PASSWORD, TestNode, USER_PASSWORD,
-};
+use crate::harness::{PgClient, ROOT_PASSWORD, TestNode, USER_PASSWORD};
 
 async fn api_key(root: &mut PgClient) -> String {
-    root.ok("CREATE API KEY 'k' FOR USER 'service'").await[0][2]
+    root.ok("CREATE API KEY 'k' FOR 'service'").await[0][2]
         .as_str()
         .unwrap()
         .to_owned()

@@ -3,9 +3,7 @@
 use serde_json::json;
 
 use super::{TABLE, assert_closed};
-use crate::harness::{
-    PgClient, Protocol, TestNode, eventually,
-};
+use crate::harness::{PgClient, Protocol, TestNode, eventually};
 
 const STABLE: (&str, &str) = ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000");
 const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(1)";

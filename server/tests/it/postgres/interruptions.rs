@@ -4,9 +4,7 @@ use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{TABLE, assert_closed, ids, start};
-use crate::harness::{
-    PgClient, TestNode, eventually,
-};
+use crate::harness::{PgClient, TestNode, eventually};
 
 const ENDLESS: &str = "SELECT max(value % 7)::INT FROM generate_series(1, 1000000000000)";
 
@@ -17,7 +15,7 @@ async fn cancel(node: &TestNode, (pid, secret): (i32, i32)) {
 }
 
 async fn wait_for_queries(node: &TestNode, count: u64) {
-    let sql = "SELECT count(*)::INT - 1 FROM system.queries";
+    let sql = "SELECT (count(*) - 1)::INT FROM system.queries";
     eventually("the running queries", async || {
         (node.sql_ok("root", sql).await["results"][0]["rows"][0][0] == count).then_some(())
     })

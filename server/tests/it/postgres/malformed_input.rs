@@ -4,9 +4,7 @@ use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{TABLE, assert_closed, start};
-use crate::harness::{
-    PgClient, ROOT_PASSWORD, TestNode,
-};
+use crate::harness::{PgClient, ROOT_PASSWORD, TestNode};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_message_closes_the_connection_before_its_body_arrives() {

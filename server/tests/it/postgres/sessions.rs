@@ -3,10 +3,7 @@
 use serde_json::json;
 
 use super::{TABLE, ids, start};
-use crate::harness::{
-    PgClient, ServerProcess, TestNode,
-    unused_address,
-};
+use crate::harness::{PgClient, ServerProcess, TestNode, unused_address};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn set_role_impersonates_with_policies_and_an_audit_record() {

@@ -58,6 +58,11 @@ async fn statements_are_described_without_running() {
             "text int8 int8",
             "",
         ),
+        (
+            "SELECT now() - $1 * INTERVAL '1 day' - $2::INTERVAL < now() AS r FROM generate_series(1, $3)",
+            "float8 interval int8",
+            "r:bool",
+        ),
         ("SHOW timezone", "", "TimeZone:text"),
         ("DROP TABLE v", "", ""),
     ] {

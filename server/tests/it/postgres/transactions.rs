@@ -46,11 +46,16 @@ async fn a_failed_transaction_accepts_only_a_rollback() {
             .await,
         json!([[""]])
     );
-    for misspelled in ["SELEC 1", "CREATE TABEL u", "VACUUM"] {
+    for rejected in [
+        "SELEC 1",
+        "CREATE TABEL u",
+        "VACUUM",
+        "EXECUTE FOR ALL USERS (DELETE FROM t)",
+    ] {
         client
             .ok("BEGIN; INSERT INTO t VALUES (3); SHOW TABLES")
             .await;
-        assert_ne!(client.code(misspelled).await, "");
+        assert_ne!(client.code(rejected).await, "");
         assert_eq!(client.sql("COMMIT").await["results"][0]["tag"], "ROLLBACK");
     }
     assert_eq!(ids(&node).await, json!([[1]]));

@@ -1,5 +1,6 @@
 //! Infers the types of a query's parameters before their values are known.
 
+use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::utils::merge_schema;
@@ -63,6 +64,10 @@ pub(crate) fn find(
 fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) {
     let operands: Vec<&Expr> = match expr {
         Expr::Placeholder(_) => vec![expr],
+        Expr::BinaryExpr(binary) if binary.op.negate().is_some() => {
+            vec![&binary.left, &binary.right]
+        }
+        Expr::Between(between) => vec![&between.expr, &between.low, &between.high],
         Expr::ScalarFunction(call)
             if matches!(call.name(), "coalesce" | "nullif" | "greatest" | "least") =>
         {
@@ -76,12 +81,28 @@ fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) 
             .collect(),
         _ => return,
     };
-    let data_type = operands
+    if !operands
         .iter()
-        .find_map(|operand| kalam_type(&operand.to_field(schema).ok()?.1));
+        .any(|operand| matches!(operand, Expr::Placeholder(_)))
+    {
+        return;
+    }
+    let is_interval = |part: &Expr| Ok(matches!(part.get_type(schema), Ok(ArrowType::Interval(_))));
+    let data_type = match operands.iter().find_map(|operand| type_of(operand, schema)) {
+        // A date plus an interval becomes a TIMESTAMP only when the plan is finished.
+        Some(DataType::Date) if expr.exists(is_interval).unwrap_or(false) => {
+            Some(DataType::Timestamp)
+        }
+        other => other,
+    };
     for operand in operands {
         if let (Expr::Placeholder(placeholder), Some(data_type)) = (operand, data_type) {
             found.push((placeholder.id.clone(), data_type));
         }
     }
+}
+
+fn type_of(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
+    let (_, field) = expr.to_field(schema).ok()?;
+    kalam_type(&field).or_else(|| field.data_type().is_integer().then_some(DataType::BigInt))
 }

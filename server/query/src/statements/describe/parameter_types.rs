@@ -63,6 +63,7 @@ impl ParameterTypes {
         env: &StatementEnv<'_>,
         query: &ast::Query,
     ) -> Result<(), Error> {
+        let _ = walk::visit(query, self);
         if self.read_syntax(query) {
             return Ok(());
         }
@@ -100,6 +101,10 @@ impl ParameterTypes {
                 } => {
                     self.expect(left, DataType::Boolean);
                     self.expect(right, DataType::Boolean);
+                }
+                Expr::BinaryOp { left, op, right } if takes_doubles(left, op, right) => {
+                    self.expect(left, DataType::Double);
+                    self.expect(right, DataType::Double);
                 }
                 Expr::UnaryOp {
                     op: UnaryOperator::Not,
@@ -139,9 +144,7 @@ impl ParameterTypes {
             return;
         };
         *slot = match written {
-            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                cast_type(element).ok().map(ParameterType::Array)
-            }
+            ast::DataType::Interval { .. } => Some(ParameterType::Interval),
             other => cast_type(other).ok().map(ParameterType::Scalar),
         };
     }
@@ -153,6 +156,8 @@ impl ParameterTypes {
                 (1..2, DataType::Int)
             }
             "substr" => (1..3, DataType::Int),
+            "make_interval" => (0..7, DataType::Int),
+            "power" | "pow" | "sqrt" | "exp" | "ln" => (0..2, DataType::Double),
             "split_part" => (2..3, DataType::Int),
             // The protocol has no dimension for a parameter.
             name if metric_of_function(name).is_some() => (0..2, DataType::Embedding(1)),
@@ -166,6 +171,41 @@ impl ParameterTypes {
             self.expect(argument, data_type);
         }
     }
+}
+
+impl ast::Visitor for ParameterTypes {
+    type Break = ();
+
+    /// Handles `generate_series(a, b)`. A series of times has a third argument.
+    fn pre_visit_table_factor(&mut self, factor: &ast::TableFactor) -> ControlFlow<()> {
+        if let ast::TableFactor::Table {
+            name,
+            args: Some(call),
+            ..
+        } = factor
+            && call.args.len() == 2
+            && name.to_string().eq_ignore_ascii_case("generate_series")
+        {
+            expressions(&call.args)
+                .into_iter()
+                .for_each(|bound| self.expect(bound, DataType::BigInt));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns whether the operation is a power, or scales an interval.
+const fn takes_doubles(left: &Expr, op: &BinaryOperator, right: &Expr) -> bool {
+    matches!(
+        (left, op, right),
+        (_, BinaryOperator::PGExp | BinaryOperator::BitwiseXor, _)
+            | (
+                Expr::Interval(_),
+                BinaryOperator::Multiply | BinaryOperator::Divide,
+                _
+            )
+            | (_, BinaryOperator::Multiply, Expr::Interval(_))
+    )
 }
 
 /// Returns the 0-based index if the expression is a parameter.
@@ -187,10 +227,22 @@ fn arguments(call: &ast::Function) -> Vec<&Expr> {
     let ast::FunctionArguments::List(list) = &call.args else {
         return Vec::new();
     };
-    list.args
+    expressions(&list.args)
+}
+
+fn expressions(arguments: &[ast::FunctionArg]) -> Vec<&Expr> {
+    arguments
         .iter()
         .filter_map(|argument| match argument {
-            ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+            ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))
+            | ast::FunctionArg::Named {
+                arg: ast::FunctionArgExpr::Expr(expr),
+                ..
+            }
+            | ast::FunctionArg::ExprNamed {
+                arg: ast::FunctionArgExpr::Expr(expr),
+                ..
+            } => Some(expr),
             _ => None,
         })
         .collect()

@@ -18,7 +18,7 @@ use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::RowProjection;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
-use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
+use crate::write_set::{FoundRow, PendingRowId, SliceId, WriteSet, key_of};
 
 #[inline]
 pub(crate) async fn update(
@@ -70,10 +70,43 @@ pub(crate) async fn update(
         new.0.append(&mut joined);
         let count = pending.append(returning, env, &new, None)?;
         new.0.truncate(table.def.columns.len());
-        let row_id = write_set.put(id, key, base, Some(new))?;
+        let row_id = if may_change_key(env, table) {
+            move_row(write_set, id, table, (key, base), new)?
+        } else {
+            write_set.put(id, key, base, Some(new))?
+        };
         pending.count(count, row_id);
     }
     Ok(pending)
+}
+
+/// Returns whether UPDATE may change the key, as migration tools do in their version table. The key must be the only
+/// column. Policies and foreign keys rely on keys that never change.
+pub(super) fn may_change_key(env: &StatementEnv<'_>, table: &Table) -> bool {
+    let def = &table.def;
+    def.columns.len() == 1
+        && def.policies.is_none()
+        && env
+            .catalog()
+            .foreign_keys()
+            .referencing(def.number)
+            .is_empty()
+}
+
+/// Deletes the row with the old key, and inserts the new row.
+fn move_row(
+    write_set: &mut WriteSet,
+    id: SliceId,
+    table: &Table,
+    (old_key, base): (RowKey, Option<SeqId>),
+    new: Row,
+) -> Result<PendingRowId, Error> {
+    let key = key_of(table, &new)?;
+    write_set.put(id, old_key, base, None)?;
+    if write_set.has(id, &key)? {
+        return Err(Error::duplicate_key(&table.def, None));
+    }
+    write_set.put(id, key, None, Some(new))
 }
 
 /// The new version of an updated row, with the version that it replaces.

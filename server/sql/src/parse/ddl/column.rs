@@ -28,7 +28,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
         None => data_type(input)?,
     };
     let mut clauses = ColumnClauses::default();
-    while clauses.read(input, &name)? {}
+    while clauses.read(input, &name, data_type)? {}
     if serial.is_some() {
         clauses.use_counter(&name)?;
     }
@@ -106,7 +106,12 @@ struct ColumnClauses {
 
 impl ColumnClauses {
     /// Parses one clause. Returns false if no clause follows.
-    fn read(&mut self, input: &mut TokenReader<'_>, column: &str) -> Result<bool, Error> {
+    fn read(
+        &mut self,
+        input: &mut TokenReader<'_>,
+        column: &str,
+        data_type: DataType,
+    ) -> Result<bool, Error> {
         if let Some(constraint) = column_constraint(input, column)? {
             let is_key = matches!(constraint.rule, NewRule::PrimaryKey(_));
             once(!(is_key && self.is_key), "PRIMARY KEY")?;
@@ -131,7 +136,12 @@ impl ColumnClauses {
             }
             identity(input)?;
             once(!self.is_generated, "DEFAULT")?;
-            self.is_generated = true;
+            if input.eat_token(&Token::LParen) {
+                default_sequence_options(input, data_type)?;
+                self.use_counter(column)?;
+            } else {
+                self.is_generated = true;
+            }
         } else if input.is("COMMENT") {
             return Err(Error::UnsupportedClause {
                 clause: "COMMENT in a column definition".to_owned(),
@@ -182,12 +192,39 @@ fn identity(input: &mut TokenReader<'_>) -> Result<(), Error> {
             hint: Some("compute the value in a view, or write it to an ordinary column"),
         });
     }
-    input.expect("IDENTITY")?;
-    if *input.token() == Token::LParen {
-        return Err(Error::UnsupportedClause {
-            clause: "IDENTITY with options".to_owned(),
-            hint: Some("use SERIAL or BIGSERIAL, and ALTER TABLE … ALTER COLUMN … RESTART WITH n"),
-        });
+    input.expect("IDENTITY")
+}
+
+/// Parses the options of IDENTITY after their parenthesis. They must describe a serial column, as those of drizzle-kit do.
+fn default_sequence_options(input: &mut TokenReader<'_>, data_type: DataType) -> Result<(), Error> {
+    let max = match data_type {
+        DataType::SmallInt => i16::MAX.into(),
+        DataType::Int => i32::MAX.into(),
+        _ => i64::MAX,
+    };
+    let options = [
+        ("INCREMENT BY", 1),
+        ("START WITH", 1),
+        ("MINVALUE", 1),
+        ("MAXVALUE", max),
+        ("CACHE", 1),
+    ];
+    // No statement can refer to a counter by name.
+    if input.eat("SEQUENCE NAME") {
+        input.table("the name of a sequence")?;
+    }
+    while !input.eat_token(&Token::RParen) {
+        let option = options.into_iter().find(|(words, _)| input.eat(words));
+        if !option
+            .is_some_and(|(_, default)| input.eat_token(&Token::Number(default.to_string(), false)))
+        {
+            return Err(Error::UnsupportedClause {
+                clause: "IDENTITY with options".to_owned(),
+                hint: Some(
+                    "use SERIAL or BIGSERIAL, and ALTER TABLE … ALTER COLUMN … RESTART WITH n",
+                ),
+            });
+        }
     }
     Ok(())
 }

@@ -1,0 +1,38 @@
+//! Lets a column of VALUES mix casts with literals, or with casts to other types.
+//!
+//! A cast carries its type as field metadata, and DataFusion rejects `VALUES (1::INT), (NULL)` with "Inconsistent metadata".
+//! The result of a CASE has no metadata.
+
+use kalam_sql::ast::helpers::attached_token::AttachedToken;
+use kalam_sql::ast::{CaseWhen, Expr, Value, Values};
+use kalam_sql::cast_type;
+
+pub(crate) fn strip_values_metadata(values: &mut Values) {
+    for column in 0..values.rows.first().map_or(0, |row| row.len()) {
+        let cells = values.rows.iter_mut().map_while(|row| row.get_mut(column));
+        let typed = Vec::from_iter(cells.filter_map(|cell| match &*cell {
+            Expr::Cast { data_type, .. } => Some((cast_type(data_type).ok(), cell)),
+            Expr::Value(_) | Expr::UnaryOp { .. } => Some((None, cell)),
+            _ => None,
+        }));
+        if typed.windows(2).all(|pair| pair[0].0 == pair[1].0) {
+            continue;
+        }
+        for (_, cast) in typed
+            .into_iter()
+            .filter(|(data_type, _)| data_type.is_some())
+        {
+            let when = CaseWhen {
+                condition: Expr::value(Value::Boolean(true)),
+                result: std::mem::replace(cast, Expr::value(Value::Null)),
+            };
+            *cast = Expr::Case {
+                case_token: AttachedToken::empty(),
+                end_token: AttachedToken::empty(),
+                operand: None,
+                conditions: vec![when],
+                else_result: None,
+            };
+        }
+    }
+}
