@@ -20,7 +20,7 @@ export class TestServer {
   readonly #settings: Record<string, string>;
   #process: ChildProcess | undefined;
   url = "";
-  /** What the server has printed since its last start. */
+  /** The output of the server since its last start. */
   output = "";
 
   constructor(settings: Record<string, string> = {}) {

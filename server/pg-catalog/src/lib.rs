@@ -23,8 +23,9 @@ use kalam_pg::types::Column;
 use kalam_pg::{Error, Type};
 
 use execute::Execution;
+pub use kalam_pg::settings::Scope;
 pub use schema::{Schema, Table, View};
-pub use session::{LockKey, LockRequest, Scope, Session};
+pub use session::{LockKey, LockRequest, Session};
 use value::Value;
 
 type Result<T> = std::result::Result<T, Error>;

@@ -1,6 +1,8 @@
 //! The connection state that a catalog query reads and changes.
 
+use kalam_model::Timestamp;
 use kalam_pg::Error;
+use kalam_pg::settings::Scope;
 
 /// The connection on which a query runs.
 pub trait Session {
@@ -8,17 +10,12 @@ pub trait Session {
     fn settings(&self) -> Vec<(String, String)>;
     fn set_setting(&mut self, name: &str, value: &str, scope: Scope) -> Result<(), Error>;
     fn backend_pid(&self) -> i32;
+    /// Returns the start of the statement.
+    fn now(&self) -> Timestamp;
     /// Returns whether the lock was acquired or released.
     fn advisory_lock(&mut self, request: LockRequest) -> Result<bool, Error>;
     /// Fails if the statement was cancelled or has timed out.
     fn check_interrupt(&self) -> Result<(), Error>;
-}
-
-/// The lifetime of a setting's value or of an advisory lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    Session,
-    Transaction,
 }
 
 /// One call of an advisory lock function.

@@ -39,8 +39,8 @@ fn session_functions_and_casts_need_no_relation() {
     check("SELECT version() ~ '^PostgreSQL 15.0 .KalamDB'", "t");
     check("SELECT CAST('default.t1' AS regclass)", "t1");
     check(
-        "SELECT 'vector'::regtype::oid, format_type(16000, 3)",
-        "16000|vector(3)",
+        "SELECT 'vector'::regtype::oid, format_type(16000, 3), to_regtype('_vector'), now()",
+        "16000|vector(3)|vector[]|1970-01-01 00:00:00+00",
     );
 }
 

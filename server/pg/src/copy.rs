@@ -34,6 +34,8 @@ pub struct CopyReader {
     is_quoted: bool,
     has_all_data: bool,
     has_end_marker: bool,
+    /// Whether the first row ends with a carriage return alone.
+    has_cr_endings: bool,
     rows: u64,
     /// The 1-based number of the row that was read last or has failed, including a header.
     pub line: u64,
@@ -51,6 +53,7 @@ impl CopyReader {
             is_quoted: false,
             has_all_data: false,
             has_end_marker: false,
+            has_cr_endings: false,
             rows: 0,
             line: 0,
         }
@@ -130,7 +133,15 @@ impl CopyReader {
                 Some(csv) if self.is_quoted && is_escape(csv, byte, next) => self.scanned += 1,
                 Some(csv) if byte == csv.quote => self.is_quoted = !self.is_quoted,
                 _ if self.is_quoted => {}
-                _ if matches!(byte, b'\r' | b'\n') => return Ok(true),
+                _ if matches!(byte, b'\r' | b'\n') => {
+                    let is_cr = byte == b'\r' && next != Some(b'\n');
+                    if std::mem::replace(&mut self.has_cr_endings, is_cr) != is_cr && self.rows > 0
+                    {
+                        return Err(malformed("the data has mixed line endings")
+                            .with_hint("quote or escape a line break inside a value"));
+                    }
+                    return Ok(true);
+                }
                 _ if byte == self.format.delimiter && self.delimiters.len() < self.columns => {
                     self.delimiters.push(self.scanned)
                 }

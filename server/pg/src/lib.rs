@@ -19,6 +19,7 @@ pub use error::Error;
 pub use pgwire::messages;
 pub use postgres_types::{Kind, Oid, Type};
 pub use values::Formats;
+pub use values::time::format as format_time;
 
 #[cfg(test)]
 mod tests;

@@ -60,7 +60,17 @@ impl Parameter {
 
     /// Converts a value in the text format.
     pub fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
-        to_json(text, &self.read_as)
+        match to_json(
+            text,
+            if self.pg_type == Type::BOOL {
+                &Type::BOOL
+            } else {
+                &self.read_as
+            },
+        )? {
+            Json::Bool(flag) if self.read_as == Type::TEXT => Ok(flag.to_string().into()),
+            json => Ok(json),
+        }
     }
 
     /// Returns an arbitrary value, with which the statement can be described.

@@ -2,15 +2,19 @@
 //!
 //! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
 
+use kalam_sql::ast::Expr;
 use kalam_sql::code_pieces;
 
 use crate::command::is_any;
+use crate::values::bytea;
 
 /// The pieces of a statement other than whitespace and comments, with a position among them.
 #[derive(Clone, Copy)]
 struct Cursor<'a> {
     code: &'a [&'a str],
     at: usize,
+    /// Whether the innermost open parenthesis belongs to CAST.
+    is_in_cast: bool,
 }
 
 impl Cursor<'_> {
@@ -23,7 +27,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `::vector`, `'\x00'::bytea` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `FLOAT`, `now()`, `::vector`, `'\x00'::bytea` and `pg_catalog.function()`.
 pub fn postgres_syntax(sql: &str) -> String {
     replace(sql, |cursor| {
         if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
@@ -43,11 +47,7 @@ pub fn postgres_syntax(sql: &str) -> String {
         {
             return Some((3, " ".to_owned()));
         }
-        let digits = cursor.code[cursor.at].strip_prefix("'\\x")?;
-        let is_cast = (cursor.is(1, &[":"]) && cursor.is(3, &["bytea"]))
-            || (cursor.is(-1, &["("]) && cursor.is(1, &["AS"]) && cursor.is(2, &["bytea"]));
-        // A backslash would be an escape character in the new literal.
-        (is_cast && !digits.contains('\\')).then(|| (1, format!(" X'{digits}")))
+        now(cursor).or_else(|| bytea_literal(cursor))
     })
 }
 
@@ -79,6 +79,47 @@ pub fn existing_public_schema(sql: &str) -> String {
     })
 }
 
+/// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time. Defaults and policies keep their
+/// text, which migration tools compare.
+fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let pieces = match cursor.code[cursor.at..] {
+        [name, "(", ")", ..] if is_any(name, &["now", "current_timestamp"]) => 3,
+        [name, ..]
+            if is_any(name, &["current_timestamp"])
+                && !cursor.is(-1, &["AS", "."])
+                && !cursor.is(1, &["("]) =>
+        {
+            1
+        }
+        _ => return None,
+    };
+    let call = cursor.code[cursor.at..][..pieces].concat();
+    (!is_any(cursor.code[0], &["CREATE", "ALTER"]))
+        .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
+}
+
+/// Decodes the escapes of a string that is cast to `bytea`. The executor would take its characters as they are.
+fn bytea_literal(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let has_prefix = cursor.is(0, &["bytea"]);
+    let type_at = if cursor.is(1, &[":"]) { 3 } else { 2 };
+    let is_cast = (cursor.is(1, &[":"]) || (cursor.is_in_cast && cursor.is(1, &["AS"])))
+        && (cursor.is(type_at, &["bytea"])
+            || (cursor.is(type_at, &["pg_catalog"]) && cursor.is(type_at + 2, &["bytea"])));
+    let literal = cursor
+        .code
+        .get(cursor.at + usize::from(has_prefix))
+        .filter(|piece| (has_prefix || is_cast) && piece.contains('\\'))?;
+    let Expr::Value(value) = kalam_sql::parse_expr(literal).ok()? else {
+        return None;
+    };
+    // The executor reports the invalid digit.
+    let text = bytea::parse(&value.into_string()?).map_or_else(
+        || "?".to_owned(),
+        |bytes| bytea::format(&bytes).split_off(2),
+    );
+    Some((1 + usize::from(has_prefix), format!(" X'{text}'")))
+}
+
 /// Returns whether the word is the type of a cast or of a column definition, and not a name.
 fn is_type(cursor: Cursor<'_>) -> bool {
     let follows_column = is_any(cursor.code[0], &["CREATE", "ALTER"])
@@ -96,9 +137,7 @@ fn is_type(cursor: Cursor<'_>) -> bool {
                 "-",
             ],
         );
-    follows_column
-        || cursor.is(-1, &[":", "TYPE"])
-        || (cursor.is(-1, &["AS"]) && cursor.is(1, &[")", "("]))
+    follows_column || cursor.is(-1, &[":", "TYPE"]) || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
 }
 
 fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
@@ -121,9 +160,20 @@ fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
 fn replace(sql: &str, rule: impl Fn(Cursor<'_>) -> Option<(usize, String)>) -> String {
     let (starts, code) = code_pieces(sql);
     let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    let mut parentheses = Vec::new();
     for (at, start) in starts.iter().enumerate() {
+        let cursor = Cursor {
+            code: &code,
+            at,
+            is_in_cast: parentheses.last() == Some(&true),
+        };
+        match code[at] {
+            "(" => parentheses.push(cursor.is(-1, &["CAST", "TRY_CAST"])),
+            ")" => drop(parentheses.pop()),
+            _ => {}
+        }
         if *start >= copied
-            && let Some((pieces, replacement)) = rule(Cursor { code: &code, at })
+            && let Some((pieces, replacement)) = rule(cursor)
         {
             text.extend([&sql[copied..*start], &replacement]);
             copied = starts[at + pieces - 1] + code[at + pieces - 1].len();

@@ -29,7 +29,7 @@ const REPORTED: [&str; 10] = [
 /// The values that have been set, by name.
 type Values = Arc<BTreeMap<&'static str, String>>;
 
-/// The duration of a change.
+/// The lifetime of a setting's value or of an advisory lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Session,
@@ -204,10 +204,11 @@ impl Settings {
         self.value("role")
     }
 
+    /// Returns the schemas that the client has set. Without any, the default namespace applies, as over HTTP.
     pub fn search_path(&self) -> impl Iterator<Item = String> {
         let names = self
             .value("search_path")
-            .unwrap_or(kalam_sql::PUBLIC_SCHEMA)
+            .unwrap_or_default()
             .split(',')
             .map(str::trim);
         let fold = |name: &str| {

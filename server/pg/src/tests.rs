@@ -199,11 +199,19 @@ proptest! {
 }
 
 #[test]
-fn only_types_and_function_prefixes_are_rewritten() {
+fn rewrites_leave_names_and_strings_alone() {
     for (sql, expected) in [
         (
             "CREATE TABLE t (float float, b FLOAT(24), UNIQUE (b, float))",
             "CREATE TABLE t (float DOUBLE , b REAL , UNIQUE (b, float))",
+        ),
+        (
+            "(SELECT now() AS float)",
+            "(SELECT CAST(now() AS TIMESTAMPTZ) AS float)",
+        ),
+        (
+            r"SELECT bytea '\377', CAST(E'\\x01' AS bytea)",
+            "SELECT  X'ff', CAST( X'01' AS bytea)",
         ),
         (
             "ALTER TABLE t ADD COLUMN float float(53)",

@@ -15,6 +15,16 @@ pub static VECTOR: LazyLock<Type> = LazyLock::new(|| {
     )
 });
 
+/// The array type, which pgvector's clients look up too.
+static VECTOR_ARRAY: LazyLock<Type> = LazyLock::new(|| {
+    Type::new(
+        "_vector".to_owned(),
+        15_999,
+        Kind::Array(VECTOR.clone()),
+        "pg_catalog".to_owned(),
+    )
+});
+
 /// The modifier of a type without a length or precision.
 pub const NO_MODIFIER: i32 = -1;
 
@@ -37,7 +47,12 @@ impl Column {
 }
 
 pub fn from_oid(oid: Oid) -> Option<Type> {
-    Type::from_oid(oid).or_else(|| (oid == VECTOR.oid()).then(|| VECTOR.clone()))
+    Type::from_oid(oid).or_else(|| {
+        [&*VECTOR, &*VECTOR_ARRAY]
+            .into_iter()
+            .find(|own| own.oid() == oid)
+            .cloned()
+    })
 }
 
 pub fn pg_type(data_type: DataType) -> Type {

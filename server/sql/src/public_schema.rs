@@ -51,7 +51,11 @@ pub fn replace_public_schema(sql: &str) -> Option<String> {
     // If a table or an alias may have the name, `public.x` may be its column.
     let is_ambiguous = others.iter().any(|at| !is(*at, -1, "TO"));
     let is_schema = |at: &usize| {
-        let follows_keyword = TABLE_KEYWORDS.iter().any(|word| is(*at, -1, word));
+        let follows_keyword = TABLE_KEYWORDS.iter().any(|word| is(*at, -1, word))
+            || (is(*at, -1, "ON")
+                && ["(", "USING", "FOR", "AS", "TO"]
+                    .iter()
+                    .any(|word| is(*at, 3, word)));
         // FROM also occurs in IS DISTINCT FROM and in calls such as `extract(year FROM …)`.
         let is_operand = is(*at, -1, "FROM") && (is(*at, -2, "DISTINCT") || is(*at, -3, "("));
         !is_ambiguous || is(*at, 3, ".") || (follows_keyword && !is_operand)
@@ -86,6 +90,10 @@ mod tests {
             (
                 "SELECT public.id, extract(year FROM public.at) FROM t public",
                 None,
+            ),
+            (
+                "CREATE INDEX ON public.t (public)",
+                Some(r#"CREATE INDEX ON "default".t (public)"#),
             ),
             ("SELECT app.public.id FROM app.public, republic.t", None),
             (

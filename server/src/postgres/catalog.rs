@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kalam_engine::Catalog;
-use kalam_model::{Caller, IndexDef, Namespace, Role, UserId};
+use kalam_model::{Caller, IndexDef, Namespace, Role, Timestamp, UserId};
 use kalam_pg::error::sqlstate;
 use kalam_pg::parameters::Parameter;
 use kalam_pg::settings::Settings;
@@ -94,6 +94,7 @@ impl CatalogRunner {
         let mut session = QuerySession {
             request,
             deadline,
+            now: Timestamp::now(),
             permits: Some(permits),
             dropped: CancellationToken::new(),
         };
@@ -204,6 +205,7 @@ impl CatalogRunner {
 struct QuerySession {
     request: CatalogRequest,
     deadline: Instant,
+    now: Timestamp,
     permits: Option<[OwnedSemaphorePermit; 2]>,
     dropped: CancellationToken,
 }
@@ -256,11 +258,11 @@ impl Session for QuerySession {
     }
 
     fn set_setting(&mut self, name: &str, value: &str, scope: Scope) -> Result<(), Error> {
-        let scope = match scope {
-            Scope::Session => kalam_pg::settings::Scope::Session,
-            Scope::Transaction => kalam_pg::settings::Scope::Transaction,
-        };
         self.request.settings.set(name, Some(value), scope)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.now
     }
 
     fn backend_pid(&self) -> i32 {

@@ -136,8 +136,8 @@ impl Client {
         let result = tokio::select! {
             biased;
             () = self.lifecycle.stopping() => Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "the server is shutting down")),
-            read = self.transport.read() => read,
             error = self.access.lost() => Err(error),
+            read = self.transport.read() => read,
             () = sleep_until(after(timeout)) => Err(Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, "terminating connection due to idle-in-transaction timeout")),
         };
         // A cancel request that came too late must not affect the next statement.
@@ -154,8 +154,29 @@ impl Client {
                 None => Box::pin(self.wait_for_message()).await,
             },
         };
-        let result = self.access.check().and(result);
+
         self.close_on_error(result)
+    }
+
+    /// Works like [`receive`](Self::receive) inside a statement, whose cancellation and timeout also end the wait.
+    pub async fn receive_copy_data(&mut self) -> Result<Message, Error> {
+        if !self.has_input() {
+            let read = tokio::select! {
+                biased;
+                error = self.cancel_key.requested() => return Err(error),
+                () = sleep_until(self.deadline) => return Err(statement_timeout()),
+                error = self.access.lost() => Err(error),
+                read = self.transport.read() => read,
+            };
+            self.close_on_error(read)?;
+        }
+        self.receive().await
+    }
+
+    /// Fails if the connection is closing or has lost its access.
+    pub fn check_open(&mut self) -> Result<(), Error> {
+        let checked = self.fatal.clone().map_or_else(|| self.access.check(), Err);
+        self.close_on_error(checked)
     }
 
     /// Returns the next message without consuming it. A client expects no response before its Sync or Flush, so waiting

@@ -132,6 +132,9 @@ impl Connection {
                 self.is_skipping = true;
             }
             if ends_request {
+                // A write wakes the client, which can preempt this thread. Running the other ready statements first keeps their
+                // code in the CPU caches.
+                tokio::task::yield_now().await;
                 let _ = self.ready().await;
             } else if self.is_skipping || self.client.transport.is_output_full() {
                 let _ = self.client.flush().await;

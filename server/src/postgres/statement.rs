@@ -20,8 +20,6 @@ use super::query_error;
 const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
 /// The estimated size of a statement without its text and parameters.
 const STATEMENT_BYTES: usize = 1 << 10;
-/// The estimated size of a parsed catalog query per byte of its text.
-const TREE_BYTES_PER_TEXT_BYTE: usize = 24;
 
 /// One classified statement. It holds no user or session state.
 pub(super) struct Statement {
@@ -102,11 +100,7 @@ impl Statement {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let copies = if self.catalog_query.is_some() {
-            TREE_BYTES_PER_TEXT_BYTE
-        } else {
-            1
-        };
+        let copies = 1 + usize::from(self.catalog_query.is_some());
         STATEMENT_BYTES + copies * self.sql.len() + size_of_val(&*self.parameters)
     }
 }

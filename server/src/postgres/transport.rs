@@ -2,18 +2,20 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use kalam_pg::error::sqlstate;
 use kalam_pg::frontend::{self, Message, Phase};
 use kalam_pg::{Error, Output, Severity};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 
 use crate::http::client_stream::ClientStream;
 
-/// The space that is reserved for a read.
-const READ_BYTES: usize = 4 << 10;
+/// The size of one read. Its buffer is on the stack.
+const READ_BYTES: usize = 16 << 10;
 /// The amount of output that is sent without waiting for a Sync, and of input that is read during a statement.
 const BUFFERED_BYTES_MAX: usize = 32 << 10;
 /// How long a closing connection tries to deliver its last error.
@@ -50,13 +52,11 @@ impl Transport {
             if self.input.is_empty() {
                 self.input = BytesMut::new();
             }
-            std::task::ready!(self.stream.poll_read_ready(context))?;
-            self.input.reserve(READ_BYTES);
-            let poll = std::pin::pin!(self.stream.read_buf(&mut self.input)).poll(context);
-            if self.input.is_empty() {
-                self.input = BytesMut::new();
-            }
-            poll
+            let mut space = [const { MaybeUninit::uninit() }; READ_BYTES];
+            let mut buffer = ReadBuf::uninit(&mut space);
+            let poll = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
+            self.input.extend_from_slice(buffer.filled());
+            poll.map_ok(|()| buffer.filled().len())
         });
         match read.await.map_err(disconnected)? {
             0 => Err(disconnected(io::ErrorKind::UnexpectedEof.into())),
@@ -79,10 +79,17 @@ impl Transport {
     }
 
     pub async fn flush(&mut self) -> Result<(), Error> {
-        self.stream
-            .write_all_buf(&mut self.output.0)
-            .await
-            .map_err(disconnected)?;
+        while !self.output.0.is_empty() {
+            match self
+                .stream
+                .write(&self.output.0)
+                .await
+                .map_err(disconnected)?
+            {
+                0 => return Err(disconnected(io::ErrorKind::WriteZero.into())),
+                written => self.output.0.advance(written),
+            }
+        }
         self.output = Output::default();
         self.stream.flush().await.map_err(disconnected)
     }

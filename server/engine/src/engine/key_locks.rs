@@ -1,7 +1,7 @@
 //! Row key locks for conditional writes. The locks are striped, so two keys may share one, which only causes an
 //! unnecessary wait.
 //!
-//! A write of many rows would hold nearly all stripes, and so block the writers of every other slice. It locks its whole
+//! A write of many rows would hold many stripes, and so block the writers of every other slice. It locks its whole
 //! slice instead, as in lock escalation. Every other write holds its slice's lock in shared mode.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +12,13 @@ use kalam_model::RowKey;
 use kalam_store::Slice;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
-/// The number of locks: a power of two, and many times the number of concurrent statements.
-const STRIPES: usize = 1_024;
+/// The number of key locks: a power of two, and many times the number of keys in concurrent commits. A shared lock makes a
+/// write wait for another write's fsync.
+const KEY_STRIPES: usize = 4_096;
+const SLICE_STRIPES: usize = 1_024;
 
 /// The number of keys in one slice from which the whole slice is locked.
-const ESCALATION_KEYS: usize = STRIPES;
+const ESCALATION_KEYS: usize = 1_024;
 
 /// A guard that holds the locks of a set of keys.
 #[must_use]
@@ -36,8 +38,8 @@ pub(crate) struct KeyLocks {
 impl KeyLocks {
     pub(crate) fn new() -> Self {
         Self {
-            keys: (0..STRIPES).map(|_| Arc::default()).collect(),
-            slices: (0..STRIPES).map(|_| Arc::default()).collect(),
+            keys: (0..KEY_STRIPES).map(|_| Arc::default()).collect(),
+            slices: (0..SLICE_STRIPES).map(|_| Arc::default()).collect(),
         }
     }
 
@@ -48,8 +50,10 @@ impl KeyLocks {
     ) -> KeyGuard {
         let mut by_slice = BTreeMap::<usize, Vec<usize>>::new();
         for (slice, key) in keys {
-            let stripes = by_slice.entry(stripe(slice.prefix())).or_default();
-            stripes.push(stripe((slice.prefix(), key)));
+            let stripes = by_slice
+                .entry(stripe(slice.prefix(), SLICE_STRIPES))
+                .or_default();
+            stripes.push(stripe((slice.prefix(), key), KEY_STRIPES));
         }
         let (mut guard, mut wanted) = (KeyGuard::default(), BTreeSet::<usize>::new());
         for (slice, stripes) in by_slice {
@@ -73,10 +77,10 @@ impl KeyLocks {
     clippy::cast_possible_truncation,
     reason = "only the low bits are used"
 )]
-fn stripe(value: impl Hash) -> usize {
+fn stripe(value: impl Hash, stripes: usize) -> usize {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
-    hasher.finish() as usize % STRIPES
+    hasher.finish() as usize % stripes
 }
 
 #[cfg(test)]

@@ -212,11 +212,22 @@ impl Compiler {
     }
 
     fn explicit_cast(&mut self, expr: &Expr, data_type: &DataType) -> Result<Scalar> {
+        // Without quotes, CHAR is `character(1)` and not the internal type `"char"`.
+        if matches!(data_type, DataType::Char(None) | DataType::Character(None)) {
+            let operand = self.expr(expr)?;
+            let name = operand.name.clone().filter(|_| passes_on_name(expr));
+            let first = |value: Value| {
+                (!value.is_null())
+                    .then(|| format!("{:.1}", value.text()))
+                    .into()
+            };
+            return Ok(self
+                .cast(operand, &Type::BPCHAR)
+                .map(Type::BPCHAR, first)
+                .named(name.as_deref().unwrap_or("bpchar")));
+        }
         let text = data_type.to_string();
-        reject_if(
-            text.contains('(') || matches!(data_type, DataType::Character(_)),
-            "a cast with a length or precision",
-        )?;
+        reject_if(text.contains('('), "a cast with a length or precision")?;
         let to =
             types::by_name(&text).ok_or_else(|| cast::missing_object(&text, &Type::REGTYPE))?;
         let operand = self.expr(expr)?;

@@ -13,10 +13,14 @@ use crate::{LockKey, LockRequest, Result, Scope, cast, reject_if};
 const VERSION: &str = concat!("PostgreSQL 15.0 (KalamDB ", env!("CARGO_PKG_VERSION"), ")");
 
 /// The functions that the ordinary executor also has.
-pub(super) const SHARED_FUNCTIONS: &[Definition] =
-    &[("current_user current_role user() name", |call| {
+pub(super) const SHARED_FUNCTIONS: &[Definition] = &[
+    ("current_user current_role user() name", |call| {
         Ok(call.run.schema.caller.user.as_str().into())
-    })];
+    }),
+    ("now current_timestamp() timestamptz", |call| {
+        Ok(kalam_pg::format_time(call.run.session.now().0, &Type::TIMESTAMPTZ).into())
+    }),
+];
 
 pub(super) const FUNCTIONS: &[Definition] = &[
     ("version() text", |_| Ok(VERSION.into())),

@@ -108,6 +108,10 @@ impl Session for TestSession {
         Ok(())
     }
 
+    fn now(&self) -> kalam_model::Timestamp {
+        kalam_model::Timestamp(0)
+    }
+
     fn backend_pid(&self) -> i32 {
         1
     }

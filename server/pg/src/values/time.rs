@@ -8,7 +8,7 @@ use postgres_types::Type;
 pub(super) const DAY_MICROS: i64 = 86_400_000_000;
 
 /// Formats microseconds since 1970 or midnight, or for a date the days since 1970.
-pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
+pub fn format(number: i64, pg_type: &Type) -> Option<String> {
     let micros = if *pg_type == Type::DATE {
         number.checked_mul(DAY_MICROS)?
     } else {

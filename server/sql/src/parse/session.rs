@@ -27,8 +27,8 @@ pub enum SessionStatement {
     /// DEALLOCATE for one prepared statement, or for all.
     Deallocate(Option<String>),
     CloseAll,
-    /// `UNLISTEN *`, which connection pools send. It has nothing to do, because LISTEN is rejected.
-    UnlistenAll,
+    /// A statement with which connection pools reset state that KalamDB does not have, such as `UNLISTEN *`.
+    NothingToReset,
     Copy(Box<CopyStatement>),
 }
 
@@ -46,6 +46,12 @@ pub fn parse(text: &str) -> Result<Option<SessionStatement>, Error> {
             .map(S::Show));
     } else if input.eat("SET SESSION CHARACTERISTICS AS TRANSACTION") {
         S::SetDefaultModes(transaction::modes(input)?)
+    } else if input.eat("SET SESSION AUTHORIZATION DEFAULT") {
+        S::Set {
+            name: "role".to_owned(),
+            values: Vec::new(),
+            is_local: false,
+        }
     } else if input.eat("SET") {
         set(input)?
     } else if input.eat("RESET ALL") {
@@ -65,8 +71,12 @@ pub fn parse(text: &str) -> Result<Option<SessionStatement>, Error> {
         S::CloseAll
     } else if input.eat("COPY") {
         S::Copy(Box::new(copy::statement(input)?))
-    } else if input.eat("UNLISTEN") && input.eat_token(&Token::Mul) {
-        S::UnlistenAll
+    } else if ["DISCARD SEQUENCES", "DISCARD TEMP", "DISCARD TEMPORARY"]
+        .into_iter()
+        .any(|words| input.eat(words))
+        || (input.eat("UNLISTEN") && input.eat_token(&Token::Mul))
+    {
+        S::NothingToReset
     } else {
         return Ok(None);
     };

@@ -46,7 +46,7 @@ impl Connection {
 
     /// Fails if the connection is closing. A cluster member also checks the credentials against a recent read index.
     pub(super) async fn confirm_access(&mut self, sql: &str) -> Result<(), Error> {
-        self.client.fatal.clone().map_or(Ok(()), Err)?;
+        self.client.check_open()?;
         self.restart_timeout();
         if self.context.auth.is_clustered() {
             let request = self.request(sql.to_owned(), Vec::new());
@@ -91,6 +91,14 @@ impl Connection {
             params: Some(params),
             namespace_id: self.namespace(),
             request_id: None,
+        }
+    }
+
+    /// Returns the request for COMMIT or a savepoint statement, which must not depend on `search_path`.
+    pub(super) fn control_request(sql: &str) -> SqlRequest {
+        SqlRequest {
+            sql: sql.to_owned(),
+            ..SqlRequest::default()
         }
     }
 

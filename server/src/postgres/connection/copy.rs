@@ -73,11 +73,12 @@ impl Connection {
     async fn import(&mut self, table: &str, copy: &CopyStatement) -> Result<u64, Error> {
         self.unit_for(Effect::Write, Position::BeforeOthers, "COPY FROM")?;
         let request = self.request(copy.query.clone(), Vec::new());
+        let caller = self.effective_caller(&[]).await?;
         let describing = self
             .context
             .runner
             .executor
-            .result_columns(&self.caller, &request);
+            .result_columns(&caller, &request);
         let fields = self.client.run(describing.map_err(query_error)).await?;
         let count = i16::try_from(fields.len())
             .map_err(|_| Error::unsupported("COPY with this many columns"))?;
@@ -93,7 +94,7 @@ impl Connection {
         );
         let (mut batch, mut inserted, mut is_done) = (Batch::default(), 0, false);
         while !is_done {
-            match self.client.receive().await? {
+            match self.client.receive_copy_data().await? {
                 Message::CopyData(message) => reader.push(&message.data),
                 Message::CopyDone(_) => {
                     reader.finish();

@@ -38,6 +38,10 @@ pub(super) struct Portal {
     prepared: Arc<PreparedStatement>,
     values: Vec<Option<String>>,
     formats: Formats,
+    /// The role at the time of Bind.
+    role: Option<String>,
+    /// The number of savepoints that had been created when the statement ran.
+    pub savepoints_before: u64,
     /// Whether the next Execute must respond to a Describe first.
     owes_description: bool,
     /// The result, once the statement has run.
@@ -117,6 +121,8 @@ impl Connection {
                 prepared,
                 values,
                 formats,
+                role: self.settings.role().map(str::to_owned),
+                savepoints_before: 0,
                 owes_description: false,
                 rows: None,
             }),
@@ -173,9 +179,11 @@ impl Connection {
             Ok(limit @ 1..) => (limit, Fetch::InParts),
             _ => (u64::MAX, Fetch::All),
         };
-        self.restart_timeout();
         let mut rows = match portal.rows.take() {
-            Some(rows) => rows,
+            Some(rows) => {
+                self.confirm_access("").await?;
+                rows
+            }
             None => self.open_portal(&mut portal, fetch).await?,
         };
         let (columns, formats) = (Arc::clone(&rows.columns), &portal.formats);
@@ -201,6 +209,12 @@ impl Connection {
     /// Runs the statement of a portal. The result gets the columns that the client expects.
     async fn open_portal(&mut self, portal: &mut Portal, fetch: Fetch) -> Result<Rows, Error> {
         let statement = &portal.prepared.statement;
+        if statement.command.is_dml() && portal.role.as_deref() != self.settings.role() {
+            return Err(Error::unsupported(
+                "changing the role between opening a cursor and its first fetch",
+            ));
+        }
+        portal.savepoints_before = self.transaction.savepoints_created;
         let described = portal
             .prepared
             .described

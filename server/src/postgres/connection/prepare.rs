@@ -94,11 +94,12 @@ impl Connection {
                     statement,
                     statement.parameters.iter().map(Parameter::sample).collect(),
                 );
+                let caller = self.effective_caller(&[]).await?;
                 let describing = self
                     .context
                     .runner
                     .executor
-                    .result_columns(&self.caller, &request);
+                    .result_columns(&caller, &request);
                 Ok(statement.columns(&self.client.run(describing.map_err(query_error)).await?))
             }
             (None, _) => Ok(Arc::default()),

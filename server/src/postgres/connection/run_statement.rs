@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
+use kalam_link_core::http::SqlRequest;
 use kalam_pg::command::{Action, Effect};
 use kalam_pg::error::sqlstate;
 use kalam_pg::{Error, Severity};
 use kalam_pg_catalog::CatalogQuery;
 use kalam_query::IsolationLevel;
+use kalam_sql::statement::Statement::DropNamespace;
 
 use super::Connection;
 use super::call_executor::Unit;
@@ -80,7 +82,7 @@ impl Connection {
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
         if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
             // Any misspelled statement arrives here, and must not commit the transaction.
-            kalam_sql::parse_with(&request.sql, request.params.as_deref().unwrap_or_default())?;
+            self.check_definition(&request)?;
         }
         self.apply_role(&mut request, effect)?;
         let unit = self.unit_for(effect, position, &statement.command.keywords)?;
@@ -111,6 +113,17 @@ impl Connection {
             ),
             None => Rows::affected(result.row_count),
         })
+    }
+
+    fn check_definition(&self, request: &SqlRequest) -> Result<(), Error> {
+        let parsed =
+            kalam_sql::parse_with(&request.sql, request.params.as_deref().unwrap_or_default())?;
+        let drops_public = parsed.iter().any(|one| matches!(&one.statement, DropNamespace { name, .. } if name == kalam_sql::PUBLIC_SCHEMA));
+        if drops_public && self.context.engine.catalog().default_is_public() {
+            return Err(Error::unsupported("dropping the schema `public`")
+                .with_hint("drop its tables, or keep them in another schema"));
+        }
+        Ok(())
     }
 
     pub(super) fn unit_for(

@@ -50,7 +50,7 @@ impl Connection {
             }
             S::Deallocate(None) => self.statements.clear(),
             S::CloseAll => self.portals.clear(),
-            S::UnlistenAll => {}
+            S::NothingToReset => {}
         }
         Ok(Rows::default())
     }

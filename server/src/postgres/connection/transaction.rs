@@ -27,10 +27,19 @@ pub(super) struct Transaction {
     /// Whether DDL has run, which a rollback does not undo.
     pub has_definitions: bool,
     pub session: Option<Session>,
-    /// The name of each savepoint, with the settings to which a rollback returns.
-    savepoints: Vec<(String, Settings)>,
+    /// The number of savepoints that have been created, including released ones.
+    pub savepoints_created: u64,
+    savepoints: Vec<Savepoint>,
     /// The number of savepoints that precede the last DDL statement. They can only be released.
     ended_savepoints: usize,
+}
+
+/// The state to which ROLLBACK TO returns, apart from the executor's.
+struct Savepoint {
+    name: String,
+    settings: Settings,
+    /// The value of `savepoints_created` before this savepoint.
+    number: u64,
 }
 
 impl Transaction {
@@ -53,7 +62,10 @@ impl Transaction {
     }
 
     fn find_savepoint(&self, name: &str) -> Result<usize, Error> {
-        let found = self.savepoints.iter().rposition(|(known, _)| known == name);
+        let found = self
+            .savepoints
+            .iter()
+            .rposition(|savepoint| savepoint.name == name);
         found.ok_or_else(|| {
             Error::new(
                 sqlstate::INVALID_SAVEPOINT_SPECIFICATION,
@@ -134,7 +146,7 @@ impl Connection {
         control: &TransactionControl,
         sql: &str,
     ) -> Result<(), Error> {
-        let request = self.request(sql.to_owned(), Vec::new());
+        let request = Self::control_request(sql);
         match control {
             TransactionControl::SetModes(modes) => {
                 self.warn_outside_block();
@@ -160,9 +172,12 @@ impl Connection {
             }
             TransactionControl::Savepoint(name) => {
                 self.call(&request, Unit::Transaction).await?;
-                self.transaction
-                    .savepoints
-                    .push((name.clone(), self.settings.clone()));
+                self.transaction.savepoints.push(Savepoint {
+                    name: name.clone(),
+                    settings: self.settings.clone(),
+                    number: self.transaction.savepoints_created,
+                });
+                self.transaction.savepoints_created += 1;
             }
             TransactionControl::Release(name) => {
                 let index = self.transaction.find_savepoint(name)?;
@@ -183,7 +198,10 @@ impl Connection {
                 self.restart_timeout();
                 self.call(&request, Unit::Transaction).await?;
                 self.transaction.savepoints.truncate(index + 1);
-                self.settings = self.transaction.savepoints[index].1.clone();
+                let savepoint = &self.transaction.savepoints[index];
+                self.settings = savepoint.settings.clone();
+                self.portals
+                    .retain(|_, portal| portal.savepoints_before <= savepoint.number);
                 self.transaction.has_failed = false;
             }
         }
@@ -220,7 +238,7 @@ impl Connection {
 
     async fn commit_writes(&mut self) -> Result<(), Error> {
         if self.transaction.session.is_some() {
-            let request = self.request("COMMIT".to_owned(), Vec::new());
+            let request = Self::control_request("COMMIT");
             self.confirm_access(&request.sql).await?;
             self.call(&request, Unit::Transaction).await?;
             self.transaction.session = None;

@@ -42,6 +42,7 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     for (last, code, line) in [
         ("x,a", "22P02", "line 2501"),
         ("0", "22P04", "line 2501"),
+        ("0,a\r-1,b", "22P04", "line 2501"),
         ("0,a,b", "22P04", "line 2501"),
         ("0,\"a", "22P04", "line 2501"),
         ("1,a", "23505", "row 1 is line 2001"),
@@ -55,6 +56,12 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
             "{error}"
         );
     }
+    assert_eq!(
+        client
+            .code("SET statement_timeout = 300; COPY t FROM STDIN")
+            .await,
+        "57014"
+    );
     assert_eq!(ids(&node).await, json!([]));
     let response = client
         .copy_in(

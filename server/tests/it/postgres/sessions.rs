@@ -1,5 +1,6 @@
 //! Settings, roles, topics and the limits that a connection shares with HTTP.
 
+use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{TABLE, ids, start};
@@ -37,6 +38,11 @@ async fn set_role_impersonates_with_policies_and_an_audit_record() {
         ("DISCARD ALL", "", "service"),
         ("BEGIN; SELECT set_config('role', 'none', true)", "", "none"),
         ("COMMIT", "", "service"),
+        (
+            "SET ROLE alice; SET SESSION AUTHORIZATION DEFAULT; UNLISTEN *; DISCARD TEMP",
+            "",
+            "service",
+        ),
         ("BEGIN; SET ROLE alice; ROLLBACK", "", "service"),
         ("SET ROLE alice; SET ROLE NONE", "", "service"),
     ] {
@@ -47,6 +53,14 @@ async fn set_role_impersonates_with_policies_and_an_audit_record() {
             "{sql}"
         );
     }
+    service.ok("BEGIN; SET LOCAL ROLE alice").await;
+    frontend::parse("all", "SELECT * FROM t", [], &mut service.output).unwrap();
+    service.bind("cursor", "all", Vec::new());
+    service.queue("RESET ROLE", &[], 0);
+    frontend::execute("cursor", 0, &mut service.output).unwrap();
+    assert_eq!(service.sync().await["error"]["sqlstate"], "0A000");
+    service.ok("ROLLBACK").await;
+
     let audit = root
         .ok("SELECT * FROM system.audit_log WHERE action = 'EXECUTE_AS' AND details = 'default.t'")
         .await[0]
@@ -105,7 +119,7 @@ async fn public_is_an_alias_until_a_namespace_has_that_name() {
     .await;
     assert_eq!(
         client
-            .ok("INSERT INTO public.t VALUES (2); SELECT * FROM t, \"default\".v")
+            .ok("INSERT INTO public.t VALUES (2); SELECT * FROM public.t, v")
             .await,
         json!([[2, 1]])
     );

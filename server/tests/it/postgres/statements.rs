@@ -63,6 +63,16 @@ async fn statements_are_described_without_running() {
             "float8 interval int8",
             "r:bool",
         ),
+        (
+            "SELECT now(), current_timestamp FROM v WHERE at = $1 AND day = $1::DATE AND $2 < now()",
+            "timestamp timestamptz",
+            "now:timestamptz current_timestamp:timestamptz",
+        ),
+        (
+            "SELECT '[1,2]'::VECTOR(2) <-> $1 AS d",
+            "vector",
+            "d:float8",
+        ),
         ("SHOW timezone", "", "TimeZone:text"),
         ("DROP TABLE v", "", ""),
     ] {
@@ -206,6 +216,7 @@ async fn errors_have_postgresql_codes() {
         ("CREATE SCHEMA public", "42P06", ""),
         ("DELETE FROM system.users", "42501", ""),
         ("LISTEN x", "0A000", ""),
+        ("DROP SCHEMA IF EXISTS public CASCADE", "0A000", ""),
         ("SAVEPOINT a", "25P01", ""),
     ] {
         let error = client.sql(sql).await["error"].take();

@@ -1,5 +1,6 @@
 //! Implicit transactions, failed transactions, savepoints and DDL.
 
+use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{TABLE, ids, start};
@@ -127,5 +128,24 @@ async fn a_conflict_at_commit_ends_the_transaction() {
         [&response["error"]["sqlstate"], &response["transaction"]],
         ["40001", "closed"]
     );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_rollback_to_a_savepoint_closes_the_later_portals() {
+    let (node, mut client) = start(TABLE).await;
+    client
+        .ok("BEGIN; SAVEPOINT a; INSERT INTO t VALUES (1), (2), (3); SAVEPOINT b; RELEASE b")
+        .await;
+    client.queue("SELECT id FROM t", &[], 1);
+    assert_eq!(client.sync().await["results"][0]["tag"], "suspended");
+    for (sql, code) in [
+        ("SAVEPOINT c; ROLLBACK TO c", json!(null)),
+        ("ROLLBACK TO a", json!("34000")),
+    ] {
+        client.ok(sql).await;
+        frontend::describe(b'P', "", &mut client.output).unwrap();
+        assert_eq!(client.sync().await["error"]["sqlstate"], code, "{sql}");
+    }
     node.stop().await;
 }

@@ -67,9 +67,11 @@ select string_agg(word, ',') from pg_catalog.pg_get_keywords() where word <> ALL
 -- Tables have no row types, and PostgreSQL lacks pgvector.
 -- rows: subset
 -- extra: vector
+-- extra: _vector
 SELECT t.typname,t.oid FROM pg_catalog.pg_type t JOIN pg_catalog.pg_namespace n ON (t.typnamespace = n.oid)  WHERE n.nspname  != 'pg_toast' AND  (t.typrelid = 0 OR (SELECT c.relkind = 'c' FROM pg_catalog.pg_class c WHERE c.oid = t.typrelid));
 
 -- Tables have no row types, and PostgreSQL lacks pgvector.
 -- rows: subset
 -- extra: vector
+-- extra: _vector
 SELECT typinput='pg_catalog.array_in'::regproc as is_array, typtype, typname, pg_type.oid   FROM pg_catalog.pg_type   LEFT JOIN (select ns.oid as nspoid, ns.nspname, r.r           from pg_namespace as ns           join ( select s.r, (current_schemas(false))[s.r] as nspname                    from generate_series(1, array_upper(current_schemas(false), 1)) as s(r) ) as r          using ( nspname )        ) as sp     ON sp.nspoid = typnamespace  ORDER BY sp.r, pg_type.oid DESC;

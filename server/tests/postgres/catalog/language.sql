@@ -91,3 +91,5 @@ SELECT pg_catalog.string_to_array('ab', NULL), '4 5'::int2vector::int2[];
 
 -- Kafka Connect's JDBC connector finds the maximum length of a name in this way.
 SELECT length(repeat('x', 100)::NAME);
+
+SELECT 'ab'::CHAR, NULL::CHARACTER, current_schema()::CHAR

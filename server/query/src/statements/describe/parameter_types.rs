@@ -1,15 +1,19 @@
 //! Collects the types of a statement's parameters: first those that its syntax determines, then those that need a plan.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
 use kalam_model::DataType;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
-use kalam_sql::{ParameterType, cast_type, metric_of_function, walk};
+use kalam_sql::{ParameterType, cast_type, metric_of_function, metric_of_operator, walk};
 use serde_json::Value as Json;
 
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
+
+/// The protocol has no dimension for a parameter.
+const ANY_VECTOR: DataType = DataType::Embedding(1);
 
 /// The type of each parameter, as far as it is known. The first type that is found for a parameter stays.
 pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
@@ -82,18 +86,34 @@ impl ParameterTypes {
                 .into_iter()
                 .for_each(|number| self.set(number - 1, data_type));
         }
+        let _ = walk::expressions(query, |expr| {
+            if let Expr::Cast {
+                expr, data_type, ..
+            } = expr
+            {
+                self.read_cast(expr, data_type);
+            }
+            ControlFlow::<()>::Continue(())
+        });
         Ok(())
     }
 
     /// Records the types that casts, logical operators and functions require. Returns whether every parameter in the tree
     /// has a type.
     pub(super) fn read_syntax(&mut self, tree: &impl ast::Visit) -> bool {
-        let mut is_complete = true;
+        let mut untyped = BTreeSet::new();
         let _ = walk::expressions(tree, |expr| {
             match expr {
+                // As in PostgreSQL, the first use of a parameter determines its type.
                 Expr::Cast {
                     expr, data_type, ..
-                } => self.read_cast(expr, data_type),
+                } if index_of(expr).is_some_and(|index| !untyped.contains(&index)) => {
+                    self.read_cast(expr, data_type)
+                }
+                Expr::BinaryOp { left, op, right } if metric_of_operator(op).is_some() => {
+                    self.expect(left, ANY_VECTOR);
+                    self.expect(right, ANY_VECTOR);
+                }
                 Expr::BinaryOp {
                     left,
                     op: BinaryOperator::And | BinaryOperator::Or,
@@ -130,13 +150,12 @@ impl ParameterTypes {
                 }
                 Expr::Function(call) => self.read_call(call),
                 _ => {
-                    is_complete &=
-                        index_of(expr).is_none_or(|index| self.0.get(index) != Some(&None))
+                    untyped.extend(index_of(expr).filter(|index| self.0.get(*index) == Some(&None)))
                 }
             }
             ControlFlow::<()>::Continue(())
         });
-        is_complete
+        untyped.is_empty()
     }
 
     fn read_cast(&mut self, operand: &Expr, written: &ast::DataType) {
@@ -159,8 +178,8 @@ impl ParameterTypes {
             "make_interval" => (0..7, DataType::Int),
             "power" | "pow" | "sqrt" | "exp" | "ln" => (0..2, DataType::Double),
             "split_part" => (2..3, DataType::Int),
-            // The protocol has no dimension for a parameter.
-            name if metric_of_function(name).is_some() => (0..2, DataType::Embedding(1)),
+
+            name if metric_of_function(name).is_some() => (0..2, ANY_VECTOR),
             _ => return,
         };
         for argument in arguments(call)
