@@ -10,7 +10,7 @@ use kalam_pg::error::sqlstate;
 use kalam_pg::frontend::{self, Message, Phase};
 use kalam_pg::{Error, Output, Severity};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 
 use crate::http::client_stream::ClientStream;
 
