@@ -40,7 +40,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         5 => batch.use_format_10(),
         6 => batch.use_format_11(),
         7 => batch.use_format_12(),
-        8.. => batch.use_format_13(),
+        8 => batch.use_format_13(),
+        9.. => batch.use_format_14(),
     }
 }
 

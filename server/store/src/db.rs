@@ -42,7 +42,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 13;
+pub(crate) const FORMAT_VERSION: u32 = 14;
+
+/// A directory with a connector has this version until it stores a record of version 14.
+pub(crate) const FORMAT_WITH_CONNECTORS: u32 = 13;
 
 /// A directory of a split cluster has this version until its first connector.
 pub(crate) const FORMAT_WITH_GROUPS: u32 = 12;

@@ -18,10 +18,10 @@ use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
 use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_FILES,
-    FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES,
-    FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family,
-    Reader, StoreState, Visit,
+    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONNECTORS, FORMAT_WITH_CONSTRAINTS,
+    FORMAT_WITH_FILES, FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
+    FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER,
+    FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -317,6 +317,11 @@ impl Batch {
 
     /// Raises the storage format to 13, so that servers without connectors reject the directory.
     pub fn use_format_13(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_CONNECTORS)
+    }
+
+    /// Raises the storage format to 14, so that servers below cluster level 9 reject the directory.
+    pub fn use_format_14(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 
