@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use kalam_model::{
     ApplyResult, ColumnDef, ColumnId, DataType, MetaCommand, Rejection, TableDef, TableNumber,
+    Timestamp,
 };
 use parking_lot::Mutex;
 
@@ -18,6 +19,9 @@ use crate::propose::unexpected;
 
 /// The least number of values in a reservation.
 const BLOCK_NUMBERS: u64 = 1_000;
+
+/// The maximum number of attempts to advance a counter while its table is altered concurrently.
+const ATTEMPTS_MAX: u32 = 8;
 
 /// The blocks of this node, by table and column.
 #[derive(Default)]
@@ -33,6 +37,12 @@ struct Block {
     numbers: Range<u64>,
 }
 
+impl Block {
+    fn skip_to(&mut self, next: u64) {
+        self.numbers.start = self.numbers.start.max(next);
+    }
+}
+
 impl Engine {
     /// Returns the next `count` numbers of a serial column in ascending order.
     pub async fn next_serials(
@@ -43,17 +53,26 @@ impl Engine {
     ) -> Result<Vec<u64>, Error> {
         let block = self.serial_block(table.number, column.id);
         let mut block = block.lock().await;
-        let restart_version = table.serial_start(column.id).restart_version;
+        let start = table.serial_start(column.id);
+        let restart_version = start.restart_version;
         if block.restart_version < restart_version {
             *block = Block {
                 restart_version,
                 numbers: Range::default(),
             };
         }
+        if block.restart_version == restart_version {
+            block.skip_to(start.next);
+        }
         let mut numbers = Vec::from_iter(block.numbers.by_ref().take(count));
         let missing = count - numbers.len();
         if missing > 0 {
-            block.numbers = self.reserve_serials(table, column, missing as u64).await?;
+            let reserved = match column.data_type {
+                // The blocks that 33 restarts lose would use up all numbers.
+                DataType::SmallInt => missing as u64,
+                _ => BLOCK_NUMBERS.max(missing as u64),
+            };
+            block.numbers = self.reserve_serials(table, column.id, reserved).await?;
             numbers.extend(block.numbers.by_ref().take(missing));
         }
         if numbers.len() < count {
@@ -63,6 +82,61 @@ impl Engine {
             });
         }
         Ok(numbers)
+    }
+
+    /// Makes a serial column continue above `used` on every node. Unlike a RESTART, this never repeats a number. In a
+    /// cluster, it can create a new version of the table.
+    pub async fn advance_serial(
+        &self,
+        table: TableNumber,
+        column: ColumnId,
+        used: u64,
+    ) -> Result<(), Error> {
+        for _ in 0..ATTEMPTS_MAX {
+            let current = self
+                .catalog()
+                .table_by_number(table)
+                .cloned()
+                .ok_or(Error::Conflict)?;
+            match self
+                .skip_serials(&current.def, column, used.saturating_add(1))
+                .await
+            {
+                Err(Error::Conflict) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Conflict)
+    }
+
+    async fn skip_serials(
+        &self,
+        table: &TableDef,
+        column: ColumnId,
+        next: u64,
+    ) -> Result<(), Error> {
+        let mut start = table.serial_start(column);
+        if next <= start.next {
+            return Ok(());
+        }
+        let block = self.serial_block(table.number, column);
+        let mut block = block.lock().await;
+        block.skip_to(next);
+        let unreserved = self.reserve_serials(table, column, 0).await?.start;
+        if unreserved < next {
+            self.reserve_serials(table, column, next - unreserved)
+                .await?;
+        }
+        if self.cluster().is_none() {
+            return Ok(());
+        }
+        // Other nodes skip the numbers of their blocks below the start. The restart version stays, and so does the counter.
+        start.next = next;
+        let mut def = table.clone();
+        def.options.serial_restarts.insert(column, start);
+        def.schema_version += 1;
+        def.updated_at = Timestamp::now();
+        self.alter_table(def).await.map(drop)
     }
 
     fn serial_block(&self, table: TableNumber, column: ColumnId) -> SharedBlock {
@@ -78,17 +152,12 @@ impl Engine {
     async fn reserve_serials(
         &self,
         table: &TableDef,
-        column: &ColumnDef,
-        needed: u64,
+        column: ColumnId,
+        count: u64,
     ) -> Result<Range<u64>, Error> {
-        let count = match column.data_type {
-            // The blocks that 33 restarts lose would use up all numbers.
-            DataType::SmallInt => needed,
-            _ => needed.max(BLOCK_NUMBERS),
-        };
         let reserve = MetaCommand::ReserveSerials {
             table: table.number,
-            column: column.id,
+            column,
             count,
         };
         match self.meta(reserve).await {
