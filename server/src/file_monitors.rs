@@ -1,13 +1,12 @@
 //! Two threads that watch files outside RocksDB: one reports missing segment files, and one deletes obsolete exports.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_engine::Engine;
 use kalam_query::Exports;
 use kalam_segment::{block_on, file_names};
+use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, cold_tier};
 use metrics::Gauge;
 
@@ -26,21 +25,7 @@ const PAUSE_PER_SEARCH: u32 = 20;
 const LOGGED_FILES_MAX: u64 = 100;
 
 /// The handle of the threads. Dropping it stops them without waiting.
-#[derive(Default)]
-pub(crate) struct FileMonitors {
-    stops: Vec<Sender<()>>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-/// The signal that stops a thread, which is the closing of its channel.
-struct StopSignal(Receiver<()>);
-
-impl StopSignal {
-    /// Waits for `pause`. Returns false as soon as the thread must stop.
-    fn sleep(&self, pause: Duration) -> bool {
-        self.0.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
-    }
-}
+pub(crate) struct FileMonitors([Worker; 2]);
 
 impl FileMonitors {
     pub(crate) fn start(
@@ -54,45 +39,27 @@ impl FileMonitors {
         );
         let export_bytes =
             metrics.register_gauge("kalamdb_export_bytes", "Size of the exports on this node");
-        let (mut monitors, store) = (Self::default(), engine.store().clone());
-        monitors.spawn("kalam-files", move |stop| {
+        let (workers, store) = (engine.store().workers(), engine.store().clone());
+        let files = workers.spawn("files", Signal::default(), move |stop| {
             if let Err(error) = report_missing_files(&store, &missing_files, stop) {
                 tracing::error!(%error, "failed to search for missing segment files");
             }
-        })?;
-        monitors.spawn("kalam-exports", move |stop| {
+        });
+        let exports = workers.spawn("exports", Signal::default(), move |stop| {
             export_bytes.set(exports.remove_obsolete() as f64);
             while stop.sleep(EXPORT_CHECK_INTERVAL) {
                 export_bytes.set(exports.remove_obsolete() as f64);
             }
-        })?;
-        Ok(monitors)
+        });
+        Ok(Self([
+            files.map_err(Error::Thread)?,
+            exports.map_err(Error::Thread)?,
+        ]))
     }
 
     /// Stops the threads and waits for them.
     pub(crate) async fn stop(self) {
-        drop(self.stops);
-        for thread in self.threads {
-            let joined = tokio::task::spawn_blocking(move || thread.join().is_ok()).await;
-            if !matches!(joined, Ok(true)) {
-                tracing::error!("a file monitor panicked");
-            }
-        }
-    }
-
-    fn spawn(
-        &mut self,
-        name: &str,
-        run: impl FnOnce(&StopSignal) + Send + 'static,
-    ) -> Result<(), Error> {
-        let (stop, signal) = mpsc::channel();
-        let thread = std::thread::Builder::new()
-            .name(name.to_owned())
-            .spawn(move || run(&StopSignal(signal)))
-            .map_err(|error| Error::Engine(kalam_engine::Error::Thread(error)))?;
-        self.stops.push(stop);
-        self.threads.push(thread);
-        Ok(())
+        let _ = tokio::task::spawn_blocking(move || self.0.iter().for_each(Worker::close)).await;
     }
 }
 
@@ -100,7 +67,7 @@ impl FileMonitors {
 fn report_missing_files(
     store: &Store,
     gauge: &Gauge,
-    stop: &StopSignal,
+    stop: &Signal,
 ) -> Result<(), kalam_store::Error> {
     let mut is_first = true;
     loop {
@@ -130,10 +97,10 @@ fn report_missing_files(
 fn count_missing_files(
     store: &Store,
     logged_max: u64,
-    stop: &StopSignal,
+    stop: &Signal,
 ) -> Result<Option<u64>, kalam_store::Error> {
     let (mut files, mut cursor) = (0, Vec::new());
-    while stop.sleep(Duration::ZERO) {
+    while !stop.is_stopped() {
         // Each page has its own snapshot, because a long-lived one would list files that have been deleted since.
         let snapshot = store.snapshot();
         let Some(page) = block_on(cold_tier::next_missing_files(&snapshot, &mut cursor))? else {

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use kalam_backup::Scheduler;
 use kalam_connect::Supervisor;
-use kalam_engine::{DiskMonitor, Engine, SocketMonitor};
+use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_raft::Host;
+use kalam_store::worker::{Worker, Workers};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -58,13 +58,11 @@ pub struct Node {
     host: Option<Arc<Host>>,
     socket_monitor: Option<SocketMonitor>,
     executor: Executor,
-    backup_scheduler: Option<Scheduler>,
+    backup_scheduler: Option<Worker>,
     file_monitors: FileMonitors,
     disk_monitor: DiskMonitor,
     server: Server,
-    housekeeping: JoinHandle<()>,
-    key_refresh: JoinHandle<()>,
-    cluster_contact: JoinHandle<()>,
+    periodic_tasks: [JoinHandle<()>; 3],
     all_users_runner: JoinHandle<()>,
     connectors: Supervisor,
 }
@@ -152,18 +150,11 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
         let facts = server_facts(config, address, started_at);
-        let housekeeping = tokio::spawn(run_housekeeping(
-            Sampler::new(
-                facts.metrics.clone(),
-                config.data.dir.join(database::DATABASE_DIR),
-            ),
-            Arc::clone(&engine),
-            Arc::clone(&auth),
-            rate.clone(),
-            Arc::clone(&metrics),
-        ));
-        let key_refresh = tokio::spawn(Arc::clone(&auth).refresh_provider_keys());
-        let cluster_contact = tokio::spawn(cluster_contact::watch(Arc::clone(&engine)));
+        let sampler = Sampler::new(
+            facts.metrics.clone(),
+            config.data.dir.join(database::DATABASE_DIR),
+        );
+        let periodic_tasks = start_periodic_tasks(sampler, &engine, &auth, rate.clone(), &metrics);
         let executor = Executor::new(Arc::clone(&engine), limits(config), facts);
         let exports = executor.open_exports(export_options(config));
         let file_monitors = FileMonitors::start(&engine, Arc::clone(&exports), &metrics)?;
@@ -207,9 +198,7 @@ impl Node {
             file_monitors,
             disk_monitor,
             server,
-            housekeeping,
-            key_refresh,
-            cluster_contact,
+            periodic_tasks,
             all_users_runner,
         })
     }
@@ -223,6 +212,12 @@ impl Node {
     /// Returns the address of the PostgreSQL listener, if it is turned on.
     pub fn postgres_address(&self) -> Option<SocketAddr> {
         self.postgres_address
+    }
+
+    /// Returns the registry of the background workers.
+    #[must_use]
+    pub fn workers(&self) -> &Workers {
+        self.engine.store().workers()
     }
 
     /// Returns the root password if this start generated it. Later calls return `None`.
@@ -241,7 +236,9 @@ impl Node {
 
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
-        let scheduler_thread = self.backup_scheduler.map(Scheduler::stop);
+        let scheduler = self
+            .backup_scheduler
+            .inspect(|worker| worker.signal().stop());
         self.connectors.stop().await;
         hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
@@ -249,14 +246,14 @@ impl Node {
         if let Some(monitor) = self.socket_monitor {
             monitor.stop().await;
         }
-        self.housekeeping.abort();
-        let _ = self.housekeeping.await;
-        self.key_refresh.abort();
-        let _ = self.key_refresh.await;
-        self.cluster_contact.abort();
-        let _ = self.cluster_contact.await;
-        self.all_users_runner.abort();
-        let _ = self.all_users_runner.await;
+        for task in self
+            .periodic_tasks
+            .into_iter()
+            .chain([self.all_users_runner])
+        {
+            task.abort();
+            let _ = task.await;
+        }
         if self.host.is_some() {
             let _ = tokio::time::timeout(LAST_SEEN_WAIT_MAX, store_last_seen(&self.engine)).await;
         } else {
@@ -269,7 +266,7 @@ impl Node {
         let backups = Arc::clone(self.executor.backups());
         let stopping = tokio::task::spawn_blocking(move || {
             backups.close();
-            scheduler_thread.map(std::thread::JoinHandle::join)
+            scheduler.iter().for_each(Worker::close);
         });
         let _ = stopping.await;
     }
@@ -283,14 +280,10 @@ fn exposure_of(address: SocketAddr, config: &Config) -> Exposure {
     }
 }
 
-fn start_backup_scheduler(
-    config: &Config,
-    executor: &Executor,
-) -> Result<Option<Scheduler>, Error> {
-    let start = |schedule| Scheduler::start(Arc::clone(executor.backups()), schedule);
+fn start_backup_scheduler(config: &Config, executor: &Executor) -> Result<Option<Worker>, Error> {
     config
         .backup_schedule()
-        .map(start)
+        .map(|schedule| schedule.start(Arc::clone(executor.backups())))
         .transpose()
         .map_err(Error::Thread)
 }
@@ -423,6 +416,30 @@ fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> 
         log: crate::logging::RECENT.clone(),
         metrics: RingBuffer::default(),
     }
+}
+
+fn start_periodic_tasks(
+    sampler: Sampler,
+    engine: &Arc<Engine>,
+    auth: &Arc<Auth>,
+    rate: Option<Arc<RateLimit>>,
+    metrics: &Arc<Metrics>,
+) -> [JoinHandle<()>; 3] {
+    let workers = engine.store().workers();
+    let (engine, auth) = (Arc::clone(engine), Arc::clone(auth));
+    let shared = (Arc::clone(&engine), Arc::clone(&auth), Arc::clone(metrics));
+    let housekeeping = move || {
+        let (engine, auth, metrics) = shared.clone();
+        run_housekeeping(sampler.clone(), engine, auth, rate.clone(), metrics)
+    };
+    let key_refresh = move || Arc::clone(&auth).refresh_provider_keys();
+    let contact = move || cluster_contact::watch(Arc::clone(&engine));
+    [
+        supervise(workers, "housekeeping", housekeeping),
+        supervise(workers, "oidc-keys", key_refresh),
+        supervise(workers, "cluster-contact", contact),
+    ]
+    .map(tokio::spawn)
 }
 
 /// Runs the periodic housekeeping until the task is aborted.

@@ -46,5 +46,5 @@ pub use listing::ListedBackup;
 pub use manifest::BackupInfo;
 pub use repository::Repository;
 pub use restore::{OpenBackup, Restored, restore_into_empty};
-pub use schedule::{Schedule, Scheduler};
+pub use schedule::Schedule;
 pub use verify::{Verified, verify};

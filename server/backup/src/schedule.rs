@@ -4,14 +4,13 @@
 //! repeats nor skips a backup.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kalam_engine::JobStatus;
 use kalam_engine::cluster::UserRows;
 use kalam_model::{BackupLocation, Timestamp};
 use kalam_segment::block_on;
+use kalam_store::worker::{Signal, Worker};
 
 use crate::error::Error;
 use crate::jobs::Backups;
@@ -31,36 +30,22 @@ pub struct Schedule {
     pub keep: usize,
 }
 
-/// The thread that follows a [`Schedule`].
-pub struct Scheduler {
-    /// Dropping it stops the thread.
-    running: SyncSender<()>,
-    thread: JoinHandle<()>,
-}
-
-impl Scheduler {
-    pub fn start(backups: Arc<Backups>, schedule: Schedule) -> std::io::Result<Self> {
-        let destination = &backups.scheduled_destination;
-        destination.get_or_init(|| schedule.destination.clone());
-        let (running, stopped) = sync_channel(0);
-        let thread = std::thread::Builder::new()
-            .name("kalam-schedule".to_owned())
-            .spawn(move || follow(&backups, &schedule, &stopped))?;
-        Ok(Self { running, thread })
-    }
-
-    /// Stops starting backups. The returned thread exits once its current backup has ended.
-    #[must_use]
-    pub fn stop(self) -> JoinHandle<()> {
-        drop(self.running);
-        self.thread
+impl Schedule {
+    /// Starts the thread that follows the schedule. Once stopped, it exits when its current backup has ended.
+    pub fn start(self, backups: Arc<Backups>) -> std::io::Result<Worker> {
+        backups
+            .scheduled_destination
+            .get_or_init(|| self.destination.clone());
+        let workers = backups.engine.store().workers().clone();
+        workers.spawn("schedule", Signal::default(), move |signal| {
+            follow(&backups, &self, signal)
+        })
     }
 }
 
-fn follow(backups: &Arc<Backups>, schedule: &Schedule, stopped: &Receiver<()>) {
-    let sleep = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+fn follow(backups: &Arc<Backups>, schedule: &Schedule, signal: &Signal) {
     let mut pause = Duration::ZERO;
-    while sleep(pause) {
+    while signal.sleep(pause) {
         if !is_leader(backups) {
             pause = LEADERSHIP_CHECK.min(schedule.interval);
             continue;
@@ -70,7 +55,7 @@ fn follow(backups: &Arc<Backups>, schedule: &Schedule, stopped: &Receiver<()>) {
         if !pause.is_zero() {
             continue;
         }
-        if !sleep(Duration::ZERO) {
+        if signal.is_stopped() {
             return;
         }
         pause = back_up(backups, schedule);

@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::disk_reserve::room_bytes;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::supervised_task::supervise;
 
 /// How often the disks are measured.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -42,11 +43,14 @@ impl DiskMonitor {
         if let Some(cluster) = engine.cluster() {
             engine.state.disk.join_cluster(engine.store(), cluster);
         }
-        let (engine, compaction) = (Arc::clone(engine), Arc::<Compaction>::default());
-        let task_compaction = Arc::clone(&compaction);
-        let task = tokio::spawn(async move {
-            tokio::join!(watch(&engine), free_space(&engine, &task_compaction));
-        });
+        let compaction = Arc::<Compaction>::default();
+        let shared = (Arc::clone(engine), Arc::clone(&compaction));
+        let task = tokio::spawn(supervise(engine.store().workers(), "disk", move || {
+            let (engine, compaction) = shared.clone();
+            async move {
+                tokio::join!(watch(&engine), free_space(&engine, &compaction));
+            }
+        }));
         Self { task, compaction }
     }
 

@@ -27,6 +27,7 @@
 //! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
 //! | `recovered_format` | Completes the format version of a database that was rebuilt from segments. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
+//! | `supervised_task` | Restarts an async background task after a panic. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `concurrency` | Limits concurrent work per key, and moves blocking work off the async threads. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
@@ -56,6 +57,7 @@ mod propose;
 mod recovered_format;
 mod resume_safety;
 mod socket_monitor;
+mod supervised_task;
 pub mod topics;
 mod usage_cache;
 pub mod users;
@@ -83,4 +85,5 @@ pub use propose::{
 };
 pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
+pub use supervised_task::supervise;
 pub use users::{Credential, NewUser, UserChange, Users};

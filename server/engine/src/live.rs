@@ -77,7 +77,7 @@ pub struct Live {
 impl Live {
     pub(crate) fn start(store: Store, state: Arc<NodeState>) -> Result<Arc<Self>, Error> {
         let registry = Arc::new(SubscriptionRegistry::new(Arc::clone(&state)));
-        let router = Router::start(&registry)?;
+        let router = Router::start(&registry, store.workers())?;
         Ok(Arc::new(Self {
             registry,
             store,
@@ -109,7 +109,7 @@ impl Live {
         tables: impl IntoIterator<Item = LiveSystemTable>,
         read: ReadRows,
     ) -> Result<(), NameError> {
-        let poller = SystemTablePoller::new(&self.registry, tables, read)?;
+        let poller = SystemTablePoller::new(&self.registry, self.store.workers(), tables, read)?;
         self.system_tables.get_or_init(|| poller);
         Ok(())
     }

@@ -7,11 +7,11 @@ mod connector_activity;
 mod user_cache;
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use kalam_model::{SeqId, TableNumber};
+use kalam_store::worker::Signal;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -41,10 +41,10 @@ pub(crate) struct NodeState {
     pub(crate) consumers: ConsumerRegistry,
     pub(crate) disk: DiskReserve,
     pub(crate) usage: Arc<UsageCache>,
-    /// The channel that wakes the index thread.
-    pub(crate) indexer: OnceLock<SyncSender<()>>,
-    /// The function that wakes the retention thread of a cluster member.
-    pub(crate) retention: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The signal of the index thread.
+    pub(crate) indexer: Signal,
+    /// The signal of the retention thread of a cluster member.
+    pub(crate) retention: OnceLock<Signal>,
     /// The channel that wakes the runner of EXECUTE FOR ALL USERS, and the statements that wait for it.
     pub(crate) all_users_jobs: watch::Sender<()>,
     /// The channel that wakes the supervisor of the connectors.
@@ -70,7 +70,7 @@ impl NodeState {
             consumers: ConsumerRegistry::default(),
             disk: DiskReserve::default(),
             usage: Arc::default(),
-            indexer: OnceLock::new(),
+            indexer: Signal::default(),
             retention: OnceLock::new(),
             all_users_jobs: watch::Sender::new(()),
             connectors: watch::Sender::new(()),
@@ -84,22 +84,15 @@ impl NodeState {
         self.catalog.load_full()
     }
 
-    /// Wakes the index thread. A full channel means that a wake-up is already pending.
-    pub(crate) fn wake_indexer(&self) {
-        if let Some(indexer) = self.indexer.get() {
-            let _ = indexer.try_send(());
-        }
-    }
-
     fn wake_retention(&self) {
-        if let Some(wake) = self.retention.get() {
-            wake();
+        if let Some(signal) = self.retention.get() {
+            signal.wake();
         }
     }
 
     /// Wakes the background jobs, so that they look for work in the database.
     pub(crate) fn wake_jobs(&self) {
-        self.wake_indexer();
+        self.indexer.wake();
         self.wake_retention();
         self.cold_tier_inbox.notify(Vec::new(), true);
         self.connectors.send_replace(());
@@ -143,7 +136,7 @@ impl NodeState {
             self.wake_retention();
         }
         if effects.has_index_work {
-            self.wake_indexer();
+            self.indexer.wake();
         }
         if effects.has_changed_all_users_jobs {
             self.all_users_jobs.send_replace(());

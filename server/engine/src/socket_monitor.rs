@@ -25,6 +25,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::leader_calls::{LeaderError, call_leader};
 use crate::propose::PinSnapshots;
+use crate::supervised_task::supervise;
 
 /// How often a member reports, and how often the leader looks for silent members.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -69,9 +70,11 @@ impl SocketMonitor {
             // A leader without a majority must not confirm the report, because its successor counts the silence.
             engine.catch_up(INTERVAL).await.map(drop)
         });
+        let own = Arc::clone(engine);
+        let start = move || run(Arc::clone(&own));
         Some(Self {
             engine: Arc::clone(engine),
-            task: tokio::spawn(run(Arc::clone(engine))),
+            task: tokio::spawn(supervise(engine.store().workers(), "sockets", start)),
         })
     }
 

@@ -92,7 +92,7 @@ impl Executor {
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         let executor = Self {
             slow_queries: SlowQueryLog::new(limits.slow_query_ms),
-            open_transactions: Arc::new(OpenTransactions::new(&limits)),
+            open_transactions: Arc::new(OpenTransactions::new(&limits, engine.store().workers())),
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
@@ -221,9 +221,9 @@ impl Executor {
     /// continue after the next start, or on the next leader.
     #[must_use]
     pub fn spawn_all_users_runner(&self) -> JoinHandle<()> {
-        let runner: BoxFuture<'static, ()> =
-            Box::pin(all_users::runner::run(Arc::clone(&self.state)));
-        tokio::spawn(runner)
+        let (workers, state) = (self.state.engine.store().workers(), Arc::clone(&self.state));
+        let start = move || all_users::runner::run(Arc::clone(&state));
+        tokio::spawn(kalam_engine::supervise(workers, "all-users", start))
     }
 
     /// Waits for the tasks of the jobs that work on one user's rows. Close the engine first, which stops those jobs.

@@ -64,7 +64,8 @@ fn cluster_status(engine: &Engine) -> &'static str {
     }
 }
 
-/// Returns the server's version and status: `healthy`, or `degraded` while the storage rejects writes.
+/// Returns the server's version and status: `healthy`, or `degraded` while the storage rejects writes or a
+/// background worker is failing.
 #[utoipa::path(get, path = "/health", tag = "health", responses((status = 200, body = openapi::HealthResponse)))]
 pub(crate) async fn health(State(state): State<HealthState>) -> Response {
     describe(&state.engine)
@@ -79,7 +80,9 @@ pub(crate) async fn healthcheck(State(state): State<HealthState>) -> Response {
 }
 
 fn describe(engine: &Engine) -> Response {
-    let is_healthy = engine.is_accepting_writes() && !engine.is_disk_full();
+    let is_healthy = engine.is_accepting_writes()
+        && !engine.is_disk_full()
+        && !engine.store().workers().is_any_failing();
     let body = HealthResponse {
         status: if is_healthy { "healthy" } else { "degraded" }.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -37,6 +37,7 @@ impl EngineMetrics {
         let rendering = tokio::task::spawn_blocking(move || {
             let mut text = String::new();
             write_jobs(&engine, &mut text);
+            write_workers(&engine, &mut text);
             write_storage_leases(&engine, &mut text);
             text.push_str(&metrics.segments.get(|| segments(&engine)));
             text.push_str(&metrics.topics.get(|| topics(&engine)));
@@ -127,6 +128,16 @@ fn stored_job_statuses(engine: &Engine) -> Vec<JobStatus> {
         Vec::new()
     });
     Vec::from_iter(jobs.iter().map(|job| JobStatus::of_progress(&job.progress)))
+}
+
+fn write_workers(engine: &Engine, text: &mut String) {
+    let panics = engine.store().workers().panics().into_iter();
+    write_series(
+        text,
+        "kalamdb_worker_panics_total",
+        "Panics after which a background worker was restarted",
+        panics.map(|(worker, count)| (labels(&[("worker", worker)]), count)),
+    );
 }
 
 fn write_storage_leases(engine: &Engine, text: &mut String) {

@@ -11,6 +11,7 @@ use super::Metrics;
 use super::system_info::{cpu_time, resident_bytes};
 
 /// The producer of `system.metrics` rows. It remembers the previous sample in order to compute rates.
+#[derive(Clone)]
 pub(crate) struct Sampler {
     samples: RingBuffer<MetricsSample>,
     database: PathBuf,

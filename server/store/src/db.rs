@@ -36,6 +36,7 @@ use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
 use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
+use crate::worker::Workers;
 use crate::write_batch::{Batch, Sync};
 
 /// The RocksDB handle. Column families are created once at startup, so looking one up needs no lock.
@@ -268,6 +269,7 @@ pub(crate) struct StoreState {
     /// Every commit holds it for reading. A checkpoint holds it for writing while it lists the files.
     pub(crate) commit_gate: RwLock<()>,
     has_checkpoint: AtomicBool,
+    workers: Workers,
 }
 
 impl StoreState {
@@ -402,6 +404,7 @@ impl Store {
                 may_have_segments: AtomicBool::new(false),
                 commit_gate: RwLock::new(()),
                 has_checkpoint: AtomicBool::new(false),
+                workers: Workers::default(),
             }),
         }
     }
@@ -417,6 +420,12 @@ impl Store {
 
     pub fn files(&self) -> Result<&StorageRegistry, Error> {
         self.inner.files()
+    }
+
+    /// Returns the background workers of the node that has opened this database.
+    #[must_use]
+    pub fn workers(&self) -> &Workers {
+        &self.inner.workers
     }
 
     /// Returns the database directory, or `None` for an in-memory database.

@@ -41,6 +41,7 @@ mod sync_marker;
 pub mod system_records;
 pub mod topic;
 pub mod uploads;
+pub mod worker;
 mod write_batch;
 
 #[cfg(test)]

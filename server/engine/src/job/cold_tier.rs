@@ -39,8 +39,6 @@ mod write_segments;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use kalam_model::{
     FileRecordChange, FileTask, RaftGroup, Scope, SeqId, TableNumber, Timestamp, UploadPlace,
@@ -48,8 +46,8 @@ use kalam_model::{
 use kalam_segment::{Probe, Storage, file_names, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
+use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, Sync};
-use parking_lot::Mutex;
 
 pub use job_progress::JobRequest;
 
@@ -64,6 +62,7 @@ use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::propose::{JobProposer, Proposer};
+use crate::supervised_task::supervise;
 
 /// The handle of a node's cold tier thread.
 pub struct ColdTier {
@@ -74,8 +73,7 @@ pub struct ColdTier {
     /// `None` on a single node.
     peers: Option<Arc<Peers>>,
     upload_copier: Option<tokio::task::JoinHandle<()>>,
-    closing: Arc<AtomicBool>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    thread: Worker,
 }
 
 impl ColdTier {
@@ -91,7 +89,7 @@ impl ColdTier {
         }
         let (requests, received, urgent) = Requests::new();
         let member = proposer.cluster().map(|cluster| cluster.member());
-        let (jobs, closing) = (Arc::new(Jobs::new(member)), Arc::<AtomicBool>::default());
+        let (jobs, closing) = (Arc::new(Jobs::new(member)), Signal::default());
         let waker = requests.clone();
         state.cold_tier_inbox.listen(move || waker.wake());
         let peers = Peers::connect(&store, proposer, &state, &requests)?;
@@ -102,7 +100,7 @@ impl ColdTier {
             state,
             peers.clone(),
             options,
-            Arc::clone(&closing),
+            closing.clone(),
             urgent,
         )?;
         let leases = LeaseCheck {
@@ -113,16 +111,17 @@ impl ColdTier {
         if let Some(peers) = &peers {
             member_calls::serve(peers, &leases);
         }
-        let worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
-        let thread = std::thread::Builder::new()
-            .name("kalam-cold".to_owned())
-            .spawn(move || worker.run(&received))
+        let mut worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
+        let thread = store
+            .workers()
+            .spawn("cold", closing, move |_| worker.run(&received))
             .map_err(Error::Thread)?;
         let upload_copier = peers.as_ref().map(|peers| {
-            peers.runtime.spawn(upload_copies::copy_requested(
-                Arc::clone(peers),
-                leases.clone(),
-            ))
+            let (own, leases) = (Arc::clone(peers), leases.clone());
+            let copy = move || upload_copies::copy_requested(Arc::clone(&own), leases.clone());
+            peers
+                .runtime
+                .spawn(supervise(store.workers(), "upload-copies", copy))
         });
         Ok(Self {
             store,
@@ -131,8 +130,7 @@ impl ColdTier {
             requests,
             peers,
             upload_copier,
-            closing,
-            thread: Mutex::new(Some(thread)),
+            thread,
         })
     }
 
@@ -334,10 +332,10 @@ impl ColdTier {
 
     /// Fails the unfinished jobs and joins the thread.
     pub(crate) fn close(&self) {
-        let Some(thread) = self.thread.lock().take() else {
+        if self.thread.signal().is_stopped() {
             return;
-        };
-        self.closing.store(true, Ordering::Release);
+        }
+        self.thread.signal().stop();
         if let Ok(files) = self.store.files() {
             files.close();
         }
@@ -345,9 +343,7 @@ impl ColdTier {
             copier.abort();
         }
         self.requests.wake();
-        if thread.join().is_err() {
-            tracing::error!("the cold tier thread panicked");
-        }
+        self.thread.close();
         self.jobs.fail_unfinished(&Error::ShuttingDown);
     }
 

@@ -9,9 +9,6 @@ mod stale_entries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, sync_channel};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
@@ -19,7 +16,7 @@ use kalam_model::{
     Rejection, Scope, TableId, Timestamp,
 };
 use kalam_store::Store;
-use parking_lot::Mutex;
+use kalam_store::worker::Worker;
 use serde_json::json;
 
 use self::build::Build;
@@ -47,17 +44,16 @@ type Suspended = BTreeMap<IndexNumber, Build>;
 
 /// The handle of the index thread.
 pub(crate) struct Indexer {
-    worker: Arc<Worker>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    worker: Arc<IndexWorker>,
+    thread: Worker,
 }
 
 /// The state that the index thread shares with its handle.
-struct Worker {
+struct IndexWorker {
     store: Store,
     proposer: JobProposer,
     state: Arc<NodeState>,
     jobs: Arc<Jobs>,
-    closing: AtomicBool,
 }
 
 impl Indexer {
@@ -67,51 +63,41 @@ impl Indexer {
         state: Arc<NodeState>,
         jobs: Arc<Jobs>,
     ) -> Result<Self, Error> {
-        let (wake, woken) = sync_channel(1);
-        state.indexer.get_or_init(|| wake);
-        let worker = Arc::new(Worker {
+        let worker = Arc::new(IndexWorker {
             store,
             proposer,
             state,
             jobs,
-            closing: AtomicBool::new(false),
         });
         let thread_worker = Arc::clone(&worker);
-        let thread = std::thread::Builder::new()
-            .name("kalam-index".to_owned())
-            .spawn(move || thread_worker.run(&woken))
+        let (workers, signal) = (worker.store.workers(), worker.state.indexer.clone());
+        let thread = workers
+            .spawn("index", signal, move |_| thread_worker.run())
             .map_err(Error::Thread)?;
-        Ok(Self {
-            worker,
-            thread: Mutex::new(Some(thread)),
-        })
+        Ok(Self { worker, thread })
     }
 
     /// Returns the job that builds an index, and wakes the thread.
     pub fn job_of(&self, table: &TableId, index: &IndexDef) -> Result<Job, Error> {
         self.worker
             .job_of(table, index)
-            .inspect(|_| self.worker.state.wake_indexer())
+            .inspect(|_| self.thread.signal().wake())
     }
 
     /// Stops the thread. `close_files` is called before joining it, because it may be waiting for a bucket.
     pub fn close(&self, close_files: impl FnOnce()) {
-        self.worker.closing.store(true, Ordering::Release);
-        self.worker.state.wake_indexer();
+        self.thread.signal().stop();
         close_files();
-        if let Some(thread) = self.thread.lock().take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the index thread panicked");
-        }
+        self.thread.close();
     }
 }
 
-impl Worker {
-    fn run(&self, woken: &Receiver<()>) {
+impl IndexWorker {
+    fn run(&self) {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
         let mut term = None;
         while self.check_open().is_ok() {
+            self.state.indexer.take_wake_up();
             let adopted = self.proposer.adopt_terms().remove(&RaftGroup::MAIN);
             if std::mem::replace(&mut term, adopted) != adopted {
                 suspended.clear();
@@ -135,7 +121,7 @@ impl Worker {
             if !suspended.is_empty() {
                 sleep = sleep.min(RESUME_AFTER);
             }
-            let _ = woken.recv_timeout(sleep);
+            self.state.indexer.wait(sleep);
         }
     }
 
@@ -185,7 +171,7 @@ impl Worker {
     }
 
     fn check_open(&self) -> Result<(), Error> {
-        if self.closing.load(Ordering::Acquire) {
+        if self.state.indexer.is_stopped() {
             Err(Error::ShuttingDown)
         } else {
             Ok(())

@@ -11,8 +11,6 @@ mod topics;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kalam_model::upload::UNATTACHED_HOURS;
@@ -21,8 +19,9 @@ use kalam_model::{
     UploadCommand,
 };
 use kalam_store::system_records::{self, EmptyKey};
+use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, hot_tier, stream_table, uploads};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::node_state::NodeState;
@@ -49,20 +48,10 @@ const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The signal that stops the thread, or wakes it before its next tick.
-#[derive(Default)]
-struct StopSignal {
-    closing: Mutex<bool>,
-    changed: Condvar,
-    /// Whether a purge, a snapshot or a change of leadership has occurred on a cluster member since the last run began.
-    is_woken: AtomicBool,
-}
-
 /// The handle of the retention thread.
 pub(crate) struct Retention {
-    stop: Arc<StopSignal>,
     job: Arc<Mutex<RetentionWorker>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    thread: Worker,
 }
 
 impl Retention {
@@ -72,43 +61,34 @@ impl Retention {
         state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
-        let stop = Arc::new(StopSignal::default());
+        let (workers, signal) = (store.workers().clone(), Signal::default());
         let erased_ms =
             system_records::COUNTERS.get(&store.snapshot(), system_records::ERASURE_COUNTER)?;
         let erased_until = Timestamp::from_unix_ms(erased_ms.unwrap_or_default());
         let mut schedule =
             RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until);
         if proposer.cluster().is_some() {
-            let waker = Arc::clone(&stop);
-            state
-                .retention
-                .get_or_init(|| Box::new(move || waker.wake()));
-            stop.wake();
+            state.retention.get_or_init(|| signal.clone()).wake();
             schedule.is_member = true;
         }
         let job = Arc::new(Mutex::new(RetentionWorker {
             store,
             proposer,
             state,
-            stop: Arc::clone(&stop),
+            signal: signal.clone(),
             schedule,
         }));
-        let (thread_job, thread_stop) = (Arc::clone(&job), Arc::clone(&stop));
-        let thread = std::thread::Builder::new()
-            .name("kalam-retention".to_owned())
-            .spawn(move || {
-                while !thread_stop.wait() {
+        let thread_job = Arc::clone(&job);
+        let thread = workers
+            .spawn("retention", signal, move |signal| {
+                while signal.wait(Duration::from_millis(TICK_MS)) {
                     if let Err(error) = thread_job.lock().run(Timestamp::now().unix_ms()) {
                         tracing::warn!(%error, "the retention job failed and will be retried");
                     }
                 }
             })
             .map_err(Error::Thread)?;
-        Ok(Self {
-            stop,
-            job,
-            thread: Mutex::new(Some(thread)),
-        })
+        Ok(Self { job, thread })
     }
 
     pub(crate) fn run_now(&self) -> Result<(), Error> {
@@ -118,34 +98,7 @@ impl Retention {
     }
 
     pub(crate) fn close(&self) {
-        *self.stop.closing.lock() = true;
-        self.stop.changed.notify_all();
-        if let Some(thread) = self.thread.lock().take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-impl StopSignal {
-    /// Waits for the next tick. Returns true if the thread must stop.
-    fn wait(&self) -> bool {
-        let mut closing = self.closing.lock();
-        if !*closing && !self.is_woken.load(Ordering::Acquire) {
-            self.changed
-                .wait_for(&mut closing, Duration::from_millis(TICK_MS));
-        }
-        *closing
-    }
-
-    fn wake(&self) {
-        // The lock keeps the notification from arriving between the thread's check and its wait.
-        let _closing = self.closing.lock();
-        self.is_woken.store(true, Ordering::Release);
-        self.changed.notify_all();
-    }
-
-    fn is_closing(&self) -> bool {
-        *self.closing.lock()
+        self.thread.close();
     }
 }
 
@@ -154,52 +107,51 @@ struct RetentionWorker {
     store: Store,
     proposer: JobProposer,
     state: Arc<NodeState>,
-    stop: Arc<StopSignal>,
+    /// On a cluster member, a purge, a snapshot or a change of leadership wakes it.
+    signal: Signal,
     schedule: RetentionSchedule,
 }
 
 impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
-        self.schedule.erasure.may_be_incomplete |= self.stop.is_woken.swap(false, Ordering::AcqRel);
+        self.schedule.erasure.may_be_incomplete |= self.signal.take_wake_up();
         self.schedule.adopt_terms(self.proposer.adopt_terms());
         if !self.schedule.terms.is_empty() {
             for command in self.schedule.due(&self.state, &self.store, now_ms)? {
-                if self.stop.is_closing() {
+                if self.signal.is_stopped() {
                     return Ok(());
                 }
-                self.propose(&command)?;
+                propose_until_done(&self.proposer, &self.signal, &command)?;
             }
         }
-        if self.stop.is_closing() {
+        if self.signal.is_stopped() {
             return Ok(());
         }
-        let mut erasure = std::mem::take(&mut self.schedule.erasure);
-        let (purged_until, propose) = (self.schedule.purges_known_until, |command: &Command| {
-            self.propose(command)
-        });
-        let erased = if self.schedule.is_member {
+        let (erasure, purged_until) =
+            (&mut self.schedule.erasure, self.schedule.purges_known_until);
+        let propose = |command: &Command| propose_until_done(&self.proposer, &self.signal, command);
+        if self.schedule.is_member {
             erasure.run_as_member(&self.store, purged_until, propose)
         } else {
             erasure.run(&self.store, purged_until, propose)
-        };
-        self.schedule.erasure = erasure;
-        erased
-    }
-
-    /// Proposes a command repeatedly until it has nothing left to remove. Other writes can commit in between. Returns false if
-    /// a part of the command is left to the leader of another group.
-    fn propose(&self, command: &Command) -> Result<bool, Error> {
-        let parts = command.clone().into_parts(self.proposer.layout());
-        for (group, part) in parts
-            .iter()
-            .filter(|(group, _)| self.proposer.leads(*group))
-        {
-            while self.proposer.propose_in(*group, part.clone())? == ApplyResult::Unfinished
-                && !self.stop.is_closing()
-            {}
         }
-        Ok(parts.iter().all(|(group, _)| self.proposer.leads(*group)))
     }
+}
+
+/// Proposes a command repeatedly until it has nothing left to remove. Other writes can commit in between. Returns false if
+/// a part of the command is left to the leader of another group.
+fn propose_until_done(
+    proposer: &JobProposer,
+    signal: &Signal,
+    command: &Command,
+) -> Result<bool, Error> {
+    let parts = command.clone().into_parts(proposer.layout());
+    for (group, part) in parts.iter().filter(|(group, _)| proposer.leads(*group)) {
+        while proposer.propose_in(*group, part.clone())? == ApplyResult::Unfinished
+            && !signal.is_stopped()
+        {}
+    }
+    Ok(parts.iter().all(|(group, _)| proposer.leads(*group)))
 }
 
 /// The retention periods, and the time at which each kind of removal is due.

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_link_core::{DataType, SeqId, ServerError, Value};
@@ -12,7 +11,8 @@ use kalam_model::{
     Change, ChangeKind, ColumnDef, ColumnId, Namespace, Row, RowKey, Scope, TableDef, TableId,
     TableKind, TableNumber, TableOptions, Timestamp,
 };
-use parking_lot::{Condvar, Mutex};
+use kalam_store::worker::{Signal, Worker, Workers};
+use parking_lot::Mutex;
 
 use super::routing::SubscriptionRegistry;
 use crate::catalog::Table;
@@ -115,8 +115,7 @@ pub(crate) struct SystemTablePoller {
     tables: BTreeMap<&'static str, Arc<Table>>,
     read: ReadRows,
     state: Mutex<PollerState>,
-    /// The signal that wakes the thread early, to stop it.
-    stop: Condvar,
+    workers: Workers,
 }
 
 /// The tables that currently have subscribers.
@@ -124,13 +123,14 @@ pub(crate) struct SystemTablePoller {
 struct PollerState {
     tables: BTreeMap<TableNumber, PolledTable>,
     /// The polling thread, which runs only while there is a table to poll.
-    thread: Option<JoinHandle<()>>,
+    thread: Option<Worker>,
     is_closed: bool,
 }
 
 impl SystemTablePoller {
     pub(crate) fn new(
         registry: &Arc<SubscriptionRegistry>,
+        workers: &Workers,
         tables: impl IntoIterator<Item = LiveSystemTable>,
         read: ReadRows,
     ) -> Result<Arc<Self>, NameError> {
@@ -146,7 +146,7 @@ impl SystemTablePoller {
             tables,
             read,
             state: Mutex::default(),
-            stop: Condvar::new(),
+            workers: workers.clone(),
         }))
     }
 
@@ -186,9 +186,11 @@ impl SystemTablePoller {
             return;
         }
         let poller = Arc::clone(self);
-        let started = std::thread::Builder::new()
-            .name("kalam-served".to_owned())
-            .spawn(move || poller.run());
+        let started = self
+            .workers
+            .spawn("served", Signal::default(), move |signal| {
+                poller.run(signal)
+            });
         match started {
             Ok(thread) => state.thread = Some(thread),
             Err(error) => {
@@ -197,11 +199,10 @@ impl SystemTablePoller {
         }
     }
 
-    fn run(&self) {
-        let mut state = self.state.lock();
+    fn run(&self, signal: &Signal) {
         let mut delay = INTERVAL;
-        while !state.is_closed {
-            self.stop.wait_for(&mut state, delay);
+        while signal.sleep(delay) {
+            let mut state = self.state.lock();
             let started = Instant::now();
             let tables = &mut state.tables;
             tables.retain(|number, _| self.registry.has_feeds(*number));
@@ -231,11 +232,8 @@ impl SystemTablePoller {
             state.is_closed = true;
             state.thread.take()
         };
-        self.stop.notify_all();
-        if let Some(thread) = thread
-            && thread.join().is_err()
-        {
-            tracing::error!("the thread that polls system tables panicked");
+        if let Some(thread) = thread {
+            thread.close();
         }
     }
 }

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use kalam_engine::supervise;
 use kalam_link_core::UserId;
+use kalam_store::worker::Workers;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -33,6 +35,7 @@ pub(crate) struct OpenTransactions {
     bytes_max: u64,
     state: Mutex<Registry>,
     timeouts: AtomicU64,
+    workers: Workers,
     /// The task that rolls back expired transactions. It starts with the first transaction.
     expiry_task: OnceLock<AbortOnDropHandle<()>>,
 }
@@ -57,13 +60,14 @@ pub(super) struct Registration {
 }
 
 impl OpenTransactions {
-    pub fn new(limits: &Limits) -> Self {
+    pub fn new(limits: &Limits, workers: &Workers) -> Self {
         Self {
             timeout: Duration::from_millis(limits.transaction_timeout_ms),
             user_bytes_max: limits.transaction_memory_per_user_bytes,
             bytes_max: limits.transaction_memory_bytes,
             state: Mutex::default(),
             timeouts: AtomicU64::new(0),
+            workers: workers.clone(),
             expiry_task: OnceLock::new(),
         }
     }
@@ -84,8 +88,15 @@ impl OpenTransactions {
         user: &UserId,
         slot: &Arc<Slot>,
     ) -> Result<Registration, TransactionError> {
-        let start = || AbortOnDropHandle::new(tokio::spawn(expire_forever(Arc::downgrade(self))));
-        self.expiry_task.get_or_init(start);
+        self.expiry_task.get_or_init(|| {
+            let registry = Arc::downgrade(self);
+            let start = move || expire_forever(Weak::clone(&registry));
+            AbortOnDropHandle::new(tokio::spawn(supervise(
+                &self.workers,
+                "transactions",
+                start,
+            )))
+        });
         let mut state = self.state.lock();
         let (id, deadline) = (state.next_id, Instant::now() + self.timeout);
         state.next_id += 1;

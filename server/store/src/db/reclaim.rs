@@ -14,15 +14,13 @@ mod plan;
 
 use std::cmp::Reverse;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use self::garbage::{DELETED_RANGES, DeletedRanges, KeySpan};
 use self::plan::Candidate;
 use super::Store;
 use crate::error::Error;
+use crate::worker::{Signal, Worker};
 use crate::write_batch::Sync;
 
 /// The pause after a pass, as a multiple of the time spent on planning it, and the limits of that pause.
@@ -40,40 +38,34 @@ const WAITING_RANGES_MAX: usize = 4_096;
 
 /// The handle of the thread. Dropping it stops the thread.
 pub struct Reclaimer {
-    worker: Arc<Worker>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    store: Store,
+    thread: Worker,
 }
 
 impl Reclaimer {
     /// Starts the thread, which first resumes the work of the previous run. Later commits record their range
     /// deletes.
     pub fn start(store: Store) -> io::Result<Self> {
-        let worker = Arc::new(Worker {
-            store,
-            is_closing: AtomicBool::new(false),
-        });
-        let running = Arc::clone(&worker);
-        let thread = thread::Builder::new()
-            .name("kalam-reclaim".to_owned())
-            .spawn(move || running.run())?;
-        worker.store.inner.garbage.attach(thread.thread().clone());
-        Ok(Self {
-            worker,
-            thread: Mutex::new(Some(thread)),
-        })
+        let signal = Signal::default();
+        store.inner.garbage.attach(signal.clone());
+        let job = ReclaimJob {
+            store: store.clone(),
+            signal: signal.clone(),
+        };
+        let thread = store
+            .workers()
+            .spawn("reclaim", signal, move |_| job.run())?;
+        Ok(Self { store, thread })
     }
 
     /// Stops the thread. Blocks, and is idempotent.
     ///
     /// This cancels every running manual compaction of the store, so stop the erasure of purged users first.
     pub fn close(&self) {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(thread) = thread.take() {
-            self.worker.is_closing.store(true, Ordering::Release);
-            thread.thread().unpark();
-            self.worker.store.without_manual_compactions(|| {
-                let _ = thread.join();
-            });
+        if !self.thread.signal().is_stopped() {
+            self.thread.signal().stop();
+            self.store
+                .without_manual_compactions(|| self.thread.close());
         }
     }
 }
@@ -84,10 +76,10 @@ impl Drop for Reclaimer {
     }
 }
 
-/// The state that the thread shares with its handle.
-struct Worker {
+/// The state of the thread.
+struct ReclaimJob {
     store: Store,
-    is_closing: AtomicBool,
+    signal: Signal,
 }
 
 /// The recorded range deletes that no snapshot predates.
@@ -103,28 +95,17 @@ struct Backlog {
     is_blocked: bool,
 }
 
-impl Worker {
+impl ReclaimJob {
     fn run(&self) {
-        let garbage = &self.store.inner.garbage;
-        while !self.is_closing() {
-            if !garbage.take_wake_up() {
-                thread::park();
-                continue;
-            }
+        while self.signal.wait(Duration::MAX) {
+            self.signal.take_wake_up();
             let pause = self.run_pass().unwrap_or_else(|error| {
                 tracing::warn!(%error, "reclaiming disk space failed and will be retried");
-                garbage.wake();
+                self.signal.wake();
                 DELAY_AFTER_FAILURE
             });
-            let until = Instant::now() + pause;
-            while !self.is_closing() && Instant::now() < until {
-                thread::park_timeout(until.saturating_duration_since(Instant::now()));
-            }
+            self.signal.sleep(pause);
         }
-    }
-
-    fn is_closing(&self) -> bool {
-        self.is_closing.load(Ordering::Acquire)
     }
 
     /// Runs the compactions that are worth their cost, and returns the pause before the next pass.
@@ -142,7 +123,7 @@ impl Worker {
 
         for span in &compactions {
             store.compact_span(span)?;
-            if self.is_closing() {
+            if self.signal.is_stopped() {
                 // The compaction may have been cancelled, so the records stay for the next start.
                 return Ok(pause);
             }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{Either, select};
 use kalam_model::{Command, FileRecordChange, GroupLayout, RaftGroup, Scope};
 use kalam_segment::{Storage, block_on};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
+use kalam_store::worker::Signal;
 use kalam_store::{LastSeqs, Snapshot, Store, Sync};
 use tokio::sync::mpsc;
 
@@ -42,7 +42,7 @@ pub(super) struct ColdTierHandles {
     terms: Terms,
     urgent: mpsc::Receiver<UrgentRequest>,
     keep_replaced_ms: u64,
-    closing: Arc<AtomicBool>,
+    closing: Signal,
 }
 
 impl ColdTierHandles {
@@ -52,7 +52,7 @@ impl ColdTierHandles {
         state: Arc<NodeState>,
         peers: Option<Arc<Peers>>,
         options: &EngineOptions,
-        closing: Arc<AtomicBool>,
+        closing: Signal,
         urgent: mpsc::Receiver<UrgentRequest>,
     ) -> Result<Self, Error> {
         storage_owner::take_unowned(&store)?;
@@ -72,7 +72,7 @@ impl ColdTierHandles {
     }
 
     pub fn check_open(&self) -> Result<(), Error> {
-        if self.closing.load(Ordering::Acquire) {
+        if self.closing.is_stopped() {
             Err(Error::ShuttingDown)
         } else {
             Ok(())

@@ -112,7 +112,7 @@ impl ColdTierWorker {
         }
     }
 
-    pub fn run(mut self, requests: &Receiver<Request>) {
+    pub fn run(&mut self, requests: &Receiver<Request>) {
         while self.handles.check_open().is_ok() {
             self.follow_leadership();
             self.handles.serve_urgent_requests();
@@ -128,7 +128,7 @@ impl ColdTierWorker {
                 && let Ok(request) = requests.recv_timeout(pause)
             {
                 self.follow_leadership();
-                request(&mut self);
+                request(self);
             }
         }
         self.write_last_manifests();

@@ -13,7 +13,7 @@ use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
-use super::{COMMAND_ENTRIES, Worker, is_interruption, mark_running, record_outcome};
+use super::{COMMAND_ENTRIES, IndexWorker, is_interruption, mark_running, record_outcome};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::{Job, JobStatus};
@@ -49,7 +49,7 @@ impl Build {
     }
 }
 
-impl Worker {
+impl IndexWorker {
     pub(super) fn start_build(&self, table: &Table, def: &IndexDef) -> Result<Build, Error> {
         if self.proposer.layout().is_split() {
             // The build would miss the rows that a user group writes before it knows the index (I15).

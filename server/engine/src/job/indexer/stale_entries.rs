@@ -9,14 +9,14 @@ use kalam_store::index::IndexEntries;
 use kalam_store::system_records::{EmptyKey, SWEEPS, Sweep};
 use serde_json::json;
 
-use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
+use super::{COMMAND_ENTRIES, IndexWorker, mark_running, record_outcome};
 use crate::error::Error;
 use crate::job::{Job, JobKind, table_job_parameters};
 
 /// The number of slices that are swept before the thread checks for an index to build.
 const SLICES_PER_SWEEP: usize = 16;
 
-impl Worker {
+impl IndexWorker {
     /// Sweeps the next few slices. Returns false if there were none.
     pub(super) fn sweep_some(&self) -> Result<bool, Error> {
         let (layout, mut sweeps) = (self.proposer.layout(), Vec::new());

@@ -181,11 +181,14 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
         store: store.clone(),
         proposer: JobProposer::new(Arc::new(proposer)),
         state: Arc::new(node_state()),
-        stop: Arc::default(),
+        signal: Signal::default(),
         schedule: new_schedule(),
     };
     for is_closing in [true, false] {
-        *job.stop.closing.lock() = is_closing;
+        job.signal = Signal::default();
+        if is_closing {
+            job.signal.stop();
+        }
         job.schedule = new_schedule();
         job.run(NOW_MS + SLOW_FIRST_MS).unwrap();
         let stored = system_records::USERS

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::thread::JoinHandle;
 
+use kalam_store::worker::{Signal, Worker, Workers};
 use parking_lot::Mutex;
 
 use super::{CommitChanges, SubscriptionRegistry};
@@ -31,21 +31,29 @@ pub(crate) enum Routing {
 pub(crate) struct Router {
     registry: Arc<SubscriptionRegistry>,
     sender: Mutex<Option<SyncSender<CommitChanges>>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    thread: Worker,
 }
 
 impl Router {
-    pub(crate) fn start(registry: &Arc<SubscriptionRegistry>) -> Result<Self, Error> {
+    pub(crate) fn start(
+        registry: &Arc<SubscriptionRegistry>,
+        workers: &Workers,
+    ) -> Result<Self, Error> {
         let (sender, receiver) = sync_channel(COMMITS_MAX);
         let thread_registry = Arc::clone(registry);
-        let thread = std::thread::Builder::new()
-            .name("kalam-router".to_owned())
-            .spawn(move || run(&thread_registry, &receiver))
+        let thread = workers
+            .spawn("router", Signal::default(), move |signal| {
+                // Only a restart wakes this signal.
+                if signal.take_wake_up() {
+                    abandon_commit(&thread_registry);
+                }
+                run(&thread_registry, &receiver);
+            })
             .map_err(Error::Thread)?;
         Ok(Self {
             registry: Arc::clone(registry),
             sender: Mutex::new(Some(sender)),
-            thread: Mutex::new(Some(thread)),
+            thread,
         })
     }
 
@@ -111,12 +119,18 @@ impl Router {
     /// Routes the queued commits and stops the thread.
     pub(crate) fn close(&self) {
         self.sender.lock().take();
-        if let Some(thread) = self.thread.lock().take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the router thread panicked");
-        }
+        self.thread.close();
     }
+}
+
+/// Gives up the commit whose routing has panicked. Any subscriber may have missed it, so all resume from storage (I6).
+fn abandon_commit(registry: &SubscriptionRegistry) {
+    registry.visit_connections(|_, connected| {
+        connected
+            .queue
+            .ask_to_reconnect("the server failed to deliver a change");
+    });
+    registry.unrouted_commits.fetch_sub(1, Ordering::Release);
 }
 
 fn run(registry: &SubscriptionRegistry, receiver: &Receiver<CommitChanges>) {

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread::Thread;
 
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{DBRawIteratorWithThreadMode, PerfContext, PerfMetric};
@@ -14,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::db::{Database, Family};
 use crate::hot_tier::Direction;
 use crate::system_records::Space;
+use crate::worker::Signal;
 
 /// The range deletes whose space has not been reclaimed, by RocksDB sequence number. They belong to the node.
 pub(crate) const DELETED_RANGES: Space<u64, DeletedRanges> = Space::new(96, "deleted ranges");
@@ -83,21 +83,20 @@ pub(crate) struct DeletedRanges {
 #[derive(Default)]
 pub(crate) struct Garbage {
     state: Mutex<GarbageState>,
-    has_wake_up: AtomicBool,
     skipped_markers: AtomicU64,
 }
 
 /// The part of [`Garbage`] that needs a lock.
 #[derive(Default)]
 struct GarbageState {
-    thread: Option<Thread>,
+    thread: Option<Signal>,
     /// For each start of a scan: the latest span with markers, and the number of markers that such scans have skipped.
     skipped: BTreeMap<(Family, Vec<u8>), (KeySpan, u64)>,
     markers_since_wake_up: u64,
 }
 
 impl Garbage {
-    pub fn attach(&self, thread: Thread) {
+    pub fn attach(&self, thread: Signal) {
         self.state().thread = Some(thread);
         self.wake();
     }
@@ -107,14 +106,9 @@ impl Garbage {
     }
 
     pub fn wake(&self) {
-        self.has_wake_up.store(true, Ordering::Release);
         if let Some(thread) = &self.state().thread {
-            thread.unpark();
+            thread.wake();
         }
-    }
-
-    pub fn take_wake_up(&self) -> bool {
-        self.has_wake_up.swap(false, Ordering::AcqRel)
     }
 
     /// Returns the number of markers that scans have skipped since startup.
