@@ -50,6 +50,7 @@ pub(crate) fn copy_files(
     let checkpoint = checkpoint(engine)?;
     info.created_at = Timestamp::now();
     info.last_seq = LastSeqs::read(&checkpoint.snapshot)?.highest();
+    info.rocksdb_sequence = Some(checkpoint.sequence);
 
     let sources = list_sources(&checkpoint, data)?;
     transfer.report_progress(sources.iter().map(|source| source.bytes).sum());
@@ -62,6 +63,8 @@ pub(crate) fn copy_files(
         transfer,
     };
     let files = in_parallel(&sources, |source| upload.copy(source))?;
+    // Verifying after the copy also finds a corruption that occurs during the backup.
+    checkpoint.verify()?;
     let parts = files.iter().flat_map(|file| &file.parts);
     let new_parts = Vec::from_iter(parts.filter(|part| part.file.starts_with(&info.id)));
     repository.sync_parts(&new_parts, new_directories)?;

@@ -43,6 +43,8 @@ pub struct BackupInfo {
     pub created_at: Timestamp,
     pub finished_at: Timestamp,
     pub last_seq: SeqId,
+    /// RocksDB's sequence number of the last commit. `None` if the backup was created without verifying RocksDB's files.
+    pub(crate) rocksdb_sequence: Option<u64>,
     pub files: u64,
     pub bytes: u64,
     /// The number of files that were copied completely or in part. Earlier backups already had the others.

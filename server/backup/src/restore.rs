@@ -8,7 +8,7 @@ use std::path::Path;
 use kalam_model::{Scope, UserId};
 use kalam_segment::{FileOptions, file_names};
 use kalam_store::restored_database::{self, Detached};
-use kalam_store::{Store, StoreOptions, Sync, raft_groups, replicated_keys};
+use kalam_store::{LastSeqs, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
@@ -143,7 +143,7 @@ struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Writes RocksDB's files, and opens them.
+    /// Writes RocksDB's files, and opens them once they are known to hold every commit of the backup.
     fn database(&self) -> Result<Store, Error> {
         let directory = self.target.join(DATABASE_DIR);
         private_files::create_directory(&directory)?;
@@ -153,8 +153,16 @@ impl Download<'_> {
             block_cache_bytes: CACHE_BYTES,
             ..StoreOptions::default()
         };
-        let store = Store::open_checkpoint_copy(&directory, &options)?;
+        let info = &self.manifest.info;
+        let store =
+            Store::open_checkpoint_copy(&directory, info.rocksdb_sequence.unwrap_or(0), &options)?;
         self.groups(&store)?;
+        if LastSeqs::read(&store.snapshot())?.highest() < info.last_seq {
+            return Err(Error::Damaged {
+                file: self.repository.describe_manifest(&info.id),
+                problem: "lists a database that lacks the last changes",
+            });
+        }
         Ok(store)
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::Error;
+use kalam_store::record_checksums;
+
+use crate::error::{Error, at};
 use crate::manifest::{BackupInfo, Manifest, Part};
 use crate::repository::Repository;
 use crate::transfer::in_parallel;
@@ -65,7 +67,15 @@ fn verify_parts(
         repository.read_part(part).err().map(problem_of).transpose()
     })?;
     checked.extend(unchecked.into_iter().zip(found));
-    let problems = Vec::from_iter(manifest.parts().filter_map(|part| checked[part].clone()));
+    let mut problems = Vec::from_iter(manifest.parts().filter_map(|part| checked[part].clone()));
+    if problems.is_empty() && manifest.info.rocksdb_sequence.is_none() {
+        problems.extend(
+            verify_logs(repository, &manifest)
+                .err()
+                .map(problem_of)
+                .transpose()?,
+        );
+    }
     Ok(if problems.is_empty() {
         Verified::Intact(Box::new(manifest.info))
     } else {
@@ -74,6 +84,28 @@ fn verify_parts(
         repository.require_manifest(&id)?;
         Verified::Damaged { id, problems }
     })
+}
+
+/// Fails if RocksDB's logs were already corrupt when they were copied.
+fn verify_logs(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
+    for file in manifest
+        .files
+        .iter()
+        .filter(|file| record_checksums::is_log(&file.name))
+    {
+        let mut bytes = Vec::new();
+        for part in &file.parts {
+            bytes.extend_from_slice(&repository.read_part(part)?);
+        }
+        let corrupt = record_checksums::find_corrupt(bytes.as_slice());
+        if corrupt.map_err(at(file.name.as_ref()))?.is_some() {
+            return Err(Error::Damaged {
+                file: format!("{} of backup {}", file.name, manifest.info.id),
+                problem: "was corrupt when it was copied",
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Describes the damage that an error reports, and returns any other error.

@@ -5,6 +5,7 @@ mod disk_space;
 mod erasure;
 pub(crate) mod reclaim;
 mod rocksdb_options;
+mod verify_files;
 mod visibility;
 
 use std::io;
@@ -308,7 +309,7 @@ impl Store {
     fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
         let synced = SyncMarker::read(dir).map_err(|source| directory_error(dir, source))?;
         let log = inspect_wal::inspect(dir).map_err(|source| directory_error(dir, source))?;
-        if log.damage.is_none() && log.last_sequence >= synced {
+        if log.damage.is_none() && !log.has_invalid_record && log.last_sequence >= synced {
             return Ok(());
         }
         // Commits that are missing from the log may already be in SST files.
@@ -614,6 +615,7 @@ const FIRST_MANIFEST: &[u8] = b"MANIFEST-000001\n";
 fn check_files(dir: &Path) -> Result<(), Error> {
     let to_error = |source| directory_error(dir, source);
     std::fs::create_dir_all(dir).map_err(to_error)?;
+    verify_files::check_manifest(dir)?;
     let (mut has_logs, mut has_tables) = (false, false);
     for entry in std::fs::read_dir(dir).map_err(to_error)? {
         let path = entry.map_err(to_error)?.path();

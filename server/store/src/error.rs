@@ -76,6 +76,10 @@ pub enum Error {
     Compaction { message: String },
     #[error("cannot create a checkpoint: {message}")]
     Checkpoint { message: String },
+    #[error("the database file {name} is corrupt at byte {offset}")]
+    CorruptFile { name: String, offset: u64 },
+    #[error("the database files are corrupt: {message}")]
+    CorruptFiles { message: String },
     #[error("cannot read rows from another node: {0}")]
     Remote(String),
     #[error("reading from storage failed")]
@@ -136,6 +140,8 @@ impl Error {
             Self::Memberships(error) => error.code,
             Self::DiskFull(_) | Self::NoRoom { .. } => ErrorCode::DiskFull,
             Self::CorruptLog { .. }
+            | Self::CorruptFile { .. }
+            | Self::CorruptFiles { .. }
             | Self::MissingLog { .. }
             | Self::ShortLog { .. }
             | Self::Incomplete { .. }

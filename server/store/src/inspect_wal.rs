@@ -9,6 +9,8 @@
 //! sequence number and the count of numbers it uses, so a missing commit can be detected. In a synced commit, a marker
 //! follows these two fields.
 
+pub mod record_checksums;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -31,6 +33,8 @@ pub(crate) struct LogInspection {
     pub damage: Option<LogCorruption>,
     /// The last sequence number of the last complete commit, or 0 if there is none.
     pub last_sequence: u64,
+    /// Whether any record is invalid. A replay may then stop before `last_sequence`.
+    pub has_invalid_record: bool,
 }
 
 /// The location of an invalid record that is followed by valid commits.
@@ -91,6 +95,7 @@ pub(crate) fn inspect(dir: &Path) -> io::Result<LogInspection> {
     Ok(LogInspection {
         damage,
         last_sequence,
+        has_invalid_record: reader.has_invalid_record,
     })
 }
 
@@ -109,6 +114,7 @@ struct LogReader {
     next: Option<u64>,
     /// The first invalid record since the last complete commit. It may turn out to be the end of the log.
     broken: Option<RecordPosition>,
+    has_invalid_record: bool,
     /// A commit whose last record is still to come, with the part of its header read so far.
     open: Option<(RecordPosition, Vec<u8>)>,
     /// The first invalid record that is followed by commits.
@@ -156,6 +162,7 @@ impl LogReader {
             at += length;
             let Some(record) = record else {
                 self.broken.get_or_insert(position);
+                self.has_invalid_record = true;
                 self.open = None;
                 continue;
             };
@@ -238,11 +245,16 @@ fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
     if length == 0 && *kind == 0 {
         return (bytes.len(), None);
     }
-    let checksum = u32::from_le_bytes([*c0, *c1, *c2, *c3]);
-    let is_valid = crc32c::crc32c(checked) == checksum.wrapping_sub(MASK).rotate_left(15);
+    let is_valid = crc32c::crc32c(checked) == unmask([*c0, *c1, *c2, *c3]);
     let kind = *kind;
     let record = is_valid.then_some(Record { kind, payload });
     (HEADER_BYTES + length, record)
+}
+
+fn unmask(checksum: [u8; 4]) -> u32 {
+    u32::from_le_bytes(checksum)
+        .wrapping_sub(MASK)
+        .rotate_left(15)
 }
 
 #[cfg(test)]

@@ -55,6 +55,7 @@ pub use db::{
 };
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
+pub use inspect_wal::record_checksums;
 pub use key_encoding::Slice;
 pub use outbox::Outbox;
 pub use raft_groups::LastSeqs;

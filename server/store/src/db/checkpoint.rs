@@ -5,6 +5,8 @@
 //! replaces the files of the previous backup, or copies the write-ahead log.
 
 use std::ffi::{CStr, c_char};
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -13,8 +15,9 @@ use std::{fs, io};
 use librocksdb_sys as ffi;
 use rocksdb::AsRawPtr as _;
 
+use super::reclaim::garbage::DELETED_RANGES;
 use super::rocksdb_options::database_options;
-use super::{Family, Store, StoreOptions, directory_error};
+use super::{Family, Store, StoreOptions, directory_error, verify_files};
 use crate::error::Error;
 use crate::raft_groups;
 use crate::raft_records::RaftKey;
@@ -28,6 +31,8 @@ pub struct Checkpoint {
     /// The state that the files contain. While it is open, the erasure of purged users waits.
     pub snapshot: Snapshot,
     pub files: Vec<CheckpointFile>,
+    /// RocksDB's sequence number of the last commit.
+    pub sequence: u64,
     store: Store,
     directory: PathBuf,
 }
@@ -59,6 +64,7 @@ impl Store {
         let mut checkpoint = Checkpoint {
             snapshot: self.latest_snapshot(),
             files: Vec::new(),
+            sequence: 0,
             store: self.clone(),
             directory: directory.join(DIRECTORY),
         };
@@ -75,8 +81,14 @@ impl Store {
         self.inner.has_checkpoint.load(Ordering::Acquire)
     }
 
-    /// Opens a copy of the files of a checkpoint. Unlike a database that has run, the copy may have no log.
-    pub fn open_checkpoint_copy(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
+    /// Verifies and opens a copy of the files of a checkpoint with this `sequence`. Unlike a database that has run, the
+    /// copy may have no log.
+    pub fn open_checkpoint_copy(
+        dir: &Path,
+        sequence: u64,
+        options: &StoreOptions,
+    ) -> Result<Self, Error> {
+        verify_files::verify(dir, sequence)?;
         Self::open_in(dir, options, &database_options(options))
     }
 
@@ -123,12 +135,30 @@ impl Checkpoint {
         self.directory.join(&file.name)
     }
 
+    /// Fails if a file is corrupt. Reads all files, and blocks.
+    ///
+    /// The contents of the write-ahead log and the MANIFEST are still in memory. After a failure, the database replaces
+    /// both, so that neither the next checkpoint nor the next start depends on them.
+    pub fn verify(&self) -> Result<(), Error> {
+        let verified = verify_files::verify(&self.directory, self.sequence);
+        if let Err(Error::CorruptFile { .. } | Error::CorruptFiles { .. }) = verified {
+            let mut batch = self.store.batch();
+            // No commit has the sequence number 0, so this changes nothing.
+            DELETED_RANGES.delete(&mut batch, &0);
+            if let Err(error) = self.store.commit_and_replace_logs(batch) {
+                tracing::error!(%error, "cannot replace the logs of a corrupt database");
+            }
+        }
+        verified
+    }
+
     /// Lists and links the files of the database in `source`. RocksDB must not delete files meanwhile.
     fn fill(&mut self, source: &Path, earlier: &Snapshot) -> Result<(), Error> {
         {
             let gate = &self.store.inner.commit_gate;
             let _paused = gate.write().unwrap_or_else(PoisonError::into_inner);
             self.files = self.store.live_files()?;
+            self.sequence = self.store.sequence();
             self.snapshot = self.store.latest_snapshot().with_pins_of(earlier);
         }
         let has_raft = self.store.families().any(|family| family == Family::Raft);
@@ -155,6 +185,12 @@ impl Checkpoint {
             let (original, link) = (source.join(&file.name), self.path_of(file));
             if !file.contents.is_empty() {
                 fs::write(link, &file.contents)?;
+            } else if file.name.starts_with("MANIFEST-") {
+                // Later records name SST files that the checkpoint lacks.
+                io::copy(
+                    &mut File::open(original)?.take(file.bytes),
+                    &mut File::create(link)?,
+                )?;
             } else if fs::hard_link(&original, &link).is_err() {
                 // Some network file systems have no hard links.
                 fs::copy(original, link)?;

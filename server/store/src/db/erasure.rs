@@ -11,7 +11,7 @@ use super::{Family, MANIFEST_BYTES_MAX, Store};
 use crate::error::Error;
 use crate::key_encoding;
 use crate::system_records::{COUNTERS, ERASURE_COUNTER};
-use crate::write_batch::Sync;
+use crate::write_batch::{Batch, Sync};
 
 /// RocksDB's default of `max_manifest_space_amp_pct`.
 const MANIFEST_GROWTH_PERCENT: usize = 500;
@@ -29,10 +29,15 @@ impl Store {
         self.check_backlog()?;
         self.run_compactions(|| self.rewrite_files(slots))?;
 
-        // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
-        self.limit_manifest(1, 0)?;
         let mut batch = self.batch();
         COUNTERS.put(&mut batch, ERASURE_COUNTER, &purged_until.unix_ms());
+        self.commit_and_replace_logs(batch)
+    }
+
+    /// Commits a batch that is not empty, and replaces the write-ahead log and the MANIFEST with new files.
+    pub(super) fn commit_and_replace_logs(&self, batch: Batch) -> Result<(), Error> {
+        // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
+        self.limit_manifest(1, 0)?;
         let flushed = batch.commit(Sync::Yes).and_then(|()| self.flush());
         self.limit_manifest(MANIFEST_BYTES_MAX, MANIFEST_GROWTH_PERCENT)?;
         flushed

@@ -1,0 +1,92 @@
+//! Verifies RocksDB's files. RocksDB checks a block only when it reads the block, and opens a database with a corrupt log
+//! in the state before the corruption.
+
+use std::ffi::{CStr, c_char};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use rocksdb::{AsRawPtr as _, ErrorKind};
+
+use super::{Store, StoreOptions, directory_error};
+use crate::error::Error;
+use crate::inspect_wal::record_checksums::{CorruptRecord, find_corrupt, is_log};
+
+/// The limits of the database that is opened for a verification, next to the server's own.
+const CACHE_BYTES: usize = 8 << 20;
+const OPEN_FILES_MAX: i32 = 32;
+
+/// Fails unless every checksum of the checkpoint in `dir` matches, and its commits reach the RocksDB sequence number
+/// `sequence`. Reads all files, and changes none.
+pub(super) fn verify(dir: &Path, sequence: u64) -> Result<(), Error> {
+    let to_error = |source| directory_error(dir, source);
+    for entry in fs::read_dir(dir).map_err(to_error)? {
+        let name = entry
+            .map_err(to_error)?
+            .file_name()
+            .to_string_lossy()
+            .into_owned();
+        if is_log(&name)
+            && let Some(CorruptRecord { offset, .. }) = scan(dir, &name).map_err(to_error)?
+        {
+            return Err(Error::CorruptFile { name, offset });
+        }
+    }
+    let options = StoreOptions {
+        block_cache_bytes: CACHE_BYTES,
+        row_cache_bytes: CACHE_BYTES,
+        open_files_max: OPEN_FILES_MAX,
+        ..StoreOptions::default()
+    };
+    match Store::open_read_only(dir, &options) {
+        Ok(store) if store.sequence() >= sequence => verify_sst_files(&store),
+        Ok(_) | Err(Error::MissingLog { .. }) => Err(Error::CorruptFiles {
+            message: "the write-ahead log lacks acknowledged writes".to_owned(),
+        }),
+        Err(Error::Open { source, .. }) if source.kind() != ErrorKind::IOError => {
+            Err(Error::CorruptFiles {
+                message: source.into_string(),
+            })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails if RocksDB would ignore the end of the current MANIFEST. It would then delete the newest SST files as unused.
+/// RocksDB detects the other kinds of corruption itself.
+pub(super) fn check_manifest(dir: &Path) -> Result<(), Error> {
+    // Opening the database reports a file that cannot be read.
+    let current = fs::read_to_string(dir.join("CURRENT")).unwrap_or_default();
+    let name = current.trim_end().to_owned();
+    match scan(dir, &name) {
+        Ok(Some(CorruptRecord {
+            offset,
+            has_wrong_length: true,
+        })) => Err(Error::CorruptFile { name, offset }),
+        _ => Ok(()),
+    }
+}
+
+fn scan(dir: &Path, name: &str) -> io::Result<Option<CorruptRecord>> {
+    find_corrupt(File::open(dir.join(name))?)
+}
+
+/// Calls `VerifyChecksum`, which the `rocksdb` crate does not wrap.
+fn verify_sst_files(store: &Store) -> Result<(), Error> {
+    let mut error: *mut c_char = std::ptr::null_mut();
+    // SAFETY: the database is open. RocksDB allocates the error message, which is copied and then freed once.
+    let message = unsafe {
+        librocksdb_sys::rocksdb_verify_checksum(store.inner.database.as_raw_ptr(), &raw mut error);
+        if error.is_null() {
+            return Ok(());
+        }
+        let message = CStr::from_ptr(error).to_string_lossy().into_owned();
+        librocksdb_sys::rocksdb_free(error.cast());
+        message
+    };
+    Err(if message.starts_with("IO error") {
+        directory_error(store.inner.database.path(), io::Error::other(message))
+    } else {
+        Error::CorruptFiles { message }
+    })
+}
