@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use kalam_model::{StorageDef, StorageKind, TableOptions, Timestamp};
-use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -77,7 +76,7 @@ impl StorageRegistry {
                 before_change: options.before_change,
             }),
             None => Backend::Bucket(Bucket::new(
-                Arc::new(InMemory::new()),
+                bucket_client::BucketClient::in_memory(),
                 StorageKind::Filesystem,
                 String::new(),
                 None,
@@ -227,7 +226,7 @@ impl StorageRegistry {
             .runtime
             .clone()
             .ok_or_else(|| Error::definition("this server cannot access buckets"))?;
-        let store = bucket_client::build(def, credentials.as_ref()).map_err(|_| {
+        let client = bucket_client::build(def, credentials.as_ref()).map_err(|_| {
             Error::definition(
                 "cannot create a client from these CREDENTIALS; check that the key is complete",
             )
@@ -237,7 +236,7 @@ impl StorageRegistry {
             Duration::from_millis(options.bucket_timeout_ms),
         );
         Ok(Backend::Bucket(Bucket::new(
-            store,
+            client,
             def.kind,
             prefix,
             Some(runtime),

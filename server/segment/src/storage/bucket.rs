@@ -12,8 +12,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kalam_model::StorageKind;
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt as _, UpdateVersion};
+use object_store::{
+    Error as StoreError, ListResult, ObjectStore, ObjectStoreExt as _, UpdateVersion,
+};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -22,13 +25,17 @@ use self::circuit_breaker::{CircuitBreaker, is_outage, with_causes};
 use self::conditional_put::EtagForm;
 pub(super) use self::multipart::MultipartFile;
 use super::VersionedFile;
+use super::bucket_client::BucketClient;
 
 /// A request's timeout is extended by the time that its bytes take at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
+/// The number of pages after which a listing is treated as endless. A page usually has 1,000 files.
+const PAGES_MAX: u32 = 20_000;
+
 /// An object store bucket, or an in-memory store in tests.
 pub(crate) struct Bucket {
-    store: Arc<dyn ObjectStore>,
+    client: BucketClient,
     kind: StorageKind,
     etag_form: Mutex<EtagForm>,
     prefix: String,
@@ -61,7 +68,7 @@ impl From<StoreError> for Failure {
 
 impl Bucket {
     pub fn new(
-        store: Arc<dyn ObjectStore>,
+        client: BucketClient,
         kind: StorageKind,
         prefix: String,
         runtime: Option<Handle>,
@@ -69,7 +76,7 @@ impl Bucket {
         closing: watch::Receiver<Option<Instant>>,
     ) -> Self {
         Self {
-            store,
+            client,
             kind,
             etag_form: Mutex::new(EtagForm::AsReturned),
             prefix,
@@ -116,14 +123,34 @@ impl Bucket {
         self.call(&self.writes, 0, request).await
     }
 
+    /// Lists the files in a directory. Each page has its own timeout.
     pub async fn list(&self, directory: &str) -> io::Result<Vec<String>> {
         let (store, directory) = self.locate(directory)?;
-        let request = async move { store.list_with_delimiter(Some(&directory)).await };
-        let objects = self.call(&self.writes, 0, request).await?.objects;
-        Ok(objects
-            .iter()
-            .filter_map(|object| object.location.filename().map(str::to_owned))
-            .collect())
+        let Some(pages) = &self.client.pages else {
+            let listed = store.list_with_delimiter(Some(&directory)).await;
+            return Ok(file_names(&listed.map_err(io::Error::other)?));
+        };
+        let prefix = (directory != Path::default()).then(|| format!("{directory}/"));
+        let (mut names, mut page_token) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let options = PaginatedListOptions {
+                delimiter: Some("/".into()),
+                page_token,
+                ..PaginatedListOptions::default()
+            };
+            let (pages, prefix) = (Arc::clone(pages), prefix.clone());
+            let request = async move { pages.list_paginated(prefix.as_deref(), options).await };
+            let page = self.call(&self.writes, 0, request).await?;
+            names.extend(file_names(&page.result));
+            // Azure ends a listing with an empty token.
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(names);
+            }
+        }
+        Err(io::Error::other(format!(
+            "the listing has more than {PAGES_MAX} pages"
+        )))
     }
 
     pub async fn get_range(&self, path: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
@@ -146,20 +173,18 @@ impl Bucket {
 
     pub async fn get_versioned(&self, path: &str) -> io::Result<Option<VersionedFile>> {
         let (store, path) = self.locate(path)?;
-        let request = async move {
-            let Some(found) = unless_missing(store.get(&path).await)? else {
-                return Ok(None);
-            };
-            let version = UpdateVersion {
-                e_tag: found.meta.e_tag.clone(),
-                version: found.meta.version.clone(),
-            };
-            Ok(Some(VersionedFile {
-                bytes: found.bytes().await?,
-                version,
-            }))
+        let request = async move { unless_missing(store.get(&path).await) };
+        let Some(found) = self.call(&self.writes, 0, request).await? else {
+            return Ok(None);
         };
-        self.call(&self.writes, 0, request).await
+        let version = UpdateVersion {
+            e_tag: found.meta.e_tag.clone(),
+            version: found.meta.version.clone(),
+        };
+        let bytes = self
+            .call(&self.writes, found.meta.size, found.bytes())
+            .await?;
+        Ok(Some(VersionedFile { bytes, version }))
     }
 
     pub fn check_ready(&self) -> io::Result<()> {
@@ -175,7 +200,7 @@ impl Bucket {
     /// time.
     fn locate(&self, path: &str) -> io::Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}/{path}", self.prefix)).map_err(io::Error::other)?;
-        Ok((Arc::clone(&self.store), path))
+        Ok((Arc::clone(&self.client.store), path))
     }
 
     async fn call<T: Send + 'static>(
@@ -210,6 +235,14 @@ impl Bucket {
         response
             .map_err(|(Failure::Outage(cause) | Failure::Request(cause))| io::Error::other(cause))
     }
+}
+
+fn file_names(listed: &ListResult) -> Vec<String> {
+    let names = listed
+        .objects
+        .iter()
+        .filter_map(|object| object.location.filename());
+    names.map(str::to_owned).collect()
 }
 
 async fn closed(mut closing: watch::Receiver<Option<Instant>>) {

@@ -4,44 +4,78 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use kalam_model::{StorageDef, StorageKind};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
-use object_store::client::{HttpClient, HttpConnector};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
+use object_store::memory::InMemory;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use crate::address_guard;
 use crate::credentials::Credentials;
 
-/// A failed request is retried for this long, plus at most one backoff. That outlasts throttling and still leaves time
-/// for the statement.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The pauses between the attempts add up to about 3.5 seconds. That outlasts throttling and still leaves time for the
+/// statement.
+const RETRIES_MAX: usize = 8;
+const BACKOFF: BackoffConfig = BackoffConfig {
+    init_backoff: Duration::from_millis(250),
+    max_backoff: Duration::from_millis(500),
+    base: 4.0,
+};
 
-/// The library requires a count. This one is never reached, since each backoff is at least 100 ms.
-const RETRIES_MAX: usize = 100;
+/// The library counts the attempts themselves towards this time, so a short one would prevent the retry of a slow
+/// request. A retry reuses the request's signature, which is valid for 15 minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The client of one bucket.
+pub(crate) struct BucketClient {
+    pub store: Arc<dyn ObjectStore>,
+    /// The same client, for listing one page at a time. An in-memory store has no pages.
+    pub pages: Option<Arc<dyn PaginatedListStore>>,
+}
+
+impl BucketClient {
+    pub fn in_memory() -> Self {
+        Self {
+            store: Arc::new(InMemory::new()),
+            pages: None,
+        }
+    }
+
+    fn remote(client: impl ObjectStore + PaginatedListStore) -> Self {
+        let client = Arc::new(client);
+        Self {
+            store: client.clone(),
+            pages: Some(client),
+        }
+    }
+}
 
 /// Builds a client without sending a request. Without credentials, the library uses the machine's own cloud role. Such
 /// a storage cannot have a custom endpoint.
 pub(crate) fn build(
     def: &StorageDef,
     credentials: Option<&Credentials>,
-) -> object_store::Result<Arc<dyn ObjectStore>> {
+) -> object_store::Result<BucketClient> {
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRY_TIMEOUT,
-        backoff: BackoffConfig {
-            max_backoff: BACKOFF_MAX,
-            ..BackoffConfig::default()
-        },
+        backoff: BACKOFF,
     };
     Ok(match def.kind {
-        StorageKind::S3 => Arc::new(s3(def, credentials).with_retry(retry).build()?),
-        StorageKind::Azure => Arc::new(azure(def, credentials).with_retry(retry).build()?),
-        StorageKind::Gcs => Arc::new(gcs(def, credentials).with_retry(retry).build()?),
+        StorageKind::S3 => BucketClient::remote(s3(def, credentials).with_retry(retry).build()?),
+        StorageKind::Azure => {
+            BucketClient::remote(azure(def, credentials).with_retry(retry).build()?)
+        }
+        StorageKind::Gcs => BucketClient::remote(gcs(def, credentials).with_retry(retry).build()?),
         StorageKind::Filesystem => unreachable!("a filesystem storage has no client"),
     })
 }
@@ -50,7 +84,7 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
     let mut builder = match credentials {
         Some(Credentials::S3(keys)) => {
             let builder = AmazonS3Builder::new()
-                .with_http_connector(GuardedConnector)
+                .with_http_connector(Retryable(GuardedConnector))
                 .with_access_key_id(&keys.access_key_id)
                 .with_secret_access_key(&keys.secret_access_key);
             match &keys.session_token {
@@ -58,7 +92,9 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
                 None => builder,
             }
         }
-        _ => AmazonS3Builder::from_env(),
+        _ => {
+            AmazonS3Builder::from_env().with_http_connector(Retryable(ReqwestConnector::default()))
+        }
     };
     let is_virtual_hosted = def.config.path_style == Some(false);
     if let Some(endpoint) = &def.config.endpoint {
@@ -80,9 +116,10 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
 fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureBuilder {
     let mut builder = match credentials {
         Some(Credentials::Azure(key)) => MicrosoftAzureBuilder::new()
-            .with_http_connector(GuardedConnector)
+            .with_http_connector(Retryable(GuardedConnector))
             .with_access_key(&key.access_key),
-        _ => MicrosoftAzureBuilder::from_env(),
+        _ => MicrosoftAzureBuilder::from_env()
+            .with_http_connector(Retryable(ReqwestConnector::default())),
     };
     if let Some(endpoint) = &def.config.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
@@ -95,11 +132,12 @@ fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureB
 fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorageBuilder {
     let mut builder = match credentials {
         Some(Credentials::Gcs(account)) => GoogleCloudStorageBuilder::new()
-            .with_http_connector(GuardedConnector)
+            .with_http_connector(Retryable(GuardedConnector))
             .with_service_account_key(
                 serde_json::to_string(account).expect("an account is plain data"),
             ),
-        _ => GoogleCloudStorageBuilder::from_env(),
+        _ => GoogleCloudStorageBuilder::from_env()
+            .with_http_connector(Retryable(ReqwestConnector::default())),
     };
     if let Some(endpoint) = &def.config.endpoint {
         builder = builder.with_base_url(endpoint);
@@ -124,4 +162,44 @@ impl HttpConnector for GuardedConnector {
                 source: error.into(),
             })
     }
+}
+
+/// A connector or client whose broken connections are all retried. The library does not repeat a delete or a conditional
+/// PUT after a connection reset, although it repeats both after a 5xx, whose outcome is equally unknown.
+#[derive(Debug)]
+struct Retryable<T>(T);
+
+impl<C: HttpConnector> HttpConnector for Retryable<C> {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Retryable(self.0.connect(options)?)))
+    }
+}
+
+impl HttpService for Retryable<HttpClient> {
+    fn call<'client, 'future>(
+        &'client self,
+        request: HttpRequest,
+    ) -> BoxFuture<'future, Result<HttpResponse, HttpError>>
+    where
+        'client: 'future,
+        Self: 'future,
+    {
+        Box::pin(async move {
+            let response = send(&self.0, request).await;
+            response.map_err(|error| match error.kind() {
+                HttpErrorKind::Connect | HttpErrorKind::Request => error,
+                _ => HttpError::new(HttpErrorKind::Request, error),
+            })
+        })
+    }
+}
+
+/// Sends a request. The library resumes an interrupted download, but not the response to a query such as a listing, so that
+/// body is read as a part of the attempt.
+async fn send(client: &HttpClient, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    if request.uri().query().is_none() {
+        return client.execute(request).await;
+    }
+    let (head, body) = client.execute(request).await?.into_parts();
+    Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
 }
