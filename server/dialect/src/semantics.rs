@@ -5,11 +5,11 @@
 //! bound. [`checked_arithmetic`] then replaces operators and casts with functions, which [`functions`] and the other
 //! modules implement. The module comments say what DataFusion would do instead.
 
-mod boolean_literals;
 mod canonical_floats;
 pub(crate) mod cast_types;
 pub(crate) mod checked_arithmetic;
 pub(crate) mod functions;
+mod implicit_casts;
 mod interval_comparison;
 mod json_concat;
 mod numeric_casts;

@@ -95,6 +95,26 @@ pub struct TopicSource {
     /// The SQL text of the WHERE clause.
     pub condition: Option<String>,
     pub payload: Payload,
+    #[serde(default, skip_serializing_if = "ExpressionRules::is_original")]
+    pub rules: ExpressionRules,
+}
+
+/// The version of the rules by which an expression is parsed and evaluated. A source keeps the version that it was created
+/// with, because every release must publish the same messages for the same log (I2).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExpressionRules {
+    /// The rules of cluster levels 1 to 8.
+    #[default]
+    Original,
+    /// The rules from cluster level 9 and storage format 14, which are closer to PostgreSQL's.
+    Revised,
+}
+
+impl ExpressionRules {
+    #[must_use]
+    pub const fn is_original(&self) -> bool {
+        matches!(self, Self::Original)
+    }
 }
 
 /// The type of change that a source captures.

@@ -216,7 +216,6 @@ pub fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
         Type::DATE | Type::TIME | Type::TIMESTAMP => {
             Some(time::without_extra_parts(text, pg_type).into())
         }
-        Type::INTERVAL => Some(time::interval_with_units(text).into()),
         _ => Some(text.into()),
     };
     json.ok_or_else(invalid)

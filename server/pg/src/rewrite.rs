@@ -2,11 +2,9 @@
 //!
 //! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
 
-use kalam_sql::ast::Expr;
 use kalam_sql::code_pieces;
 
 use crate::command::is_any;
-use crate::values::bytea;
 
 /// The pieces of a statement other than whitespace and comments, with a position among them.
 #[derive(Clone, Copy)]
@@ -27,7 +25,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `now()`, `::vector`, `'\x00'::bytea` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `FLOAT`, `now()` and `pg_catalog.function()`.
 pub fn postgres_syntax(sql: &str) -> String {
     replace(sql, |cursor| {
         if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
@@ -39,15 +37,8 @@ pub fn postgres_syntax(sql: &str) -> String {
         {
             return Some((2, String::new()));
         }
-        // A string is accepted wherever a vector is, but a cast needs the dimension.
-        if cursor.is(0, &[":"])
-            && cursor.is(1, &[":"])
-            && cursor.is(2, &["vector"])
-            && !cursor.is(3, &["("])
-        {
-            return Some((3, " ".to_owned()));
-        }
-        now(cursor).or_else(|| bytea_literal(cursor))
+
+        now(cursor)
     })
 }
 
@@ -96,28 +87,6 @@ fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
     let call = cursor.code[cursor.at..][..pieces].concat();
     (!is_any(cursor.code[0], &["CREATE", "ALTER"]))
         .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
-}
-
-/// Decodes the escapes of a string that is cast to `bytea`. The executor would take its characters as they are.
-fn bytea_literal(cursor: Cursor<'_>) -> Option<(usize, String)> {
-    let has_prefix = cursor.is(0, &["bytea"]);
-    let type_at = if cursor.is(1, &[":"]) { 3 } else { 2 };
-    let is_cast = (cursor.is(1, &[":"]) || (cursor.is_in_cast && cursor.is(1, &["AS"])))
-        && (cursor.is(type_at, &["bytea"])
-            || (cursor.is(type_at, &["pg_catalog"]) && cursor.is(type_at + 2, &["bytea"])));
-    let literal = cursor
-        .code
-        .get(cursor.at + usize::from(has_prefix))
-        .filter(|piece| (has_prefix || is_cast) && piece.contains('\\'))?;
-    let Expr::Value(value) = kalam_sql::parse_expr(literal).ok()? else {
-        return None;
-    };
-    // The executor reports the invalid digit.
-    let text = bytea::parse(&value.into_string()?).map_or_else(
-        || "?".to_owned(),
-        |bytes| bytea::format(&bytes).split_off(2),
-    );
-    Some((1 + usize::from(has_prefix), format!(" X'{text}'")))
 }
 
 /// Returns whether the word is the type of a cast or of a column definition, and not a name.

@@ -210,10 +210,6 @@ fn rewrites_leave_names_and_strings_alone() {
             "(SELECT CAST(now() AS TIMESTAMPTZ) AS float)",
         ),
         (
-            r"SELECT bytea '\377', CAST(E'\\x01' AS bytea)",
-            "SELECT  X'ff', CAST( X'01' AS bytea)",
-        ),
-        (
             "ALTER TABLE t ADD COLUMN float float(53)",
             "ALTER TABLE t ADD COLUMN float DOUBLE ",
         ),
@@ -223,7 +219,7 @@ fn rewrites_leave_names_and_strings_alone() {
         ),
         (
             r"SELECT pg_catalog.lower('\x00'), '\x00'::bytea",
-            r"SELECT lower('\x00'),  X'00'::bytea",
+            r"SELECT lower('\x00'), '\x00'::bytea",
         ),
     ] {
         assert_eq!(rewrite::postgres_syntax(sql), expected);

@@ -2,9 +2,10 @@
 
 pub(crate) mod array;
 pub(crate) mod binary;
-pub(crate) mod bytea;
 mod numeric;
 pub(crate) mod time;
+
+pub(crate) use kalam_sql::bytea;
 
 use crate::error::{Error, sqlstate};
 

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, Value};
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{ConstraintRule, TableDef};
 use sqlparser::ast::{self, Ident};
 use sqlparser::keywords::ALL_KEYWORDS;
@@ -44,7 +45,7 @@ impl CheckCondition {
     }
 
     pub fn compile(sql: &str, table: &TableDef) -> Result<Self, Error> {
-        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table);
+        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table, ExpressionRules::Revised);
         predicate.map(Self).map_err(explain)
     }
 

@@ -92,9 +92,10 @@ impl TypedNode {
                 }
                 let value = input.eval(rows, context)?;
                 // Topic filters must keep rejecting such a string, because `apply` evaluates them (I2).
-                let completed = context
-                    .statement
-                    .and_then(|_| cast::completed_time(&value, *target));
+                let completed = context.statement.and_then(|_| {
+                    cast::completed_time(&value, *target)
+                        .or_else(|| cast::local_date(&value, *target))
+                });
                 cast::cast(completed.map_or(value, Cow::Owned), *target, *on_failure)?
             }
             Node::AddInterval { input, by } => {

@@ -4,10 +4,11 @@
 //! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
-use crate::coerce::assignment_cast::coerce_written;
+use crate::coerce::assignment_cast::{coerce_literal, coerce_written};
 use crate::coerce::coerce;
 use crate::decimal_arithmetic;
 use crate::error::Error;
@@ -18,6 +19,7 @@ use crate::rounded_params::RoundedParams;
 
 pub(crate) mod bind_parameters;
 mod calls;
+mod casts;
 mod choices;
 pub(crate) mod columns;
 pub(crate) mod compile;
@@ -130,6 +132,8 @@ pub(crate) struct Usage {
     pub whole_row: bool,
     /// Whether an [extended function](crate::extended_functions) is used.
     pub extended: bool,
+    /// Whether the meaning depends on the [`ExpressionRules`].
+    pub revised: bool,
     /// The name of a function whose result may differ between servers.
     pub unportable: Option<&'static str>,
     /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
@@ -138,7 +142,7 @@ pub(crate) struct Usage {
 
 /// Compiles `ast`. On [`Error::NeedsPlanner`], the caller should fall back to DataFusion. Other errors are user errors.
 pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile(ast, scope)
+    compile::compile_with(ast, scope, ExpressionRules::Revised)
 }
 
 impl Expr {
@@ -204,6 +208,9 @@ impl Expr {
         context: &EvalContext<'_>,
         column: &ColumnDef,
     ) -> Result<Value, Error> {
+        if self.exact.is_some() || matches!(self.root.node, Node::Constant(Value::Double(_))) {
+            return self.assign_with(rows, context, column, coerce_literal);
+        }
         self.assign_with(rows, context, column, coerce_written)
     }
 
@@ -286,6 +293,11 @@ impl Expr {
     #[must_use]
     pub const fn is_extended(&self) -> bool {
         self.uses.extended
+    }
+
+    /// Returns whether the original rules reject the expression, or may compute another result.
+    pub(crate) const fn is_revised(&self) -> bool {
+        self.uses.revised
     }
 
     /// Returns whether the expression reads a whole row, as in `to_jsonb(t)`.

@@ -7,6 +7,7 @@
 
 pub mod calendar;
 mod call;
+pub(crate) mod casts;
 mod date_part;
 mod date_time;
 mod datum;
@@ -16,6 +17,7 @@ mod interval;
 mod json;
 mod math;
 pub mod operators;
+mod parse_interval;
 mod parse_time;
 mod regexp;
 mod rounding;
@@ -59,12 +61,14 @@ pub struct Function {
     is_strict: bool,
     is_portable: bool,
     has_kernel: bool,
+    is_revised: bool,
     body: Body,
 }
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 13] = [
+    let tables: [&'static [Function]; 14] = [
+        casts::FUNCTIONS,
         strings::FUNCTIONS,
         format::FUNCTIONS,
         encoding::FUNCTIONS,
@@ -114,6 +118,7 @@ impl Function {
             is_strict: true,
             is_portable: true,
             has_kernel: false,
+            is_revised: false,
             body,
         }
     }
@@ -134,6 +139,11 @@ impl Function {
 
     const fn platform_dependent(mut self) -> Self {
         self.is_portable = false;
+        self
+    }
+
+    const fn revised(mut self) -> Self {
+        self.is_revised = true;
         self
     }
 
@@ -161,6 +171,11 @@ impl Function {
     /// library, and time zone rules depend on the release.
     pub(crate) const fn is_portable(&self) -> bool {
         self.is_portable
+    }
+
+    /// Returns whether only the [revised rules](crate::expression_rules) have the function.
+    pub(crate) const fn is_revised(&self) -> bool {
+        self.is_revised
     }
 
     /// Returns whether the planner runs a kernel over whole columns instead of this function's body. It does so where

@@ -4,6 +4,7 @@
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
 mod array_params;
+pub mod bytea;
 mod check_constraint;
 mod coerce;
 mod column_defaults;
@@ -12,6 +13,7 @@ pub mod decimal_arithmetic;
 pub mod error;
 mod eval;
 mod expr;
+mod expression_rules;
 mod extended_functions;
 mod file_placeholders;
 pub mod functions;
@@ -42,7 +44,7 @@ pub mod walk;
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
 pub use coerce::assignment_cast::coerce_written;
-pub use coerce::time::with_seconds;
+pub use coerce::time::{with_seconds, without_time};
 pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;
 pub use error::{Error, local_time_hint};
@@ -51,6 +53,7 @@ pub use eval::cast::timestamp_in_text;
 pub use eval::scan_budget::ScanBudget;
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
+pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
 pub use extended_functions::{
     calls_text_search, condition_is_extended, policy_is_extended, table_calls_text_search,
     table_is_extended,
@@ -83,5 +86,7 @@ pub use subscribe::projection::Projection;
 pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription, parse_subscription};
 pub use token_reader::fold;
 pub use tokenize::{EXPRESSION_DEPTH_MAX, PARAMETERS_MAX, SET_OPERATIONS_MAX};
-pub use type_names::cast_type;
+pub use type_names::{
+    cast_type, is_unconstrained_decimal, is_unsized_vector, unconstrained_decimal,
+};
 pub use vector_distance::{metric_of_function, metric_of_operator, parse_vector};

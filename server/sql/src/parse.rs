@@ -28,6 +28,7 @@ use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
+use kalam_model::topic::ExpressionRules;
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::keywords::Keyword;
@@ -182,7 +183,12 @@ pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> 
 
 /// Parses an expression, such as a stored default.
 pub fn parse_expr(text: &str) -> Result<Expr, Error> {
-    let dialect = KalamDialect::default();
+    parse_expr_with(text, ExpressionRules::Revised)
+}
+
+/// Like [`parse_expr`], with the operator precedence of `rules`.
+pub(crate) fn parse_expr_with(text: &str, rules: ExpressionRules) -> Result<Expr, Error> {
+    let dialect = KalamDialect::new(rules);
     let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;

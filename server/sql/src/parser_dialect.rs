@@ -1,14 +1,16 @@
 //! KalamDB's sqlparser dialect. It is close to PostgreSQL's, with fewer reserved words.
 
 mod between_symmetric;
+mod precedence;
 
 use std::cell::Cell;
 
+use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, UnaryOperator,
 };
-use sqlparser::dialect::{Dialect, Precedence};
+use sqlparser::dialect::Dialect;
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
@@ -20,15 +22,13 @@ pub const NESTING_MAX: usize = 96;
 /// even dropping a tree of 10,000 levels would overflow a small stack.
 pub(crate) const LEFT_DEEP_MAX: usize = 8;
 
-/// `^` binds more tightly than `*` (precedence 40) and less tightly than unary minus: `-2 ^ 2` is 4, as in PostgreSQL.
-const POWER_PRECEDENCE: u8 = 41;
-
 /// The dialect, with the state of a single parse.
 ///
 /// sqlparser backtracks, which on malformed input can take time exponential in the nesting depth. A step budget bounds
 /// that time.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct KalamDialect {
+    rules: ExpressionRules,
     steps_left: Cell<usize>,
     /// Whether `OPTIONS (` after a table name starts a clause instead of being a table alias.
     options_follow: Cell<bool>,
@@ -36,7 +36,22 @@ pub(crate) struct KalamDialect {
     has_insert_alias: Cell<bool>,
 }
 
+impl Default for KalamDialect {
+    fn default() -> Self {
+        Self::new(ExpressionRules::Revised)
+    }
+}
+
 impl KalamDialect {
+    pub fn new(rules: ExpressionRules) -> Self {
+        Self {
+            rules,
+            steps_left: Cell::default(),
+            options_follow: Cell::default(),
+            has_insert_alias: Cell::default(),
+        }
+    }
+
     /// Resets the step budget for a statement of `tokens` tokens. A normal statement visits each token once or twice.
     pub fn reset_budget(&self, tokens: usize) {
         self.steps_left.set(20_000 + 4 * tokens);
@@ -164,31 +179,8 @@ impl Dialect for KalamDialect {
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
-        if matches!(
-            next,
-            Token::Arrow
-                | Token::LongArrow
-                | Token::HashArrow
-                | Token::HashLongArrow
-                | Token::HashMinus
-        ) {
-            // Same precedence as `||`, which is higher than that of comparisons.
-            return Some(Ok(self.prec_value(Precedence::MulDivModOp)));
-        }
-        if matches!(
-            next,
-            Token::CustomBinaryOperator(_)
-                | Token::AtArrow
-                | Token::ArrowAt
-                | Token::Question
-                | Token::QuestionPipe
-                | Token::QuestionAnd
-        ) {
-            // `<->`, `@>` and `?` bind less tightly than arithmetic and more tightly than comparisons, as in PostgreSQL.
-            return Some(Ok(self.prec_value(Precedence::Pipe)));
-        }
-        if *next == Token::Caret {
-            return Some(Ok(POWER_PRECEDENCE));
+        if let Some(own) = precedence::of_operator(next, self.rules) {
+            return Some(Ok(own));
         }
         // `x NOT NULL` is not an operator: after a DEFAULT expression, it starts the next column clause.
         let is_not_null = is_keyword(next, Keyword::NOT)
@@ -200,14 +192,18 @@ impl Dialect for KalamDialect {
         if let Err(error) = self.step() {
             return Some(Err(error));
         }
-        if parser.consume_token(&Token::Minus) {
-            let operand = parser.parse_subexpr(POWER_PRECEDENCE);
+        if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.rules) {
+            let op = match parser.next_token().token {
+                Token::Minus => UnaryOperator::Minus,
+                _ => UnaryOperator::BitwiseNot,
+            };
+            let operand = parser.parse_subexpr(own);
             return Some(operand.map(|operand| Expr::UnaryOp {
-                op: UnaryOperator::Minus,
+                op,
                 expr: Box::new(operand),
             }));
         }
-        if let Some(root) = parse_root(parser, self.prec_value(Precedence::Pipe)) {
+        if let Some(root) = parse_root(parser, precedence::of_root(self.rules)) {
             return Some(root);
         }
         let Token::Word(word) = &parser.peek_token_ref().token else {
@@ -246,14 +242,18 @@ impl Dialect for KalamDialect {
         if let Some(between) = between_symmetric::parse(parser, left) {
             return Some(between);
         }
+        if let Some(test) = null_test(&parser.peek_token_ref().token) {
+            parser.advance_token();
+            return Some(Ok(test(Box::new(left.clone()))));
+        }
         let (keyword, operator) = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::AND => {
                 (Keyword::AND, BinaryOperator::And)
             }
             Token::Word(word) if word.keyword == Keyword::OR => (Keyword::OR, BinaryOperator::Or),
-            Token::Minus => return parse_minus_before_concat(parser, left),
+
             Token::Sharp => return Some(parse_xor(parser, left, precedence)),
-            _ => return None,
+            _ => return parse_json_key(parser, left),
         };
         if chain_length(left, &operator) < LEFT_DEEP_MAX {
             return None;
@@ -317,22 +317,48 @@ fn parse_root(parser: &mut Parser<'_>, precedence: u8) -> Option<Result<Expr, Pa
     Some(operand.map(|operand| Expr::Function(call(Ident::new(name).into(), vec![operand]))))
 }
 
-/// Parses `json - 'key' || more` as `(json - 'key') || more`, as PostgreSQL does. Otherwise `||` binds more tightly.
-fn parse_minus_before_concat(
-    parser: &mut Parser<'_>,
-    left: &Expr,
-) -> Option<Result<Expr, ParserError>> {
-    let is_key = matches!(
-        parser.peek_nth_token_ref(1).token,
-        Token::SingleQuotedString(_) | Token::Placeholder(_)
-    );
-    if !is_key || parser.peek_nth_token_ref(2).token != Token::StringConcat {
-        return None;
+/// Returns the constructor of the test, if the token is the postfix operator ISNULL or NOTNULL.
+pub(crate) fn null_test(token: &Token) -> Option<fn(Box<Expr>) -> Expr> {
+    match token {
+        Token::Word(word) if word.keyword == Keyword::NOTNULL => Some(Expr::IsNotNull),
+        Token::Word(word)
+            if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("ISNULL") =>
+        {
+            Some(Expr::IsNull)
+        }
+        _ => None,
     }
+}
+
+/// Parses a JSON operator whose key is a single token, whatever the precedence of the next operator. `json -> 'a' - 'b'`
+/// would otherwise subtract strings, and the original rules would concatenate the key in `json - 'a' || more`.
+fn parse_json_key(parser: &mut Parser<'_>, left: &Expr) -> Option<Result<Expr, ParserError>> {
+    use Token::{Number, Placeholder, SingleQuotedString as Text};
+    let op = match [0, 1, 2, 3].map(|position| &parser.peek_nth_token_ref(position).token) {
+        [
+            Token::Minus,
+            Text(_) | Placeholder(_),
+            Token::StringConcat,
+            _,
+        ] => BinaryOperator::Minus,
+        [operator, Text(_), Token::Minus, _]
+        | [
+            operator,
+            Number(..) | Placeholder(_),
+            Token::Minus,
+            Text(_) | Placeholder(_),
+        ] => match operator {
+            Token::Arrow => BinaryOperator::Arrow,
+            Token::HashArrow => BinaryOperator::HashArrow,
+            Token::HashMinus => BinaryOperator::HashMinus,
+            _ => return None,
+        },
+        _ => return None,
+    };
     parser.advance_token();
     Some(parser.parse_value().map(|key| Expr::BinaryOp {
         left: Box::new(left.clone()),
-        op: BinaryOperator::Minus,
+        op,
         right: Box::new(Expr::Value(key)),
     }))
 }

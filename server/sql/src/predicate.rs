@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, UserId, Value};
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{AllowedValues, Restriction, TableDef, Timestamp};
 use serde_json::Value as Json;
 use sqlparser::ast;
@@ -17,8 +18,9 @@ use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
+use crate::expr::compile::compile_with;
 use crate::expr::shared_call::compile_patterns;
-use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
+use crate::expr::{ColumnScope, Comparison, Expr, Node, RowValues, TypedNode, compile};
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
 
@@ -59,16 +61,22 @@ impl Predicate {
         now: Option<Timestamp>,
     ) -> Result<Self, Error> {
         let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
+        Self::bind_compiled(
+            compiled,
+            Binder {
+                params,
+                user,
+                now,
+                ast: filter,
+            },
+        )
+    }
+
+    fn bind_compiled(compiled: Expr, binder: Binder<'_>) -> Result<Self, Error> {
         // Policies and constraints find the columns that they depend on by name.
         if compiled.reads_whole_row() {
             return Err(Error::NeedsPlanner("a whole row".to_owned()));
         }
-        let binder = Binder {
-            params,
-            user,
-            now,
-            ast: filter,
-        };
         let root = binder.filter(compiled.root)?;
         compile_patterns(&root, &ScanBudget::new(ScanBudget::SMALL))?;
         Ok(Self(match column_equality(&root) {
@@ -82,10 +90,15 @@ impl Predicate {
 
     /// Like [`bind`](Self::bind), for a stored filter that applies to all users. It cannot use parameters or
     /// CURRENT_USER().
-    pub(crate) fn bind_stored(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
+    pub(crate) fn bind_stored(
+        filter: &ast::Expr,
+        table: &TableDef,
+        rules: ExpressionRules,
+    ) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
         let mut depends_on_statement = false;
-        compile(filter, &scope)?.root.visit(&mut |node| {
+        let compiled = compile_with(filter, &scope, rules)?;
+        compiled.root.visit(&mut |node| {
             depends_on_statement |= matches!(
                 node,
                 Node::Parameter { .. }
@@ -102,7 +115,15 @@ impl Predicate {
             ));
         }
         let unused = UserId::new("nobody").expect("a plain word is a valid user name");
-        Self::bind(filter, table, None, &[], &unused)
+        Self::bind_compiled(
+            compiled,
+            Binder {
+                params: &[],
+                user: &unused,
+                now: None,
+                ast: filter,
+            },
+        )
     }
 
     /// Returns whether a row matches. NULL counts as false. `row` has the values of all columns, and `seq` is its

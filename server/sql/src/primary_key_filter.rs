@@ -225,7 +225,9 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
         | (D::Uuid, constant @ Value::Uuid(_))
         | (D::Date, constant @ Value::Date(_))
         | (D::Time, constant @ Value::Time(_)) => KeyPart::Equals(constant),
-        (D::Bytes, Value::Text(text)) => KeyPart::Equals(Value::Bytes(text.into_bytes())),
+        (D::Bytes, Value::Text(text)) if !text.contains('\\') => {
+            KeyPart::Equals(Value::Bytes(text.into_bytes()))
+        }
         (D::SmallInt | D::Int | D::BigInt, constant) => {
             match integer(&constant).map(|number| integer_key(number, data_type)) {
                 Some(Some(key)) => KeyPart::Equals(key),

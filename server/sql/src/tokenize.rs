@@ -9,7 +9,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 
 use crate::error::Error;
-use crate::parser_dialect::KalamDialect;
+use crate::parser_dialect::{KalamDialect, null_test};
 
 /// The maximum depth of an operand below chained operators, including parentheses and CASE. Long AND and OR chains are
 /// exempt, because they become balanced trees.
@@ -251,6 +251,7 @@ impl ComplexityCheck<'_> {
                 }
             }
             Token::Comma => self.top().end_element(),
+            token if null_test(token).is_some() => self.top().operators += 1,
             Token::Word(word) => self.visit_word(index, word.keyword)?,
             token if is_operator(token) => self.top().operators += 1,
             _ => {}
@@ -394,6 +395,5 @@ fn is_operator_word(keyword: Keyword) -> bool {
             | Keyword::COLLATE
             | Keyword::MEMBER
             | Keyword::MATCH
-            | Keyword::NOTNULL
     )
 }

@@ -1,6 +1,6 @@
 //! Maps SQL type names to column types.
 
-use kalam_link_core::{DataType, Decimal};
+use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast::{CharacterLength, DataType as Written, ExactNumberInfo, TimezoneInfo};
 
 use crate::error::Error;
@@ -87,6 +87,39 @@ pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
 /// Resolves the target type of a cast, ignoring any length limit.
 pub fn cast_type(written: &Written) -> Result<DataType, Error> {
     Ok(column_type(written)?.data_type)
+}
+
+/// Returns whether the type is DECIMAL without a precision.
+#[must_use]
+pub const fn is_unconstrained_decimal(written: &Written) -> bool {
+    matches!(
+        written,
+        Written::Decimal(ExactNumberInfo::None)
+            | Written::Numeric(ExactNumberInfo::None)
+            | Written::Dec(ExactNumberInfo::None)
+    )
+}
+
+/// Returns the result type of a cast to DECIMAL without a precision. The scale grows to keep every digit of a decimal, or
+/// of a `literal`, which may also be a parameter.
+#[must_use]
+pub fn unconstrained_decimal(input: Option<DataType>, literal: Option<&Value>) -> DataType {
+    let scale = match (input, literal) {
+        (Some(DataType::Decimal { scale, .. }), _) => scale,
+        (_, Some(Value::Text(text))) => text.trim().parse().map_or(0, Decimal::scale),
+        (_, Some(Value::Double(number))) => format!("{number:e}").parse().map_or(0, Decimal::scale),
+        _ => 0,
+    };
+    DataType::Decimal {
+        precision: DECIMAL_PRECISION_DEFAULT,
+        scale: scale.max(DECIMAL_SCALE_DEFAULT),
+    }
+}
+
+/// Returns whether the type is pgvector's `vector` without a dimension, which only a cast accepts.
+#[must_use]
+pub fn is_unsized_vector(written: &Written) -> bool {
+    matches!(written, Written::Custom(name, arguments) if arguments.is_empty() && name.to_string().eq_ignore_ascii_case("VECTOR"))
 }
 
 fn decimal(info: ExactNumberInfo) -> Result<DataType, Error> {

@@ -6,6 +6,9 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 use kalam_store::arrow_types;
 
+/// The field name that marks a cast to DECIMAL without a precision. Type resolution chooses its scale.
+pub(super) const UNCONSTRAINED_DECIMAL: &str = "unconstrained decimal";
+
 /// The type planner that uses KalamDB's column types where one exists, and DataFusion's types otherwise.
 #[derive(Debug)]
 pub struct CastTypePlanner;
@@ -13,7 +16,12 @@ pub struct CastTypePlanner;
 impl TypePlanner for CastTypePlanner {
     fn plan_type_field(&self, written: &ast::DataType) -> Result<Option<FieldRef>> {
         if let Ok(own) = kalam_sql::cast_type(written) {
-            return Ok(Some(arrow_types::typed_field("", own, true).into()));
+            let name = if kalam_sql::is_unconstrained_decimal(written) {
+                UNCONSTRAINED_DECIMAL
+            } else {
+                ""
+            };
+            return Ok(Some(arrow_types::typed_field(name, own, true).into()));
         }
         Ok(match written {
             ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => {

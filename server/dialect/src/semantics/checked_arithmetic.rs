@@ -6,7 +6,7 @@
 //! - `||` on strings, so that it fails before memory runs out.
 //!
 //! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
-//! limits on functions, timestamps without seconds, interval comparisons, and the removal of metadata from compared operands.
+//! limits on functions, casts of strings to times, interval comparisons, and the removal of metadata from compared operands.
 
 use std::sync::{Arc, LazyLock};
 
@@ -25,7 +25,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use super::canonical_floats::canonical_call;
-use super::functions::date_time::WithSeconds;
+use super::functions::date_time::ArrowText;
 use super::functions::scalar_function::Kernel as _;
 use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{compare_intervals_by_length, is_interval};
@@ -124,12 +124,16 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             }
             _ => Ok(Transformed::no(Expr::Negative(inner))),
         },
-        Expr::Cast(mut cast) if may_lack_seconds(&cast.expr, cast.field.data_type(), schema) => {
-            *cast.expr = WithSeconds.call(vec![std::mem::take(&mut *cast.expr)]);
+        Expr::Cast(mut cast)
+            if let Some(rewrite) = text_rewrite(&cast.expr, cast.field.data_type(), schema) =>
+        {
+            *cast.expr = rewrite.call(vec![std::mem::take(&mut *cast.expr)]);
             Ok(Transformed::yes(Expr::Cast(cast)))
         }
-        Expr::TryCast(mut cast) if may_lack_seconds(&cast.expr, cast.field.data_type(), schema) => {
-            *cast.expr = WithSeconds.call(vec![std::mem::take(&mut *cast.expr)]);
+        Expr::TryCast(mut cast)
+            if let Some(rewrite) = text_rewrite(&cast.expr, cast.field.data_type(), schema) =>
+        {
+            *cast.expr = rewrite.call(vec![std::mem::take(&mut *cast.expr)]);
             Ok(Transformed::yes(Expr::TryCast(cast)))
         }
         Expr::InList(_) | Expr::Between(_) => rewrite_comparison(expr, schema),
@@ -157,17 +161,14 @@ fn rewrite_comparison(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>
         .transform_data(|expr| Ok(compare_intervals_by_length(expr, schema)))
 }
 
-/// Returns whether a cast may convert a string such as `2024-05-05 10:00` to a date or timestamp, which Arrow cannot do.
-fn may_lack_seconds(input: &Expr, target: &ArrowType, schema: &DFSchema) -> bool {
-    matches!(target, ArrowType::Timestamp(..) | ArrowType::Date32)
-        && match input.as_literal() {
-            Some(literal) => literal
-                .try_as_str()
-                .flatten()
-                .and_then(kalam_sql::with_seconds)
-                .is_some(),
-            None => input.get_type(schema).is_ok_and(|own| own.is_string()),
-        }
+/// Returns the function that the input of a cast must pass through, if it may be a string that Arrow misreads.
+fn text_rewrite(input: &Expr, target: &ArrowType, schema: &DFSchema) -> Option<ArrowText> {
+    let function = ArrowText::for_target(target)?;
+    let is_needed = match input.as_literal() {
+        Some(literal) => function.rewrite(literal.try_as_str()??).is_some(),
+        None => input.get_type(schema).is_ok_and(|own| own.is_string()),
+    };
+    is_needed.then_some(function)
 }
 
 fn is_minus_zero(value: &ScalarValue) -> bool {

@@ -83,12 +83,12 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
         .collect()
 }
 
-/// Returns DataFusion's expression planners, followed by ours for the JSON, boolean, interval, vector and decimal operators.
+/// Returns DataFusion's expression planners, with ours for implicit casts and for the JSON, interval, vector and decimal operators.
 pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
+    planners.insert(0, Arc::new(super::implicit_casts::ImplicitCasts));
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(shared::SharedOperators));
-    planners.push(Arc::new(super::boolean_literals::BooleanLiterals));
     planners.push(Arc::new(vectors::CosineOperator));
     planners.push(Arc::new(decimal_arithmetic::LargeScalePlanner));
     planners

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::catalog::view::ViewTable;
 use datafusion::catalog::{TableFunctionArgs, TableProvider};
-use datafusion::common::{DFSchema, Result, plan_datafusion_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_datafusion_err};
 use datafusion::datasource::provider_as_source;
 use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::simplify::SimplifyContext;
@@ -16,7 +16,7 @@ use datafusion::logical_expr::{Expr, LogicalPlanBuilder, cast, col, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 
 use super::checked_arithmetic::checked_expr;
-use super::functions::date_time::{INTERVAL, time_type};
+use super::functions::date_time::{as_intervals, time_type};
 use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
@@ -64,7 +64,8 @@ pub fn table_function(
                 .unnest_column(VALUE)?
         }
         (first, last) => {
-            let series = stream(&[lit(first?), lit(last?), lit(step.cast_to(&INTERVAL)?)])?;
+            let step = ScalarValue::try_from_array(&as_intervals(&step.to_array()?)?, 0)?;
+            let series = stream(&[lit(first?), lit(last?), lit(step)])?;
             let value = cast(col(VALUE), time_type(&start.data_type())).alias(VALUE);
             LogicalPlanBuilder::scan(&name, provider_as_source(series), None)?.project([value])?
         }

@@ -264,6 +264,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     {
         batch.use_format_8()?;
     }
+    if kalam_sql::table_needs_revised_rules(table) {
+        batch.use_format_14()?;
+    }
     if kalam_sql::table_calls_text_search(table) {
         batch.use_format_10()?;
     }

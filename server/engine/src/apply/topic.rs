@@ -62,6 +62,9 @@ impl Applier {
         {
             batch.use_format_10()?;
         }
+        if def.sources.iter().any(|source| !source.rules.is_original()) {
+            batch.use_format_14()?;
+        }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
     }
@@ -136,10 +139,15 @@ impl Applier {
 fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), ApplyError> {
     let sources = def.sources.iter();
     let of_table = sources.filter(|source| source.table == table.number);
-    for condition in of_table.filter_map(|source| source.condition.as_deref()) {
-        bind_condition(condition, table).map_err(|error| TopicRejection::UnfitCondition {
-            topic: def.id.to_string(),
-            reason: error.to_string(),
+    for source in of_table {
+        let Some(condition) = &source.condition else {
+            continue;
+        };
+        bind_condition(condition, table, source.rules).map_err(|error| {
+            TopicRejection::UnfitCondition {
+                topic: def.id.to_string(),
+                reason: error.to_string(),
+            }
         })?;
     }
     Ok(())

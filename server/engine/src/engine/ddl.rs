@@ -117,6 +117,9 @@ impl Engine {
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
+        if kalam_sql::table_needs_revised_rules(table) {
+            self.require_level(9, "this expression in a table definition")?;
+        }
         if kalam_sql::table_calls_text_search(table) {
             self.require_level(5, "text search in a table definition")?;
         }

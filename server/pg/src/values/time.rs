@@ -93,18 +93,3 @@ pub(crate) fn without_extra_parts<'a>(text: &'a str, pg_type: &Type) -> &'a str 
         _ => text[..time_start + time.find(['+', '-', 'Z']).unwrap_or(time.len())].trim_ascii_end(),
     }
 }
-
-/// Writes the `HH:MM:SS` of an interval with units, as the executor requires.
-pub(crate) fn interval_with_units(text: &str) -> String {
-    let expand = |word: &str| {
-        let (sign, clock) = word
-            .strip_prefix('-')
-            .map_or(("", word.trim_start_matches('+')), |clock| ("-", clock));
-        let parts = clock.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
-        String::from_iter(parts.map(|(number, unit)| format!("{sign}{number} {unit} ")))
-    };
-    match text.split_whitespace().find(|word| word.contains(':')) {
-        Some(clock) => text.replacen(clock, expand(clock).trim_end(), 1),
-        None => text.to_owned(),
-    }
-}

@@ -154,6 +154,10 @@ async fn try_to_alter(
                 operation: *operation,
                 condition: condition.clone(),
                 payload: *payload,
+                rules: condition
+                    .as_ref()
+                    .map(|sql| kalam_sql::rules_of_condition(sql, table))
+                    .unwrap_or_default(),
             };
             check_new_source(def, table, &source)?;
             if condition
@@ -167,6 +171,9 @@ async fn try_to_alter(
                 .is_some_and(kalam_sql::calls_text_search)
             {
                 engine.require_level(5, "text search in the condition of a source")?;
+            }
+            if !source.rules.is_original() {
+                engine.require_level(9, "this expression in the condition of a source")?;
             }
             next.sources.push(source);
         }
@@ -204,7 +211,7 @@ fn check_new_source(def: &TopicDef, table: &TableDef, source: &TopicSource) -> R
         return Err(Error::definition(&def.id, reason));
     }
     if let Some(condition) = &source.condition {
-        bind_condition(condition, table)?;
+        bind_condition(condition, table, source.rules)?;
     }
     Ok(())
 }

@@ -92,6 +92,13 @@ pub fn with_seconds(text: &str) -> Option<String> {
     lacks_seconds.then(|| format!("{up_to_minutes}:00{rest}"))
 }
 
+/// Returns the date of a string that also has a time. As in PostgreSQL, a UTC offset does not change the date.
+#[must_use]
+pub fn without_time(text: &str) -> Option<&str> {
+    let (date, time) = text.split_at_checked("2026-01-31".len())?;
+    (!time.is_empty() && parse_date_time(text).is_some()).then_some(date)
+}
+
 /// Parses `+HH:MM`, `+HHMM` or `+HH` into seconds east of UTC.
 pub(crate) fn parse_offset(text: &str) -> Option<i32> {
     let mut scanner = Scanner(text.as_bytes());

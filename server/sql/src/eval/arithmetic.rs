@@ -36,19 +36,10 @@ pub(crate) fn apply(
             integers(operator, integer(left)?, integer(right)?).map(V::BigInt)
         }
         (V::Date(_), _) | (_, V::Date(_)) => dates(operator, left, right),
-        (V::Double(_), _)
-        | (_, V::Double(_))
-        | (V::Float(_), V::Decimal(_))
-        | (V::Decimal(_), V::Float(_)) => Ok(V::Double(normalize_f64(floats(
-            operator,
-            double(left)?,
-            double(right)?,
-        )))),
-        (V::Float(_), _) | (_, V::Float(_)) => Ok(V::Float(normalize_f32(singles(
-            operator,
-            single(left)?,
-            single(right)?,
-        )))),
+        (V::Float(a), V::Float(b)) => Ok(V::Float(normalize_f32(singles(operator, *a, *b)))),
+        (V::Double(_) | V::Float(_), _) | (_, V::Double(_) | V::Float(_)) => Ok(V::Double(
+            normalize_f64(floats(operator, double(left)?, double(right)?)),
+        )),
         (V::Decimal(_), _) | (_, V::Decimal(_)) => {
             let (a, b) = (decimal(left)?, decimal(right)?);
             let result = digits(a, types[0]).result(operator, digits(b, types[1]));
@@ -187,18 +178,6 @@ fn double(value: &Value) -> Result<f64, Error> {
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Decimal(number) => Ok(decimal_arithmetic::to_double(*number)),
         Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f64),
-        other => Err(wrong_type("a number", other)),
-    }
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "DataFusion computes other numbers with FLOAT as FLOAT"
-)]
-fn single(value: &Value) -> Result<f32, Error> {
-    match value {
-        Value::Float(number) => Ok(*number),
-        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f32),
         other => Err(wrong_type("a number", other)),
     }
 }

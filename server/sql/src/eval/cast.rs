@@ -9,7 +9,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use super::wrong_type;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS, TimePrecision, parse_date, parse_date_time,
-    parse_time, with_seconds,
+    parse_time, with_seconds, without_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -61,6 +61,16 @@ pub(crate) fn completed_time(value: &Value, target: DataType) -> Option<Value> {
     match (value, target) {
         (Value::Text(text), DataType::Timestamp | DataType::DateTime) => {
             with_seconds(text).map(Value::Text)
+        }
+        _ => None,
+    }
+}
+
+/// Returns `value` without its time, if it is a string with one and `target` is DATE.
+pub(crate) fn local_date(value: &Value, target: DataType) -> Option<Value> {
+    match (value, target) {
+        (Value::Text(text), DataType::Date) => {
+            without_time(text).map(|date| Value::Text(date.to_owned()))
         }
         _ => None,
     }

@@ -122,10 +122,18 @@ impl Compiler<'_> {
     pub(super) fn shared(
         &mut self,
         function: &'static functions::Function,
-        arguments: Vec<TypedNode>,
+        mut arguments: Vec<TypedNode>,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         self.uses.extended = true;
+        if function.is_revised() && !self.use_revised_rules() {
+            return Err(needs_planner(ast));
+        }
+        for (index, argument) in arguments.iter_mut().enumerate() {
+            if function.parameter(index) == Some(Kind::Interval) {
+                self.restrict_interval_format(argument, ast)?;
+            }
+        }
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
         }

@@ -4,11 +4,22 @@ use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
-use super::operand_types::{Purpose, unify_branches, unify_compared};
+use super::operand_types::{Purpose, UUID, unify_branches, unify_compared};
 use super::result_types::union_type;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::scalar_functions::Function;
+
+impl TypedNode {
+    /// Returns whether the node returns one of several UUIDs.
+    pub(super) fn is_uuid_choice(&self) -> bool {
+        match &self.node {
+            Node::Case { .. } => self.ty == UUID,
+            Node::Call { function, .. } => self.ty == UUID && function.common_type().is_some(),
+            _ => false,
+        }
+    }
+}
 
 impl Compiler<'_> {
     pub(super) fn case(
@@ -62,6 +73,9 @@ impl Compiler<'_> {
         common: fn(DataType, DataType) -> Option<DataType>,
         ast: &ast::Expr,
     ) -> Result<(Vec<TypedNode>, Ty), Error> {
+        if choices.iter().any(|choice| choice.ty == UUID) && !self.use_revised_rules() {
+            return Err(needs_planner(ast));
+        }
         let is_json = |choice: &TypedNode| choice.ty == Ty::Known(DataType::Json);
         let is_literal = |choice: &TypedNode| {
             matches!(

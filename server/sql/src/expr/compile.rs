@@ -1,12 +1,12 @@
-//! Compiles an AST into an [`Expr`]. This file has the traversal, literals, casts and constant folding. The sibling
-//! modules add columns, operators, conditions and calls.
+//! Compiles an AST into an [`Expr`]. This file has the traversal, literals and constant folding. The sibling
+//! modules add columns, casts, operators, conditions and calls.
 
 use kalam_link_core::{DataType, Value};
-use sqlparser::ast::{self, TimezoneInfo, UnaryOperator};
+use kalam_model::topic::ExpressionRules;
+use sqlparser::ast::{self, UnaryOperator};
 
 use super::literal::{self, Sign};
 use super::origin::Origin;
-use super::result_types::is_integer;
 use super::{ColumnScope, Expr, Node, OnFailure, Ty, TypedNode, Usage};
 use crate::coerce::time::with_seconds;
 use crate::decimal_arithmetic;
@@ -14,15 +14,19 @@ use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::cast::{completed_time, is_castable, is_nonstandard_time};
 use crate::eval::scan_budget::ScanBudget;
-use crate::functions::named;
-use crate::functions::operators::{INTERVAL_TEXT, TO_INTERVAL};
+use crate::functions::operators::INTERVAL_TEXT;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
 
-pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+pub(crate) fn compile_with(
+    ast: &ast::Expr,
+    scope: &ColumnScope<'_>,
+    rules: ExpressionRules,
+) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
+        rules,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -95,6 +99,7 @@ pub(crate) fn constant(value: Value) -> TypedNode {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
+    rules: ExpressionRules,
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.
@@ -106,8 +111,16 @@ pub(super) struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
+    /// Notes that the expression depends on the rules, and returns whether the revised ones apply.
+    pub(super) const fn use_revised_rules(&mut self) -> bool {
+        self.uses.revised = true;
+        !self.rules.is_original()
+    }
+
     fn root(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let root = match self.operand(ast)? {
+            // The planner returns a choice between UUIDs as TEXT.
+            root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
             root if !root.is_interval() => root,
             root if matches!(ast, ast::Expr::Function(_)) => {
                 self.shared(&INTERVAL_TEXT, vec![root], ast)?
@@ -172,7 +185,12 @@ impl Compiler<'_> {
         match ast {
             E::Nested(inner) => self.operand(inner),
             E::Value(value) => self.value(&value.value, ast),
-            E::TypedString(typed) => self.typed_string(typed, ast),
+            E::TypedString(typed) => self.cast(
+                &ast::CastKind::Cast,
+                &E::Value(typed.value.clone()),
+                &typed.data_type,
+                ast,
+            ),
             E::Identifier(name) => self.column(&[name]),
             E::CompoundIdentifier(parts) => self.column(&parts.iter().collect::<Vec<_>>()),
             E::UnaryOp { op, expr } => self.unary(*op, expr, ast),
@@ -229,66 +247,6 @@ impl Compiler<'_> {
         self.times_without_seconds +=
             usize::from(matches!(&value, Value::Text(text) if with_seconds(text).is_some()));
         Ok(constant(value))
-    }
-
-    fn typed_string(
-        &mut self,
-        typed: &ast::TypedString,
-        ast: &ast::Expr,
-    ) -> Result<TypedNode, Error> {
-        let target = self.cast_target(&typed.data_type, ast)?;
-        cast_to(
-            self.literal(&typed.value.value)?,
-            target,
-            OnFailure::Error,
-            ast,
-        )
-    }
-
-    fn cast(
-        &mut self,
-        kind: &ast::CastKind,
-        inner: &ast::Expr,
-        data_type: &ast::DataType,
-        ast: &ast::Expr,
-    ) -> Result<TypedNode, Error> {
-        let on_failure = match kind {
-            ast::CastKind::Cast | ast::CastKind::DoubleColon => OnFailure::Error,
-            ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
-        };
-        let is_interval = matches!(
-            data_type,
-            ast::DataType::Interval {
-                fields: None,
-                precision: None
-            }
-        );
-        if is_interval && on_failure == OnFailure::Error {
-            return self.shared_call(&TO_INTERVAL, &[inner], ast);
-        }
-        let target = self.cast_target(data_type, ast)?;
-        let mut input = self.expr(inner)?;
-        if is_integer(target)
-            && input.ty == Ty::Known(DataType::Double)
-            && self.origin != Origin::Declared
-        {
-            input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
-        }
-        cast_to(input, target, on_failure, ast)
-    }
-
-    /// Returns the target type of a cast. A type with a length limit needs the planner.
-    fn cast_target(&mut self, written: &ast::DataType, ast: &ast::Expr) -> Result<DataType, Error> {
-        self.uses.extended |= match written {
-            ast::DataType::JSONB
-            | ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => true,
-            ast::DataType::Custom(name, _) => !name.to_string().eq_ignore_ascii_case("EMBEDDING"),
-            _ => false,
-        };
-        match crate::type_names::column_type(written) {
-            Ok(target) if target.max_chars.is_none() => Ok(target.data_type),
-            _ => Err(needs_planner(ast)),
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::named;
 use crate::functions::operators::{INTERVAL_LENGTH, MATCHES};
+use crate::functions::syntax::array_comparison_as_list;
 
 impl Compiler<'_> {
     /// Compiles the conditions that are written with keywords.
@@ -69,7 +70,10 @@ impl Compiler<'_> {
             } => self
                 .similar_to(expr, pattern, escape_char.as_ref(), ast)
                 .map(|found| negate_if(*negated, found)),
-            _ => self.is_test(ast),
+            _ => match array_comparison_as_list(ast) {
+                Some(list) if self.use_revised_rules() => self.keyword_condition(&list),
+                _ => self.is_test(ast),
+            },
         }
     }
 
@@ -164,7 +168,7 @@ impl Compiler<'_> {
                 self.shared(&INTERVAL_LENGTH, vec![right], ast)?,
             ]);
         }
-        self.align_decimals(
+        self.align_constants(
             &mut operands,
             &[left, right],
             Purpose::Comparison,

@@ -1,28 +1,16 @@
-//! Compiles interval literals. Only integers with units are supported here. Other formats go to the planner.
+//! Compiles interval literals, and strings that stand for intervals.
 
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
+use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
+use crate::functions::casts::BASIC_INTERVAL;
 use crate::functions::operators::{self, TO_INTERVAL};
+use crate::functions::syntax::{interval_text, string_literal};
 use crate::functions::{Interval, Type};
-
-/// Returns the string of a literal, followed by its unit if that is written outside the quotes.
-fn literal_text(written: &ast::Interval) -> Option<String> {
-    let ast::Expr::Value(ast::ValueWithSpan {
-        value: ast::Value::SingleQuotedString(text),
-        ..
-    }) = &*written.value
-    else {
-        return None;
-    };
-    Some(match &written.leading_field {
-        Some(unit) => format!("{text} {unit}"),
-        None => text.clone(),
-    })
-}
 
 impl Compiler<'_> {
     pub(super) fn interval_literal(
@@ -30,8 +18,45 @@ impl Compiler<'_> {
         written: &ast::Interval,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let text = literal_text(written).ok_or_else(|| needs_planner(ast))?;
+        let text = interval_text(written).ok_or_else(|| needs_planner(ast))?;
         self.shared(&TO_INTERVAL, vec![constant(Value::Text(text))], ast)
+    }
+
+    /// Converts a string literal that stands for an interval, as in `at + '1 day'`.
+    pub(super) fn read_interval_string(
+        &mut self,
+        op: &BinaryOperator,
+        operands: &mut [TypedNode; 2],
+        written: [&ast::Expr; 2],
+    ) -> Result<(), Error> {
+        for (own, other) in [(0, 1), (1, 0)] {
+            if let Some(text) = string_literal(written[own])
+                && operators::is_interval_operand(op, text, operands[other].argument_type())
+                && self.use_revised_rules()
+            {
+                operands[own] =
+                    self.shared(&TO_INTERVAL, vec![operands[own].clone()], written[own])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the original rule that a string is an interval only if it consists of integers with units.
+    pub(super) fn restrict_interval_format(
+        &mut self,
+        argument: &mut TypedNode,
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        match &argument.node {
+            Node::Constant(Value::Text(text)) if Interval::parse_basic(text).is_some() => {}
+            _ if argument.ty != Ty::Known(DataType::Text) || self.use_revised_rules() => {}
+            Node::Constant(Value::Text(_)) => return Err(needs_planner(ast)),
+            _ => {
+                *argument =
+                    SharedCall::new(&BASIC_INTERVAL).with_arguments(vec![argument.clone()], ast)?
+            }
+        }
+        Ok(())
     }
 
     /// Compiles a sum or difference with an interval literal, such as `NOW() + INTERVAL '7 days'`. Returns `None` if
@@ -61,7 +86,10 @@ impl Compiler<'_> {
             let operands = vec![input, self.interval_literal(written, ast)?];
             return self.shared(function, operands, ast).map(Some);
         }
-        let by = literal_text(written).and_then(|text| Interval::parse(&text));
+        let by = interval_text(written).and_then(|text| {
+            Interval::parse_basic(&text)
+                .or_else(|| Interval::parse(&text).filter(|_| self.use_revised_rules()))
+        });
         let by = match op {
             BinaryOperator::Minus => by.and_then(Interval::negated),
             _ => by,

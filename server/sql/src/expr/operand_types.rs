@@ -12,6 +12,8 @@ use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::cast::invalid;
 
+pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
+
 /// The kind of operation that a group of operands takes part in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -35,19 +37,22 @@ impl Compiler<'_> {
             .iter()
             .map(|ast| self.expr(ast))
             .collect::<Result<Vec<_>, _>>()?;
-        self.align_decimals(&mut operands, written, purpose, declared_before)?;
+        self.align_constants(&mut operands, written, purpose, declared_before)?;
         Ok(operands)
     }
 
     /// Applies the rule of [`operands`](Self::operands) to compiled operands. `declared_before` is the number of
     /// declared decimals from before they were compiled.
-    pub(super) fn align_decimals(
-        &self,
+    pub(super) fn align_constants(
+        &mut self,
         operands: &mut [TypedNode],
         written: &[&ast::Expr],
         purpose: Purpose,
         declared_before: usize,
     ) -> Result<(), Error> {
+        if purpose == Purpose::Comparison {
+            self.read_compared_strings(operands, written)?;
+        }
         if !operands
             .iter()
             .any(|operand| operand.ty.known().is_some_and(is_decimal))
@@ -225,12 +230,16 @@ pub(super) fn unify_branches(
     common: fn(DataType, DataType) -> Option<DataType>,
     ast: &ast::Expr,
 ) -> Result<(Vec<TypedNode>, Ty), Error> {
-    // DataFusion treats a UUID branch as text, and only the planner tracks which of its strings are UUIDs.
-    if branches
-        .iter()
-        .any(|branch| branch.ty == Ty::Known(DataType::Uuid))
-    {
-        return Err(needs_planner(ast));
+    if branches.iter().any(|branch| branch.ty == UUID) {
+        let uuids = branches.into_iter().map(|branch| match branch.node {
+            _ if branch.ty == UUID => Ok(branch),
+            Node::Constant(_) | Node::Parameter { .. } => {
+                cast_to(branch, DataType::Uuid, OnFailure::Error, ast)
+            }
+            // The planner combines a UUID with a TEXT column as strings.
+            _ => Err(needs_planner(ast)),
+        });
+        return Ok((uuids.collect::<Result<_, _>>()?, UUID));
     }
     let ty = fold_types(branches.iter().map(|branch| branch.ty), common)
         .ok_or_else(|| needs_planner(ast))?;

@@ -8,7 +8,7 @@ use super::conditions::negate;
 use super::literal::{self, Sign};
 use super::operand_types::{Purpose, infer_numeric_parameter};
 use super::origin::Origin;
-use super::result_types::{arithmetic_type, is_numeric};
+use super::result_types::{arithmetic_type, is_integer, is_numeric};
 use super::{Arithmetic, Comparison, Node, OnFailure, Ty, TypedNode};
 use crate::decimal_arithmetic::PrecisionScale;
 use crate::error::Error;
@@ -119,6 +119,8 @@ impl Compiler<'_> {
             return self.json_minus(left_operand, right, ast);
         }
         let mut operands = [left_operand, self.arithmetic_operand(operator, right)?];
+        self.read_interval_string(written, &mut operands, [left, right])?;
+        self.narrow_to_float(&mut operands, ast)?;
         let [left_type, right_type] = operands.each_ref().map(TypedNode::argument_type);
         if let Some(function) = functions::operators::binary(written, left_type, right_type) {
             return self.shared(function, operands.into(), ast);
@@ -130,7 +132,7 @@ impl Compiler<'_> {
             Arithmetic::Divide | Arithmetic::Remainder => Purpose::Division,
             _ => Purpose::ExactResult,
         };
-        self.align_decimals(&mut operands, &[left, right], purpose, declared_before)?;
+        self.align_constants(&mut operands, &[left, right], purpose, declared_before)?;
         let [a, b] = operands;
         let types = [a.ty, b.ty];
         let operands = [
@@ -146,6 +148,28 @@ impl Compiler<'_> {
             },
             ty,
         })
+    }
+
+    /// Applies the original rule that an integer and a FLOAT are computed as FLOAT.
+    fn narrow_to_float(
+        &mut self,
+        operands: &mut [TypedNode; 2],
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        for (own, other) in [(0, 1), (1, 0)] {
+            if operands[own].ty.known().is_some_and(is_integer)
+                && operands[other].ty == Ty::Known(DataType::Float)
+                && !self.use_revised_rules()
+            {
+                operands[own] = cast_to(
+                    operands[own].clone(),
+                    DataType::Float,
+                    OnFailure::Error,
+                    ast,
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Compiles one operand. In a division, a result of `extract` becomes a decimal, so that the fraction is kept.
@@ -171,8 +195,8 @@ impl Compiler<'_> {
     ) -> Result<TypedNode, Error> {
         let function = functions::named("jsonb_delete");
         let keys = self.argument(function, 1, keys)?;
-        if matches!(keys.node, Node::Concat(_)) {
-            return Err(functions::operators::ambiguous_json_minus());
+        if matches!(keys.node, Node::Concat(_)) && !self.use_revised_rules() {
+            return Err(needs_planner(ast));
         }
         self.shared(function, vec![json, keys], ast)
     }

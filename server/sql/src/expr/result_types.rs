@@ -212,7 +212,9 @@ fn arithmetic_of_known(operator: Arithmetic, left: DataType, right: DataType) ->
         _ => {}
     }
     if let Some(number) = wider_number(left, right) {
-        return Some(number);
+        // As in PostgreSQL, only two FLOATs are computed with 32 bits.
+        let is_mixed = number == DataType::Float && left != right;
+        return Some(if is_mixed { DataType::Double } else { number });
     }
     Some(
         PrecisionScale::of_type(left)?

@@ -28,6 +28,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .with_kernel(),
     Function::new(
+        "date_trunc_in_zone",
+        &[Text, Timestamp, Text],
+        DATETIME,
+        date_trunc_in_zone,
+    )
+    .platform_dependent()
+    .revised(),
+    Function::new(
         "date_bin",
         &[Interval, Timestamp, Timestamp],
         LIKE_SECOND,
@@ -111,6 +119,18 @@ pub(super) const fn timestamp(call: &Call<'_>, micros: i64) -> Datum<'static> {
         Type::Of(DataType::DateTime) => Datum::DateTime(micros),
         _ => Datum::Timestamp(micros),
     }
+}
+
+fn date_trunc_in_zone<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let (bins, zone) = (Bins::of_unit(call.text(0)?)?, Zone::parse(call.text(2)?)?);
+    let utc = call.timestamp(1)?;
+    let local = zone.to_local(utc)?;
+    let start = bins.start_of(local)?;
+    Ok(Datum::DateTime(match bins {
+        // The offset is kept, because an hour occurs twice when daylight saving time ends.
+        Bins::Fixed { micros, .. } if micros < DAY_MICROS => utc - (local - start),
+        _ => zone.to_utc(start)?,
+    }))
 }
 
 fn timezone_type(arguments: &[Argument<'_>]) -> Option<Type> {

@@ -47,8 +47,8 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// Parses integers with units, such as `1 day 2 hours`. Other formats are left to the planner.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Parses integers with units, such as `1 day 2 hours`. The original expression rules accept only this format.
+    pub(crate) fn parse_basic(text: &str) -> Option<Self> {
         let mut words = text.split_ascii_whitespace().peekable();
         words.peek()?;
         let mut interval = Self::default();
@@ -58,7 +58,7 @@ impl Interval {
         Some(interval)
     }
 
-    fn of_unit(number: i32, unit: &str) -> Option<Self> {
+    pub(super) fn of_unit(number: i32, unit: &str) -> Option<Self> {
         let unit = unit.to_ascii_lowercase();
         let (months, days, micros): (i32, i32, i64) = match unit.strip_suffix('s').unwrap_or(&unit)
         {

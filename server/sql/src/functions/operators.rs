@@ -53,13 +53,18 @@ pub fn binary(operator: &BinaryOperator, left: Type, right: Type) -> Option<&'st
     })
 }
 
-/// Returns the error for `json - key || more`, in which `||` binds more tightly than it does in PostgreSQL.
+/// Returns whether a string literal stands for an interval, given its operator and the type of the other operand.
 #[must_use]
-pub fn ambiguous_json_minus() -> Error {
-    Error::UnsupportedClause {
-        clause: "`||` in the key of the JSON operator `-`".to_owned(),
-        hint: Some("write (json - key) || more, or json - concat(a, b)"),
-    }
+pub fn is_interval_operand(operator: &BinaryOperator, text: &str, other: Type) -> bool {
+    let takes_interval = match other {
+        Type::Interval | Type::Of(DataType::Timestamp | DataType::DateTime) => {
+            matches!(operator, BinaryOperator::Plus | BinaryOperator::Minus)
+        }
+        // `time - '10:00'` is the difference of two times.
+        Type::Of(DataType::Time) => *operator == BinaryOperator::Plus,
+        _ => false,
+    };
+    takes_interval && Interval::parse(text).is_some()
 }
 
 /// The functions that the planner's syntax rewrites call by name.

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use sqlparser::ast::{
-    self, CeilFloorKind, DateTimeField, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, TrimWhereField, UnaryOperator,
+    self, BinaryOperator, CeilFloorKind, DateTimeField, Expr, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, TrimWhereField, UnaryOperator,
 };
 
 use crate::scalar_functions::simple_call;
@@ -36,6 +36,9 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
                 let today = crate::call(Ident::new("current_date").into(), Vec::new());
                 let today = Cow::Owned(Expr::Function(today));
                 Some(("age", vec![today, Cow::Borrowed(arguments[0])]))
+            }
+            Some((name, arguments)) if name == "date_trunc" && arguments.len() == 3 => {
+                Some(("date_trunc_in_zone", borrowed(arguments)))
             }
             Some(_) => None,
             None => Some(("make_interval", interval_arguments(function)?)),
@@ -141,6 +144,87 @@ pub(crate) fn interval_arguments(function: &ast::Function) -> Option<Vec<Cow<'_,
     }
     let values = values.map(|value| value.map_or_else(|| Cow::Owned(number("0")), Cow::Borrowed));
     Some(values.into())
+}
+
+/// Returns `x IN (a, b)` for `x = ANY (ARRAY[a, b])`, and `x NOT IN (a, b)` for `x <> ALL (ARRAY[a, b])`.
+#[must_use]
+pub fn array_comparison_as_list(expr: &Expr) -> Option<Expr> {
+    let (operand, array, negated) = match expr {
+        Expr::AnyOp {
+            left,
+            compare_op: BinaryOperator::Eq,
+            right,
+            ..
+        } => (left, right, false),
+        Expr::AllOp {
+            left,
+            compare_op: BinaryOperator::NotEq,
+            right,
+        } => (left, right, true),
+        _ => return None,
+    };
+    let list = array_elements(array).filter(|list| !list.is_empty())?;
+    Some(Expr::InList {
+        expr: operand.clone(),
+        list,
+        negated,
+    })
+}
+
+/// Returns the elements of `ARRAY[…]`. A cast of the array, which `pg_dump` writes, is applied to each element.
+fn array_elements(array: &Expr) -> Option<Vec<Expr>> {
+    match array {
+        Expr::Nested(inner) => array_elements(inner),
+        Expr::Array(array) if !matches!(array.elem.first(), Some(Expr::Array(_))) => {
+            Some(array.elem.clone())
+        }
+        Expr::Cast {
+            kind,
+            expr,
+            data_type:
+                ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element_type, None)),
+            ..
+        } if !matches!(without_parentheses(expr), Expr::Cast { .. }) => {
+            let cast = |element| Expr::Cast {
+                kind: kind.clone(),
+                expr: Box::new(element),
+                data_type: (**element_type).clone(),
+                array: false,
+                format: None,
+            };
+            Some(array_elements(expr)?.into_iter().map(cast).collect())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the string of an interval literal, followed by its unit if that is written outside the quotes.
+#[must_use]
+pub fn interval_text(written: &ast::Interval) -> Option<String> {
+    let text = string_literal(&written.value)?;
+    Some(match &written.leading_field {
+        Some(unit) => format!("{text} {unit}"),
+        None => text.to_owned(),
+    })
+}
+
+/// Returns the contents of a string literal, which may be in parentheses.
+#[must_use]
+pub fn string_literal(expr: &Expr) -> Option<&str> {
+    match without_parentheses(expr) {
+        Expr::Value(ast::ValueWithSpan {
+            value: ast::Value::SingleQuotedString(text),
+            ..
+        }) => Some(text),
+        _ => None,
+    }
+}
+
+fn without_parentheses(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::Nested(inner) => without_parentheses(inner),
+        other => other,
+    }
 }
 
 /// Returns whether a TIMESTAMP denotes an instant, as NOW() does. AT TIME ZONE converts it to local time.

@@ -4,16 +4,18 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    AckedOffsets, GroupName, Incarnation, Operation, Payload, StartPosition, TopicDef,
+    AckedOffsets, ExpressionRules, GroupName, Incarnation, Operation, Payload, StartPosition,
+    TopicDef,
 };
 use kalam_model::{TableDef, Timestamp};
 use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, compile};
+use crate::expr::ColumnScope;
+use crate::expr::compile::compile_with;
 use crate::parse::option_list::{self, HOURS_MAX};
-use crate::parse::{canonical, check_round_trip, parse_expr};
+use crate::parse::{canonical, check_round_trip, parse_expr_with};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::TokenReader;
@@ -121,9 +123,13 @@ pub enum Report {
 }
 
 /// Compiles a topic source's condition for this version of its table.
-pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
-    let ast = parse_expr(condition)?;
-    let compiled = compile(&ast, &ColumnScope::Table { table, alias: None });
+pub fn bind_condition(
+    condition: &str,
+    table: &TableDef,
+    rules: ExpressionRules,
+) -> Result<Predicate, Error> {
+    let ast = parse_expr_with(condition, rules)?;
+    let compiled = compile_with(&ast, &ColumnScope::Table { table, alias: None }, rules);
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
         return Err(Error::UnsupportedClause {
             clause: format!("{function}() in the WHERE clause of a source"),
@@ -132,7 +138,7 @@ pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Er
             ),
         });
     }
-    Predicate::bind_stored(&ast, table).map_err(|error| match error {
+    Predicate::bind_stored(&ast, table, rules).map_err(|error| match error {
         Error::NeedsPlanner(shown) => Error::invalid(format!(
             "{shown} cannot be evaluated in the WHERE clause of a source"
         )),

@@ -8,6 +8,7 @@ use arrow::array::{
     Array as _, ArrayRef, AsArray as _, IntervalMonthDayNanoArray, StringArray,
     TimestampMicrosecondArray,
 };
+use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use arrow::datatypes::{
     DataType as ArrowType, DurationMicrosecondType, Int32Type, IntervalMonthDayNano, IntervalUnit,
     TimeUnit,
@@ -35,18 +36,20 @@ pub(crate) fn time_type(data_type: &ArrowType) -> ArrowType {
 }
 
 pub(super) fn as_timestamps(column: &ArrayRef) -> Result<TimestampMicrosecondArray> {
-    let column = match column.data_type() {
-        ArrowType::Utf8 => &WithSeconds.compute(std::slice::from_ref(column), &ArrowType::Utf8)?,
-        _ => column,
-    };
-    Ok(strict_cast(column, &TIMESTAMP)?.as_primitive().clone())
+    Ok(ArrowText::Timestamp
+        .cast(column, &TIMESTAMP)?
+        .as_primitive()
+        .clone())
 }
 
 /// Converts a column to intervals. The difference of two timestamps becomes whole days and a remainder, as in
 /// PostgreSQL.
-pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
+pub(crate) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
     if !matches!(column.data_type(), ArrowType::Duration(_)) {
-        return Ok(strict_cast(column, &INTERVAL)?.as_primitive().clone());
+        return Ok(ArrowText::Interval
+            .cast(column, &INTERVAL)?
+            .as_primitive()
+            .clone());
     }
     let micros = strict_cast(column, &ArrowType::Duration(TimeUnit::Microsecond))?;
     let split = |micros: i64| {
@@ -118,13 +121,68 @@ impl Kernel for MicrosOfMinute {
     }
 }
 
-/// The function that adds the seconds to a string such as `2024-05-05 10:00`, which Arrow cannot cast to a timestamp.
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct WithSeconds;
+/// The function that rewrites a string so that Arrow's cast reads it as PostgreSQL would.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum ArrowText {
+    /// Arrow rejects `2024-05-05 10:00`, which has no seconds.
+    Timestamp,
+    /// Arrow converts `2024-03-10T00:00:00+01:00` to UTC first, and returns 9 March.
+    Date,
+    /// Arrow reads `3600` as months, and rejects `01:30:00` and `P1D`.
+    Interval,
+}
 
-impl Kernel for WithSeconds {
+impl ArrowText {
+    pub const fn for_target(target: &ArrowType) -> Option<Self> {
+        match target {
+            ArrowType::Timestamp(..) => Some(Self::Timestamp),
+            ArrowType::Date32 => Some(Self::Date),
+            ArrowType::Interval(_) => Some(Self::Interval),
+            _ => None,
+        }
+    }
+
+    /// Returns the new string, or `None` if Arrow gets `text` as it is.
+    pub fn rewrite(self, text: &str) -> Option<String> {
+        match self {
+            Self::Timestamp => kalam_sql::with_seconds(text),
+            Self::Date => {
+                // Only Arrow parses the name of a time zone.
+                let (date, time) = text.split_at_checked("2026-01-31".len())?;
+                let has_time = kalam_sql::without_time(text).is_some()
+                    || (!time.is_empty() && string_to_timestamp_nanos(text).is_ok());
+                has_time.then(|| date.to_owned())
+            }
+            Self::Interval => {
+                let Interval {
+                    months,
+                    days,
+                    micros,
+                } = Interval::parse(text)?;
+                Some(format!("{months} months {days} days {micros} microseconds"))
+            }
+        }
+    }
+
+    /// Casts a column of any type to `target`.
+    fn cast(self, column: &ArrayRef, target: &ArrowType) -> Result<ArrayRef> {
+        if !column.data_type().is_string() {
+            return strict_cast(column, target);
+        }
+        strict_cast(
+            &self.compute(std::slice::from_ref(column), &ArrowType::Utf8)?,
+            target,
+        )
+    }
+}
+
+impl Kernel for ArrowText {
     fn name(&self) -> &'static str {
-        "with_seconds"
+        match self {
+            Self::Timestamp => "with_seconds",
+            Self::Date => "without_time",
+            Self::Interval => "with_units",
+        }
     }
 
     fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
@@ -135,7 +193,7 @@ impl Kernel for WithSeconds {
         let strings = as_strings(&columns[0])?;
         let completed = strings.iter().map(|text| {
             let text = text?;
-            Some(kalam_sql::with_seconds(text).map_or(Cow::Borrowed(text), Cow::Owned))
+            Some(self.rewrite(text).map_or(Cow::Borrowed(text), Cow::Owned))
         });
         Ok(Arc::new(completed.collect::<StringArray>()))
     }

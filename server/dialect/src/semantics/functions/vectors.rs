@@ -23,8 +23,12 @@ impl ExprPlanner for CosineOperator {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        let is_embedding =
-            |side: &Expr| matches!(side.get_type(schema), Ok(ArrowType::FixedSizeList(..)));
+        let is_embedding = |side: &Expr| match side.get_type(schema) {
+            Ok(ArrowType::FixedSizeList(..)) => true,
+            // This is the type of `$1::vector`, whose dimension is not known.
+            Ok(ArrowType::List(item)) => *item.data_type() == ArrowType::Float32,
+            _ => false,
+        };
         if expr.op != BinaryOperator::Spaceship
             || !(is_embedding(&expr.left) || is_embedding(&expr.right))
         {

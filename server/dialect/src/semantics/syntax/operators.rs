@@ -1,8 +1,8 @@
 //! Rewrites operators and literals that DataFusion interprets differently from PostgreSQL into function calls and plain
 //! comparisons.
 //!
-//! These are `^`, the vector distance operators, AT TIME ZONE, SIMILAR TO, row comparisons and literals with an
-//! exponent.
+//! These are `^`, the vector distance operators, AT TIME ZONE, SIMILAR TO, ANY, row comparisons, intervals, literals
+//! with an exponent, and casts to `bytea` and `vector`.
 
 use std::ops::ControlFlow;
 
@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
     VisitorMut,
 };
 use kalam_search::Metric;
+use kalam_sql::functions::syntax::{array_comparison_as_list, interval_text, string_literal};
 use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
 
@@ -18,6 +19,7 @@ use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
 use super::{function_calls, series_in_select, subquery_order, whole_rows};
 use crate::error::Error;
+use crate::semantics::functions::date_time::ArrowText;
 
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
 /// original SQL.
@@ -45,8 +47,13 @@ impl VisitorMut for OperatorRewriter {
 
     // This runs before the children are visited, so that a number is seen together with its sign.
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
-        if let Some(call) = as_call(expr) {
-            *expr = call;
+        normalize_interval(expr);
+        let replacement = array_comparison_as_list(expr)
+            .or_else(|| any_as_all(expr))
+            .or_else(|| rewrite_cast(expr))
+            .or_else(|| as_call(expr));
+        if let Some(replacement) = replacement {
+            *expr = replacement;
         }
         ControlFlow::Continue(())
     }
@@ -57,6 +64,83 @@ impl VisitorMut for OperatorRewriter {
         function_calls::rewrite(expr)
             .and_then(|()| self.rows.expand(expr))
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+}
+
+/// Rewrites an interval literal in the format that DataFusion parses.
+fn normalize_interval(expr: &mut Expr) {
+    match expr {
+        Expr::Interval(interval) => {
+            if let Some(text) =
+                interval_text(interval).and_then(|text| ArrowText::Interval.rewrite(&text))
+            {
+                *interval.value = Expr::value(Value::SingleQuotedString(text));
+                interval.leading_field = None;
+            }
+        }
+        // DataFusion would negate only the first field of `-INTERVAL '1 day 2 hours'`.
+        Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::Interval(_)) => {
+            **expr = Expr::Nested(Box::new(take(expr)))
+        }
+        _ => {}
+    }
+}
+
+/// Rewrites `x < ANY (array)` to `NOT x >= ALL (array)`. DataFusion's ANY ignores NULL elements, but its ALL does not.
+fn any_as_all(expr: &mut Expr) -> Option<Expr> {
+    use BinaryOperator as Op;
+    let Expr::AnyOp {
+        left,
+        compare_op,
+        right,
+        ..
+    } = expr
+    else {
+        return None;
+    };
+    let compare_op = match compare_op {
+        _ if matches!(**right, Expr::Subquery(_)) => return None,
+        Op::Eq => Op::NotEq,
+        Op::NotEq => Op::Eq,
+        Op::Lt => Op::GtEq,
+        Op::LtEq => Op::Gt,
+        Op::Gt => Op::LtEq,
+        Op::GtEq => Op::Lt,
+        _ => return None,
+    };
+    let (left, right) = (Box::new(take(left)), Box::new(take(right)));
+    Some(Expr::UnaryOp {
+        op: UnaryOperator::Not,
+        expr: Box::new(Expr::AllOp {
+            left,
+            compare_op,
+            right,
+        }),
+    })
+}
+
+/// Rewrites a cast to `bytea`, or to `vector` without a dimension. A vector literal only needs its dimension added.
+fn rewrite_cast(expr: &mut Expr) -> Option<Expr> {
+    let (input, data_type) = match expr {
+        Expr::TypedString(typed) if typed.data_type == DataType::Bytea => {
+            return Some(call("bytea", vec![Expr::Value(typed.value.clone())]));
+        }
+        Expr::Cast {
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            expr,
+            data_type,
+            ..
+        } => (expr, data_type),
+        _ => return None,
+    };
+    let is_vector = kalam_sql::is_unsized_vector(data_type);
+    match (data_type, string_literal(input)) {
+        (DataType::Bytea, _) => Some(call("bytea", vec![take(input)])),
+        (DataType::Custom(_, dimension), Some(text)) if is_vector => {
+            dimension.push(text.split(',').count().to_string());
+            None
+        }
+        _ => is_vector.then(|| call("vector_argument", vec![take(input)])),
     }
 }
 

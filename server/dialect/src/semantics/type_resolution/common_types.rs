@@ -30,6 +30,12 @@ pub(super) enum CoercionContext {
 
 /// Casts the operands to their common type.
 pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
+    if any(operands, |own| *own == ArrowType::Binary) {
+        strings_to_bytes(operands)?;
+    }
+    if context != CoercionContext::Comparison {
+        widen_numbers(operands, context);
+    }
     if operands.iter().any(Operand::is_decimal) {
         constants_to_decimals(operands, context)?;
         unify_numbers(operands, context);
@@ -66,6 +72,36 @@ pub(super) fn cast_each(
         .filter(|operand| matches(operand.data_type()))
     {
         operand.cast(target);
+    }
+}
+
+/// Reads string literals in the text format of `bytea`.
+fn strings_to_bytes(operands: &mut [Operand<'_>]) -> Result<()> {
+    for operand in operands {
+        if let Some(text) = operand.text().filter(|text| text.contains('\\')) {
+            let bytes = kalam_sql::bytea::decode(text).map_err(sql_error)?;
+            operand.replace(ScalarValue::Binary(Some(bytes)));
+        }
+    }
+    Ok(())
+}
+
+/// Prevents two of DataFusion's coercions. It would combine the unsigned result of `row_number()` or `cardinality` with a
+/// BIGINT as decimals, and compute a FLOAT and an integer with 32 bits.
+fn widen_numbers(operands: &mut [Operand<'_>], context: CoercionContext) {
+    for operand in operands.iter_mut() {
+        // An unsigned literal is beyond the range of BIGINT.
+        if operand.data_type().is_unsigned_integer() && operand.expr.as_literal().is_none() {
+            operand.cast(&ArrowType::Int64);
+        }
+    }
+    if matches!(
+        context,
+        CoercionContext::Arithmetic | CoercionContext::Division
+    ) && any(operands, |own| *own == ArrowType::Float32)
+        && any(operands, ArrowType::is_integer)
+    {
+        cast_each(operands, ArrowType::is_numeric, &ArrowType::Float64);
     }
 }
 

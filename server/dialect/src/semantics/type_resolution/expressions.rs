@@ -6,18 +6,22 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::common::{Column, DFSchema, Result, not_impl_err};
+use datafusion::common::{Column, DFSchema, Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
 };
+use kalam_link_core::Value;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
+use kalam_store::arrow_types::arrow_type;
 
 use super::common_types::{CoercionContext, unify};
 use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls};
 use crate::common::plan_inspection::is_comparison;
+use crate::common::wire_types::wire_type_of;
+use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{holds_json, resolve_call};
@@ -132,6 +136,9 @@ impl<'a> ExprScope<'a> {
                 function_calls::window(call, parts)?;
             }
             Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+                if field.name() == UNCONSTRAINED_DECIMAL {
+                    Arc::make_mut(field).set_data_type(unconstrained_decimal(expr, &parts[0]));
+                }
                 function_calls::cast_input(
                     Operand {
                         expr,
@@ -157,6 +164,11 @@ impl<'a> ExprScope<'a> {
                 self.find(column).map(|(input, at)| input.origins[at])
             }
             Expr::Literal(value, _) if value.data_type().is_floating() => None,
+            Expr::Literal(ScalarValue::Int64(Some(number)), _)
+                if i32::try_from(*number).is_err() =>
+            {
+                None
+            }
             Expr::Literal(..) => decimal_literal(expr)
                 .is_none_or(fits_double)
                 .then_some(Origin::Literal),
@@ -165,6 +177,12 @@ impl<'a> ExprScope<'a> {
             Expr::ScalarFunction(call) if call.name() == "date_part" => Some(Origin::Extracted),
             Expr::AggregateFunction(call) if call.func.name() == "count" => None,
             Expr::WindowFunction(call) if call.fun.name() == "count" => None,
+            Expr::AggregateFunction(call) if is_sum_of_bigints(call.func.name(), parts) => {
+                Some(Origin::Extracted)
+            }
+            Expr::WindowFunction(call) if is_sum_of_bigints(call.fun.name(), parts) => {
+                Some(Origin::Extracted)
+            }
             _ => parts.iter().map(|part| part.origin).max(),
         };
         TypeInfo::new(
@@ -231,6 +249,24 @@ fn as_operator(mut expr: Expr) -> Expr {
         return binary_expr(take(&mut call.args[0]), *operator, take(&mut call.args[1]));
     }
     expr
+}
+
+fn unconstrained_decimal(input: &Expr, typed: &TypeInfo) -> ArrowType {
+    let literal = match input.as_literal() {
+        Some(ScalarValue::Utf8(text)) => text.clone().map(Value::Text),
+        Some(ScalarValue::Float64(number)) => number.map(Value::Double),
+        _ => None,
+    };
+    let own = wire_type_of(&typed.data_type);
+    arrow_type(kalam_sql::unconstrained_decimal(
+        Some(own),
+        literal.as_ref(),
+    ))
+}
+
+/// Returns whether an aggregate returns a decimal in PostgreSQL, but a BIGINT here.
+fn is_sum_of_bigints(function: &str, arguments: &[TypeInfo]) -> bool {
+    function == "sum" && matches!(arguments, [only] if only.origin == Origin::BigInt)
 }
 
 fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr>> {

@@ -15,7 +15,10 @@ pub(super) enum Origin {
     /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
     /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
     Plain,
-    /// An integer that `extract` returned. PostgreSQL uses a decimal here, so a division keeps its fraction.
+    /// An integer that is a BIGINT in PostgreSQL too. A small literal, which is a BIGINT only here, is `Plain`.
+    BigInt,
+    /// An integer that `extract` returned, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
+    /// fraction.
     Extracted,
     /// A decimal that is computed only from literals and integers. Clients and inexact functions receive it as a
     /// DOUBLE.
@@ -41,6 +44,9 @@ impl TypeInfo {
             (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,
             (ArrowType::Decimal128(..), _) => Origin::Declared,
             (own, Origin::Extracted) if own.is_integer() => Origin::Extracted,
+            (ArrowType::Int64 | ArrowType::UInt64, Origin::BigInt | Origin::Declared) => {
+                Origin::BigInt
+            }
             (own, Origin::Declared) if own.is_floating() => Origin::Declared,
             _ => Origin::Plain,
         };

@@ -41,6 +41,7 @@ impl LogGenerator {
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),
+            rules: kalam_model::topic::ExpressionRules::Original,
         });
         Some(Command::Meta(MetaCommand::PutTopic { topic }))
     }

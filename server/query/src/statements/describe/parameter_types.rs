@@ -164,6 +164,7 @@ impl ParameterTypes {
         };
         *slot = match written {
             ast::DataType::Interval { .. } => Some(ParameterType::Interval),
+            other if kalam_sql::is_unsized_vector(other) => Some(ParameterType::Scalar(ANY_VECTOR)),
             other => cast_type(other).ok().map(ParameterType::Scalar),
         };
     }

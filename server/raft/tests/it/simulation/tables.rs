@@ -188,6 +188,7 @@ fn journal_topic() -> TopicDef {
             operation: Operation::Insert,
             condition: None,
             payload: Payload::Key,
+            rules: kalam_model::topic::ExpressionRules::Original,
         }],
         revision: 1,
         created_at: START,

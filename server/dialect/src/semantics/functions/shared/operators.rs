@@ -11,7 +11,6 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::columns::type_of;
 use super::{call_by_name, holds_json, scalar_function};
-use crate::semantics::functions::scalar_function::sql_error;
 
 /// The name of the operator that stands for the whole row of the table that its left operand names. Only an operator
 /// gives an expression planner access to the columns in scope.
@@ -48,10 +47,6 @@ impl ExprPlanner for SharedOperators {
             }
             Op::Multiply | Op::Divide => (ty(&expr.left), ty(&expr.right)),
             Op::Minus if holds_json(&expr.left, schema) => {
-                if matches!(&expr.right, Expr::BinaryExpr(key) if key.op == Operator::StringConcat)
-                {
-                    return Err(sql_error(operators::ambiguous_json_minus()));
-                }
                 (Type::Of(DataType::Json), Type::Unknown)
             }
             Op::HashArrow

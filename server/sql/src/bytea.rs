@@ -1,6 +1,11 @@
-//! The text format of `bytea`.
+//! PostgreSQL's text format of `bytea`.
 
-pub(crate) fn format(bytes: &[u8]) -> String {
+use kalam_link_core::DataType;
+
+use crate::error::Error;
+use crate::eval::cast::invalid;
+
+pub fn format(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     "\\x"
         .chars()
@@ -9,7 +14,7 @@ pub(crate) fn format(bytes: &[u8]) -> String {
 }
 
 /// Parses the hex format, or the older format with octal escapes.
-pub(crate) fn parse(text: &str) -> Option<Vec<u8>> {
+pub fn parse(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("\\x") {
         return digits
             .as_bytes()
@@ -30,8 +35,13 @@ pub(crate) fn parse(text: &str) -> Option<Vec<u8>> {
     }
 }
 
+/// Like [`parse`], with the error of a failed cast.
+pub fn decode(text: &str) -> Result<Vec<u8>, Error> {
+    parse(text).ok_or_else(|| invalid(text, DataType::Bytes))
+}
+
 /// Parses up to three digits as one byte.
-pub(crate) fn byte_of(digits: &[u8], radix: u32) -> Option<u8> {
+pub fn byte_of(digits: &[u8], radix: u32) -> Option<u8> {
     let number = digits.iter().try_fold(0, |number, digit| {
         Some(number * radix + char::from(*digit).to_digit(radix)?)
     })?;

@@ -1,0 +1,140 @@
+//! Compiles explicit casts, and reads a string literal as the type that it is cast to or compared with.
+
+use kalam_link_core::{DataType, Value};
+use sqlparser::ast::{self, TimezoneInfo};
+
+use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
+use super::origin::Origin;
+use super::result_types::is_integer;
+use super::{Node, OnFailure, Ty, TypedNode};
+use crate::bytea;
+use crate::error::Error;
+use crate::eval::cast::local_date;
+use crate::functions::casts::TO_DECIMAL;
+use crate::functions::named;
+use crate::functions::operators::TO_INTERVAL;
+use crate::functions::syntax::string_literal;
+use crate::type_names::{
+    column_type, is_unconstrained_decimal, is_unsized_vector, unconstrained_decimal,
+};
+use crate::vector_distance::parse_vector;
+
+impl Compiler<'_> {
+    pub(super) fn cast(
+        &mut self,
+        kind: &ast::CastKind,
+        inner: &ast::Expr,
+        data_type: &ast::DataType,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let on_failure = match kind {
+            ast::CastKind::Cast | ast::CastKind::DoubleColon => OnFailure::Error,
+            ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
+        };
+        let is_strict = on_failure == OnFailure::Error;
+        let is_interval = matches!(
+            data_type,
+            ast::DataType::Interval {
+                fields: None,
+                precision: None
+            }
+        );
+        if is_interval && is_strict {
+            return self.shared_call(&TO_INTERVAL, &[inner], ast);
+        }
+        if is_unsized_vector(data_type) && is_strict && self.use_revised_rules() {
+            return match string_literal(inner) {
+                Some(text) => Ok(constant(Value::Embedding(parse_vector(text)?))),
+                // The column or the other operand supplies the dimension.
+                None => self.expr(inner),
+            };
+        }
+        let mut target = self.cast_target(data_type, ast)?;
+        let mut input = self.expr(inner)?;
+        if *data_type == ast::DataType::Bytea
+            && is_strict
+            && may_have_escapes(&input)
+            && self.use_revised_rules()
+        {
+            return self.shared(named("bytea"), vec![input], ast);
+        }
+        if is_unconstrained_decimal(data_type) && self.use_revised_rules() {
+            let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
+            target = match &input.node {
+                Node::Constant(value) if is_literal => {
+                    unconstrained_decimal(input.ty.known(), Some(value))
+                }
+                _ if input.ty == Ty::Unknown && is_strict => {
+                    self.uses.declared_decimals += 1;
+                    return self.shared(&TO_DECIMAL, vec![input], ast);
+                }
+                _ => unconstrained_decimal(input.ty.known(), None),
+            };
+        }
+        if is_integer(target)
+            && input.ty == Ty::Known(DataType::Double)
+            && self.origin != Origin::Declared
+        {
+            input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
+        }
+        self.drop_time(&mut input, target);
+        cast_to(input, target, on_failure, ast)
+    }
+
+    /// Converts the string literals among operands that are compared with BYTES or with a DATE.
+    pub(super) fn read_compared_strings(
+        &mut self,
+        operands: &mut [TypedNode],
+        written: &[&ast::Expr],
+    ) -> Result<(), Error> {
+        let mut types = operands
+            .iter()
+            .filter_map(|operand| operand.ty.known())
+            .filter(|own| *own != DataType::Text);
+        let Some(target) = types.next().filter(|first| types.all(|own| own == *first)) else {
+            return Ok(());
+        };
+        for (operand, ast) in operands.iter_mut().zip(written) {
+            if target == DataType::Bytes
+                && let Some(text) = string_literal(ast)
+                && may_have_escapes(operand)
+                && self.use_revised_rules()
+            {
+                *operand = constant(Value::Bytes(bytea::decode(text)?));
+            }
+            self.drop_time(operand, target);
+        }
+        Ok(())
+    }
+
+    /// Removes the time from a string constant, if `target` is DATE.
+    fn drop_time(&mut self, input: &mut TypedNode, target: DataType) {
+        if let Node::Constant(value) = &mut input.node
+            && let Some(date) = local_date(value, target)
+            && self.use_revised_rules()
+        {
+            *value = date;
+        }
+    }
+
+    /// Returns the target type of a cast. A type with a length limit needs the planner.
+    fn cast_target(&mut self, written: &ast::DataType, ast: &ast::Expr) -> Result<DataType, Error> {
+        self.uses.extended |= match written {
+            ast::DataType::JSONB
+            | ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => true,
+            ast::DataType::Custom(name, _) => !name.to_string().eq_ignore_ascii_case("EMBEDDING"),
+            _ => false,
+        };
+        match column_type(written) {
+            Ok(target) if target.max_chars.is_none() => Ok(target.data_type),
+            _ => Err(needs_planner(ast)),
+        }
+    }
+}
+
+fn may_have_escapes(input: &TypedNode) -> bool {
+    match &input.node {
+        Node::Constant(Value::Text(text)) => text.contains('\\'),
+        _ => matches!(input.ty, Ty::Unknown | Ty::Known(DataType::Text)),
+    }
+}

@@ -1,0 +1,66 @@
+//! The precedence of operators, where sqlparser's differs from PostgreSQL's.
+//!
+//! The numbers fit between sqlparser's own: 17 for IS, 19 for LIKE, 20 for IN and BETWEEN, 30 for `+` and 40 for `*`.
+
+use kalam_model::topic::ExpressionRules;
+use sqlparser::tokenizer::Token;
+
+const IS: u8 = 17;
+const COMPARISON: u8 = 18;
+/// Pattern matches, JSON tests and distances. PostgreSQL gives them the level [`OTHER`], at which `a ~ b || c` would append
+/// to a boolean.
+const TEST: u8 = 21;
+/// The level that PostgreSQL calls "any other operator".
+const OTHER: u8 = 22;
+const PRODUCT: u8 = 40;
+/// `^` binds more tightly than `*` and less tightly than unary minus: `-2 ^ 2` is 4.
+const POWER: u8 = 41;
+
+/// Returns the precedence of an infix or postfix operator, or `None` if sqlparser's applies.
+pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
+    use Token as T;
+    Some(match token {
+        T::Caret => POWER,
+        T::CustomBinaryOperator(_)
+        | T::AtArrow
+        | T::ArrowAt
+        | T::Question
+        | T::QuestionPipe
+        | T::QuestionAnd => TEST,
+        T::Arrow | T::LongArrow | T::HashArrow | T::HashLongArrow | T::HashMinus => match rules {
+            ExpressionRules::Original => PRODUCT,
+            ExpressionRules::Revised => OTHER,
+        },
+        _ if rules.is_original() => return None,
+        T::StringConcat | T::Pipe | T::Ampersand | T::Sharp | T::ShiftLeft | T::ShiftRight => OTHER,
+        T::Spaceship
+        | T::Tilde
+        | T::TildeAsterisk
+        | T::ExclamationMarkTilde
+        | T::ExclamationMarkTildeAsterisk
+        | T::DoubleTilde
+        | T::DoubleTildeAsterisk
+        | T::ExclamationMarkDoubleTilde
+        | T::ExclamationMarkDoubleTildeAsterisk => TEST,
+        T::Eq | T::DoubleEq | T::Neq | T::Lt | T::LtEq | T::Gt | T::GtEq => COMPARISON,
+        _ if super::null_test(token).is_some() => IS,
+        _ => return None,
+    })
+}
+
+/// Returns the precedence of the prefix operators `|/` and `||/`.
+pub(super) const fn of_root(rules: ExpressionRules) -> u8 {
+    match rules {
+        ExpressionRules::Original => TEST,
+        ExpressionRules::Revised => OTHER,
+    }
+}
+
+/// Returns the precedence of a prefix `-` or `~`, or `None` if sqlparser's applies.
+pub(super) const fn of_prefix(token: &Token, rules: ExpressionRules) -> Option<u8> {
+    match (token, rules) {
+        (Token::Minus, _) => Some(POWER),
+        (Token::Tilde, ExpressionRules::Revised) => Some(OTHER),
+        _ => None,
+    }
+}
