@@ -26,7 +26,7 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
     let def = &*table.def;
     let name = qualified(&def.id);
     let mut elements = Vec::from_iter(def.columns.iter().map(column));
-    let mut foreign_keys = Vec::new();
+    let (mut foreign_keys, mut unvalidated_checks) = (Vec::new(), Vec::new());
     for constraint in constraints::describe(catalog, caller, table) {
         let named = format!(
             "CONSTRAINT {} {}",
@@ -36,6 +36,10 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         match constraint.kind {
             ConstraintKind::ForeignKey => {
                 foreign_keys.push(format!("ALTER TABLE {name} ADD {named}"))
+            }
+            // CREATE TABLE would validate the constraint.
+            ConstraintKind::Check if !constraint.is_validated => {
+                unvalidated_checks.push(format!("ALTER TABLE {name} ADD {named}"));
             }
             ConstraintKind::PrimaryKey if constraint.name == format!("{}_pkey", def.id.name) => {
                 elements.push(constraint.definition);
@@ -48,11 +52,12 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         "CREATE {kind} TABLE {name} (\n  {elements}\n){}",
         with_clause(def)
     )];
+    definition.extend(unvalidated_checks);
     definition.extend(comments(def));
     definition.extend(privileges(def));
     let mut indexes = Vec::from_iter(&table.indexes);
     indexes.retain(|index| index.origin == IndexOrigin::Statement);
-    indexes.sort_by(|a, b| a.name.cmp(&b.name));
+    indexes.sort_by_cached_key(|index| (older_text_indexes(table, index), index.name.clone()));
     definition.extend(indexes.into_iter().map(|index| create_index(def, index)));
     TableStatements {
         definition,
@@ -174,6 +179,17 @@ fn privileges(def: &TableDef) -> Vec<String> {
             ]
         }
     }
+}
+
+/// Counts the full-text indexes that must be created before `index`, because a search uses a column's oldest one.
+fn older_text_indexes(table: &Table, index: &IndexDef) -> usize {
+    let is_rival =
+        |other: &IndexDef| other.method.analyzer().is_some() && other.columns == index.columns;
+    table
+        .indexes
+        .iter()
+        .filter(|other| is_rival(index) && is_rival(other) && other.number.0 < index.number.0)
+        .count()
 }
 
 fn create_index(def: &TableDef, index: &IndexDef) -> String {
