@@ -56,12 +56,12 @@ pub enum Error {
 
     // Names.
     #[error("table not found: `{name}`")]
-    TableNotFound {
+    TableNotFound { name: String, hint: Option<String> },
+    #[error("namespace not found: `{name}`")]
+    NamespaceNotFound {
         name: String,
         suggestion: Option<String>,
     },
-    #[error("namespace not found: `{name}`")]
-    NamespaceNotFound { name: String },
     #[error("user not found: `{name}`")]
     UserNotFound { name: String },
     #[error("view not found: `{name}`")]
@@ -462,7 +462,10 @@ impl Error {
                 suggestion: None,
                 ..
             } => kalam_sql::local_time_hint(column).map(str::to_owned),
-            Self::TableNotFound { suggestion, .. }
+            Self::NamespaceNotFound { suggestion: None, .. } => {
+                Some("SHOW NAMESPACES lists the namespaces, and CREATE NAMESPACE creates one".to_owned())
+            }
+            Self::NamespaceNotFound { suggestion, .. }
             | Self::IndexNotFound { suggestion, .. }
             | Self::ColumnNotFound { suggestion, .. } => suggestion
                 .as_ref()
@@ -476,7 +479,7 @@ impl Error {
             Self::NeededByView { .. } => Some("use CASCADE to drop the view too".to_owned()),
             Self::TypeChange { .. } => Some(kalam_sql::TYPE_CHANGE_HINT.to_owned()),
             Self::Backfill { steps, .. } => Some(steps.clone()),
-            Self::Unsupported { hint, .. } => hint.clone(),
+            Self::TableNotFound { hint, .. } | Self::Unsupported { hint, .. } => hint.clone(),
             Self::PolicyViolation { hint, .. } => hint.map(str::to_owned),
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
                 Some("DROP NAMESPACE … CASCADE also drops the objects in it".to_owned())
@@ -500,7 +503,7 @@ impl Error {
             )),
             Self::SingleNode => Some("to form a cluster, restart the server with the `cluster` settings".to_owned()),
             Self::KeyColumn { .. } => {
-                Some("to change a key, delete the row and insert a new one, or copy the rows into a new table".to_owned())
+                Some("insert a row with the new key and update the rows that reference the old one before you delete it, because the delete cascades to them (ON DELETE CASCADE or SET NULL); or copy the rows into a new table (in a USER table, inside EXECUTE FOR ALL USERS)".to_owned())
             }
             Self::Conflict => Some("try again".to_owned()),
             Self::ResultChanged => Some("run the whole transaction again".to_owned()),

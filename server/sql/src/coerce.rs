@@ -25,7 +25,7 @@ use kalam_link_core::cell::{parse_uuid, value_from_cell};
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::ColumnDef;
 
-use crate::error::Error;
+use crate::error::{EPOCH_HINT, Error};
 use crate::eval::cast::{decimal_of_float, invalid};
 
 pub(crate) mod assignment_cast;
@@ -122,6 +122,14 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
 
 fn type_mismatch(value: &Value, target: DataType) -> Error {
     match value.data_type() {
+        Some(DataType::Int | DataType::BigInt | DataType::Double | DataType::Decimal { .. })
+            if matches!(target, DataType::Timestamp | DataType::DateTime) =>
+        {
+            Error::Invalid {
+                message: format!("a number cannot be assigned to {target}"),
+                hint: Some(EPOCH_HINT),
+            }
+        }
         // Every numeric literal arrives as a DECIMAL of maximum precision, so naming that type would mislead.
         Some(DataType::Decimal { .. }) => Error::Type {
             message: format!("a number cannot be assigned to {target}"),

@@ -3,6 +3,9 @@
 use kalam_link_core::{DataType, DecimalError, ErrorCode, ServerError};
 use kalam_model::NameError;
 
+/// The advice for a number in the place of a timestamp.
+pub(crate) const EPOCH_HINT: &str = "convert milliseconds since 1970 with to_timestamp_millis(n) and seconds with to_timestamp(n), or write '2026-01-31 18:30:00'";
+
 /// An error from parsing, compiling or evaluating SQL. No variant ever contains a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -178,6 +181,10 @@ impl Error {
             Self::Decimal(DecimalError::ScaleTooSmall { .. }) => {
                 Some("numbers are not rounded implicitly: use round(value, digits)")
             }
+            Self::InvalidValue {
+                shown,
+                data_type: DataType::Timestamp | DataType::DateTime,
+            } if shown.parse::<u64>().is_ok() => Some(EPOCH_HINT),
             Self::InvalidValue {
                 data_type: DataType::Date,
                 ..

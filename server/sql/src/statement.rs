@@ -351,6 +351,8 @@ pub struct NewColumn {
     pub nullable: bool,
     /// A constant expression. SERIAL, AUTO_INCREMENT and IDENTITY become `nextval()` or `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
+    /// Whether IDENTITY has become `SNOWFLAKE_ID()`, although it counts from 1 in other databases.
+    pub is_snowflake_identity: bool,
     /// The column constraints of ADD COLUMN. CREATE TABLE lists them with its table constraints.
     pub constraints: Vec<NewConstraint>,
 }
@@ -399,6 +401,11 @@ pub enum AlterTable {
         default: Option<ast::Expr>,
     },
     SetOptions(NewOptions),
+    /// Makes a serial column continue above `used`, unless it already does.
+    AdvanceSerial {
+        name: String,
+        used: u64,
+    },
     /// Makes a serial column continue at `next`.
     RestartSerial {
         name: String,

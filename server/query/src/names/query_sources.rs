@@ -83,7 +83,7 @@ fn named(mut query: ast::Query, namespace: &Namespace) -> Result<Vec<TableId>, E
     let id = |name: &ast::ObjectName| {
         visibility::relation_id(name, namespace).ok_or_else(|| Error::TableNotFound {
             name: name.to_string(),
-            suggestion: None,
+            hint: None,
         })
     };
     names.iter().map(id).collect()

@@ -30,9 +30,11 @@ pub(crate) fn new_table_id(
         None => Namespace::new_for_user(namespace.as_str())?,
     };
     if catalog.namespace(&namespace).is_none() {
-        return Err(Error::NamespaceNotFound {
-            name: namespace.to_string(),
-        });
+        return Err(visibility::namespace_not_found(
+            catalog,
+            namespace.as_str(),
+            |_| true,
+        ));
     }
     Ok(TableId::new(namespace, &reference.name)?)
 }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
-use kalam_model::{Caller, Namespace, TableId, ViewDef};
+use kalam_model::{Action, Caller, Namespace, TableId, TableKind, ViewDef};
 use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::walk;
 
@@ -41,15 +41,42 @@ pub(crate) fn table_not_found(
     let own = tables.chain(views).map(ToString::to_string);
     let system_tables =
         system::visible_names(caller).map(|(namespace, name)| format!("{namespace}.{name}"));
+    let visible = Vec::from_iter(own.chain(system_tables).take(SUGGESTIONS_COMPARED_MAX));
+    // A table with the name of a hidden system table is no substitute for it.
+    let is_reserved = system::is_reserved_name(namespace, name);
+    let mut namesakes = visible
+        .iter()
+        .filter(|other| !is_reserved && other.split_once('.').is_some_and(|(_, own)| own == name));
     // The caller may see an object with exactly this name that the statement cannot use. Suggesting it would not help.
-    let suggestion = nearest(
-        &wanted,
-        own.chain(system_tables).take(SUGGESTIONS_COMPARED_MAX),
-    )
-    .filter(|found| *found != wanted);
-    Error::TableNotFound {
-        name: wanted,
-        suggestion,
+    let suggestion = nearest(&wanted, namesakes.clone().cloned())
+        .or_else(|| namesakes.next().cloned())
+        .or_else(|| nearest(&wanted, visible.iter().cloned()))
+        .filter(|found| *found != wanted);
+    // Only the callers who may create tables see every namespace.
+    let lacks_namespace = caller.may(Action::CreateTable(TableKind::User))
+        && Namespace::new(namespace)
+            .is_ok_and(|name| !name.is_reserved() && catalog.namespace(&name).is_none());
+    let hint = match suggestion {
+        Some(found) => Some(format!("did you mean `{found}`?")),
+        None => lacks_namespace
+            .then(|| format!("the namespace `{namespace}` does not exist: see SHOW NAMESPACES")),
+    };
+    Error::TableNotFound { name: wanted, hint }
+}
+
+/// Returns `NAMESPACE_NOT_FOUND`, with the most similar visible namespace as a suggestion.
+pub(crate) fn namespace_not_found(
+    catalog: &Catalog,
+    name: &str,
+    is_visible: impl Fn(&Namespace) -> bool,
+) -> Error {
+    let visible = catalog
+        .namespaces()
+        .take(SUGGESTIONS_COMPARED_MAX)
+        .filter(|def| is_visible(&def.name));
+    Error::NamespaceNotFound {
+        name: name.to_owned(),
+        suggestion: nearest(name, visible.map(|def| def.name.to_string())),
     }
 }
 
@@ -74,7 +101,7 @@ pub(crate) fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> b
 /// or cannot be parsed.
 pub(crate) fn sources(
     catalog: &Catalog,
-    query: &ast::Query,
+    query: &impl ast::Visit,
     namespace: &Namespace,
 ) -> Option<BTreeSet<TableId>> {
     let mut all = BTreeSet::new();
@@ -96,7 +123,7 @@ pub(crate) fn sources(
 }
 
 /// Returns the tables and views that a query names directly.
-pub(crate) fn named_relations(query: &ast::Query, namespace: &Namespace) -> BTreeSet<TableId> {
+pub(crate) fn named_relations(query: &impl ast::Visit, namespace: &Namespace) -> BTreeSet<TableId> {
     let names = relations(query);
     names
         .iter()

@@ -75,7 +75,7 @@ pub(crate) fn reader() -> Caller {
 pub(crate) fn rows(context: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, Error> {
     let table = find(SYSTEM, name).ok_or_else(|| Error::TableNotFound {
         name: format!("{SYSTEM}.{name}"),
-        suggestion: None,
+        hint: None,
     })?;
     let rows = match &table.rows {
         Rows::All(rows) => rows(context)?,

@@ -99,7 +99,8 @@ impl Connection {
         // The command tag replaces the usual message of a write or of DDL.
         let notice = result.message.as_deref().and_then(|message| match effect {
             Effect::Read | Effect::Write => Some(message.split_once("Notice: ")?.1),
-            _ => result.rows.as_ref().map(|_| message),
+            _ if result.rows.is_some() => Some(message),
+            _ => Some(message.split_once("Notice: ")?.1),
         });
         if let Some(notice) = notice {
             self.notify(Severity::Notice, sqlstate::SUCCESS, notice);

@@ -1,13 +1,15 @@
-//! Tells an administrator that a statement found nothing because it saw only the administrator's own rows.
+//! Tells an administrator that a write or an empty result covers only the administrator's own rows.
 //!
 //! The notice is part of the result's `message`, which every released client can show.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use kalam_model::{Scope, TableId, TableKind};
-use kalam_sql::statement::{InsertSource, Statement};
-use kalam_sql::{ast, walk};
+use kalam_engine::Catalog;
+use kalam_model::{Namespace, Scope, TableId, TableKind};
+use kalam_sql::statement::{Cell, ColumnSource, InsertSource, Statement, TableRef, WriteSources};
+use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader};
@@ -18,7 +20,6 @@ use crate::names::{table_lookup, visibility};
 use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
-use crate::statements::dml;
 
 /// Adds the notice to the results that need it. There is one result for each statement.
 pub(crate) fn add(
@@ -52,35 +53,24 @@ fn notice(
     statement: &Statement,
     row_count: u64,
 ) -> Result<Option<String>, Error> {
-    let (query, advice) = match statement {
-        Statement::Select(query) if row_count == 0 || (row_count == 1 && calls_function(query)) => {
-            (Some(query), None)
-        }
-        _ if row_count > 0 => return Ok(None),
-        Statement::Insert(insert) => match &insert.source {
-            InsertSource::Query(query) => (Some(query), None),
-            InsertSource::Values(_) => return Ok(None),
-        },
-        Statement::Update(_) => (None, Some("UPDATE")),
-        Statement::Delete(_) | Statement::Truncate { .. } => (None, Some("DELETE")),
-        _ => return Ok(None),
-    };
-    let catalog = env.state.engine.catalog();
-    let ids: BTreeSet<TableId> = match query {
-        Some(query) => visibility::sources(&catalog, query, &env.namespace).unwrap_or_default(),
-        None => {
-            let written = dml::table_of(statement);
-            BTreeSet::from_iter(written.and_then(|one| table_lookup::table_id(&env.namespace, one)))
-        }
-    };
-    for id in &ids {
-        let is_user_table = catalog
+    let tables = AccessedTables::of(env, statement, row_count);
+    let is_aggregate = matches!(statement, Statement::Select(_)) && row_count > 0;
+    for id in tables.changed.iter().chain(&tables.read) {
+        let is_user_table = tables
+            .catalog
             .table(id)
             .is_some_and(|table| table.def.kind == TableKind::User);
-        if is_user_table && has_missed_rows(env, id, row_count)? {
-            let advice = match advice {
-                Some(verb) => format!("change them with EXECUTE FOR ALL USERS ({verb} …)"),
-                None => format!("read them with SELECT … FROM all_users('{id}')"),
+        if is_user_table && has_missed_rows(env, id, is_aggregate)? {
+            let read = format!("read them with SELECT … FROM all_users('{id}')");
+            let advice = match (statement, tables.changed.contains(id)) {
+                (Statement::Select(_), _) => read,
+                (Statement::Update(_), true) => {
+                    "change them with EXECUTE FOR ALL USERS (UPDATE …)".to_owned()
+                }
+                (Statement::Delete(_) | Statement::Truncate { .. }, true) => {
+                    "change them with EXECUTE FOR ALL USERS (DELETE …)".to_owned()
+                }
+                _ => format!("{read}, or write for each user with EXECUTE FOR ALL USERS (…)"),
             };
             return Ok(Some(format!(
                 "Notice: `{id}` is a USER table, so the statement saw only your own rows. Other users have rows in it: {advice}"
@@ -88,6 +78,108 @@ fn notice(
         }
     }
     Ok(None)
+}
+
+/// The tables in which a statement may have been meant to reach the rows of all users.
+struct AccessedTables<'a> {
+    catalog: Arc<Catalog>,
+    namespace: &'a Namespace,
+    row_count: u64,
+    changed: BTreeSet<TableId>,
+    read: BTreeSet<TableId>,
+}
+
+impl<'a> AccessedTables<'a> {
+    fn of(env: &'a StatementEnv<'_>, statement: &Statement, row_count: u64) -> Self {
+        let mut tables = Self {
+            catalog: env.state.engine.catalog(),
+            namespace: &env.namespace,
+            row_count,
+            changed: BTreeSet::new(),
+            read: BTreeSet::new(),
+        };
+        tables.add(statement);
+        tables
+    }
+
+    fn add(&mut self, statement: &Statement) {
+        match statement {
+            Statement::Select(query)
+                if self.row_count == 0 || (self.row_count == 1 && calls_function(query)) =>
+            {
+                self.add_reads(query)
+            }
+            Statement::Insert(insert) => {
+                if let InsertSource::Query(query) = &insert.source {
+                    self.add_reads(query);
+                }
+            }
+            Statement::CreateTableFrom(create) => {
+                if let ColumnSource::Query {
+                    query,
+                    with_data: true,
+                    ..
+                } = &create.source
+                {
+                    self.add_reads(query);
+                }
+            }
+            Statement::Update(update) => {
+                self.add_write(
+                    &update.table,
+                    update.alias.as_deref(),
+                    &update.sources,
+                    update.filter.as_ref(),
+                );
+                for assignment in &update.assignments {
+                    if let Cell::Expr(value) = &assignment.value {
+                        self.add_reads(value);
+                    }
+                }
+            }
+            Statement::Delete(delete) => self.add_write(
+                &delete.table,
+                delete.alias.as_deref(),
+                &delete.sources,
+                delete.filter.as_ref(),
+            ),
+            Statement::Truncate { table } => self
+                .changed
+                .extend(table_lookup::table_id(self.namespace, table)),
+            Statement::CteWrites(writes) => writes.parts.iter().for_each(|part| self.add(part)),
+            _ => {}
+        }
+    }
+
+    /// Adds an UPDATE or DELETE. One that has found its rows by primary key was meant for the caller's own rows.
+    fn add_write(
+        &mut self,
+        table: &TableRef,
+        alias: Option<&str>,
+        sources: &WriteSources,
+        filter: Option<&ast::Expr>,
+    ) {
+        self.add_reads(&sources.with);
+        self.add_reads(&sources.from);
+        if let Some(filter) = filter {
+            self.add_reads(filter);
+        }
+        if let Some(id) = table_lookup::table_id(self.namespace, table)
+            && let Some(table) = self.catalog.table(&id)
+            && table.def.kind == TableKind::User
+            && (self.row_count == 0
+                || filter
+                    .and_then(|filter| primary_key_lookup(filter, &table.def, alias))
+                    .is_none())
+        {
+            self.changed.insert(id);
+        }
+    }
+
+    fn add_reads(&mut self, tree: &impl ast::Visit) {
+        self.read
+            .extend(visibility::sources(&self.catalog, tree, self.namespace).unwrap_or_default());
+    }
 }
 
 /// Returns whether the select list calls a function. A single row may then be an aggregate of nothing.
@@ -102,15 +194,19 @@ fn calls_function(query: &ast::Query) -> bool {
     found.is_break()
 }
 
-/// Returns whether the statement has found nothing in a USER table that has rows of other users whom the caller
-/// can reach. A statement that has returned a row has found nothing only if the caller has no rows.
-fn has_missed_rows(env: &StatementEnv<'_>, id: &TableId, row_count: u64) -> Result<bool, Error> {
+/// Returns whether a USER table has rows of other users whom the caller can reach. An aggregate counts only if the
+/// caller has no rows.
+fn has_missed_rows(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    is_aggregate: bool,
+) -> Result<bool, Error> {
     let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
     let Some((table, own)) = table_lookup::readable(&catalog, env.caller, id) else {
         return Ok(false);
     };
     let number = table.def.number;
-    if row_count > 0 {
+    if is_aggregate {
         let reader = SliceReader::new(&snapshot, &table.layouts, Slice::new(number, &own), env.now);
         if reader.count_rows_up_to(0)?.is_none() {
             return Ok(false);

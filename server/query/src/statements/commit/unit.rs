@@ -177,7 +177,7 @@ impl<'a> CommitUnit<'a> {
         {
             return Err(Error::TableNotFound {
                 name: table.id.to_string(),
-                suggestion: None,
+                hint: None,
             });
         }
         results

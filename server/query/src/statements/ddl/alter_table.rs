@@ -27,6 +27,9 @@ use crate::request::statement_env::StatementEnv;
 /// The maximum number of attempts when the table is altered concurrently.
 pub(super) const ATTEMPTS_MAX: u32 = 8;
 
+/// The workaround for a change to the definition of a primary key.
+pub(super) const KEY_CHANGE_HINT: &str = "create a table with the new key, copy the rows with INSERT … SELECT (in a USER table, inside EXECUTE FOR ALL USERS), then use DROP TABLE and RENAME TO; DROP TABLE … CASCADE also drops the views and foreign keys that depend on the old table";
+
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     reference: &TableRef,
@@ -48,6 +51,16 @@ pub(crate) async fn run(
             }
         }
         AlterTable::RenameTable { to } => return rename_table::run(env, reference, to).await,
+        AlterTable::AdvanceSerial { name, used } => {
+            let column = serial_column(&table, name, *used)?;
+            Box::pin(
+                env.state
+                    .engine
+                    .advance_serial(table.def.number, column, *used),
+            )
+            .await?;
+            Outcome::Altered(Arc::clone(&table))
+        }
         AlterTable::RenameColumn { .. } => {
             dependents::bind_to(env, &table.def).await?;
             apply(env, reference, change).await?
@@ -65,7 +78,10 @@ pub(crate) async fn run(
         Outcome::Altered(table) => {
             let id = &table.def.id;
             env.audit("ALTER_TABLE", &id.to_string(), "success").await?;
-            let message = format!("Table '{id}' altered successfully");
+            let mut message = format!("Table '{id}' altered successfully");
+            if let AlterTable::AddColumn { column, .. } = change {
+                column_definition::add_identity_notice(&mut message, std::slice::from_ref(column));
+            }
             Ok(dependents::report(env, message, |changed| changed == id).await)
         }
     }
@@ -227,9 +243,11 @@ fn plan_change(
             stored.clone_from(comment);
             None
         }
-        AlterTable::RenameTable { .. } | AlterTable::Constraint(_) => {
+        AlterTable::RenameTable { .. }
+        | AlterTable::AdvanceSerial { .. }
+        | AlterTable::Constraint(_) => {
             return Err(Error::internal(
-                "a rename or a constraint was planned as a change of columns",
+                "a rename, a counter or a constraint was planned as a change of columns",
             ));
         }
     };
@@ -332,7 +350,7 @@ fn modify_column(
     if is_key && (column.data_type != data_type || !longer) {
         return Err(kalam_sql::Error::Invalid {
             message: format!("column '{name}' of the primary key cannot be changed"),
-            hint: Some("create a table with the new type, copy the rows with INSERT … SELECT, then use DROP TABLE and RENAME TO"),
+            hint: Some(KEY_CHANGE_HINT),
         }
         .into());
     }
@@ -379,6 +397,18 @@ fn set_nullable(
 }
 
 fn restart_serial(table: &Table, def: &mut TableDef, name: &str, next: u64) -> Result<(), Error> {
+    let restart = SerialCounter {
+        restart_version: def.schema_version,
+        next,
+    };
+    def.options
+        .serial_restarts
+        .insert(serial_column(table, name, next)?, restart);
+    Ok(())
+}
+
+/// Returns the id of a column, which must be a serial column that can hold `number`.
+fn serial_column(table: &Table, name: &str, number: u64) -> Result<ColumnId, Error> {
     let column = &table.def.columns[dml_plan::column(name, table)?];
     if !column.is_serial() {
         return Err(Error::definition(
@@ -386,16 +416,11 @@ fn restart_serial(table: &Table, def: &mut TableDef, name: &str, next: u64) -> R
             "only a serial column can be restarted",
         ));
     }
-    if Some(next) > column.serial_max() {
-        let reason = format!("{next} is out of range for {}", column.data_type);
+    if Some(number) > column.serial_max() {
+        let reason = format!("{number} is out of range for {}", column.data_type);
         return Err(Error::definition(name, reason));
     }
-    let restart = SerialCounter {
-        restart_version: def.schema_version,
-        next,
-    };
-    def.options.serial_restarts.insert(column.id, restart);
-    Ok(())
+    Ok(column.id)
 }
 
 fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {

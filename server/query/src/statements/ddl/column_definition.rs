@@ -74,6 +74,16 @@ pub(crate) fn set_default(
     Ok(())
 }
 
+/// Appends a notice to the message of a statement that has created an IDENTITY column with snowflake ids.
+pub(super) fn add_identity_notice(message: &mut String, columns: &[NewColumn]) {
+    if let Some(column) = columns.iter().find(|column| column.is_snowflake_identity) {
+        *message += &format!(
+            ". Notice: column '{}' generates ids above 2^53, which a JavaScript number rounds: read them as strings or BigInt, or use BIGSERIAL to count from 1",
+            column.name
+        );
+    }
+}
+
 /// Evaluates the column's default now. Returns NULL if the column has none, or is a serial column.
 pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Result<Value, Error> {
     let invalid = |error: kalam_sql::Error| match error {

@@ -77,6 +77,7 @@ fn copy_columns(
             max_chars: column.max_chars,
             nullable: column.nullable,
             default: default.map(kalam_sql::parse_expr).transpose()?,
+            is_snowflake_identity: false,
             constraints: Vec::new(),
         });
     }
@@ -114,6 +115,7 @@ async fn derive_columns(
             max_chars: None,
             nullable: true,
             default: None,
+            is_snowflake_identity: false,
             constraints: Vec::new(),
         });
     }

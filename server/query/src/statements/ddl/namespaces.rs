@@ -58,7 +58,7 @@ pub(crate) async fn remove(
     let engine = &env.state.engine;
     let catalog = engine.catalog();
     let namespace = match existing(&catalog, name) {
-        Err(Error::NamespaceNotFound { name }) if if_exists == IfExists::Ignore => {
+        Err(Error::NamespaceNotFound { name, .. }) if if_exists == IfExists::Ignore => {
             return Ok(env.message(format!("Namespace '{name}' not found")));
         }
         other => other?,
@@ -164,8 +164,10 @@ pub(crate) fn visible(catalog: &Catalog, caller: &Caller, name: &str) -> Result<
     Namespace::new(name)
         .ok()
         .filter(|namespace| namespace.is_reserved() || is_visible(catalog, caller, namespace))
-        .ok_or_else(|| Error::NamespaceNotFound {
-            name: name.to_owned(),
+        .ok_or_else(|| {
+            visibility::namespace_not_found(catalog, name, |other| {
+                is_visible(catalog, caller, other)
+            })
         })
 }
 
@@ -187,7 +189,5 @@ pub(super) fn existing(catalog: &Catalog, name: &str) -> Result<Namespace, Error
     Namespace::new(name)
         .ok()
         .filter(|namespace| catalog.namespace(namespace).is_some())
-        .ok_or_else(|| Error::NamespaceNotFound {
-            name: name.to_owned(),
-        })
+        .ok_or_else(|| visibility::namespace_not_found(catalog, name, |_| true))
 }

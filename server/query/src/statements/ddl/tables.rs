@@ -27,7 +27,11 @@ pub(crate) async fn create(
     require_permission(env, Action::CreateTable(statement.kind))?;
     let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, &statement.table)?;
     match create_unless_taken(env, &id, statement).await? {
-        Some(_) => Ok(env.message(format!("Table '{id}' created successfully"))),
+        Some(_) => {
+            let mut message = format!("Table '{id}' created successfully");
+            column_definition::add_identity_notice(&mut message, &statement.columns);
+            Ok(env.message(message))
+        }
         None => exists(env, &id, statement.if_exists),
     }
 }

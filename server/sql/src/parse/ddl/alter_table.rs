@@ -13,7 +13,7 @@ use crate::token_reader::{TokenReader, fold};
 use crate::type_names::{ColumnType, column_type};
 
 /// The workaround for a change of type that does not widen the column.
-pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the values with UPDATE, then use DROP COLUMN and RENAME COLUMN";
+pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the values with UPDATE (in a USER table, inside EXECUTE FOR ALL USERS), then use DROP COLUMN and RENAME COLUMN";
 
 /// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
@@ -90,7 +90,7 @@ fn other_namespace(clause: &str) -> Error {
     Error::UnsupportedClause {
         clause: clause.to_owned(),
         hint: Some(
-            "a table stays in its namespace: use RENAME TO name, or copy the table with CREATE TABLE … AS",
+            "a table stays in its namespace: use RENAME TO name, or create a new table and copy the rows with INSERT … SELECT (in a USER table, inside EXECUTE FOR ALL USERS)",
         ),
     }
 }
@@ -181,6 +181,9 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         })
     } else if input.eat("TYPE") || input.eat("SET DATA TYPE") {
         change_type(input, name)
+    } else if input.eat("RESTART AFTER") {
+        let used = positive_integer(input)?;
+        Ok(AlterTable::AdvanceSerial { name, used })
     } else if input.eat("RESTART") {
         let next = restart_number(input)?;
         Ok(AlterTable::RestartSerial { name, next })
@@ -232,6 +235,10 @@ fn restart_number(input: &mut TokenReader<'_>) -> Result<u64, Error> {
     if !input.eat("WITH") && matches!(input.token(), Token::EOF | Token::RParen) {
         return Ok(1);
     }
+    positive_integer(input)
+}
+
+fn positive_integer(input: &mut TokenReader<'_>) -> Result<u64, Error> {
     let number = match input.token() {
         Token::Number(digits, false) => digits.parse::<u64>().ok().filter(|number| *number > 0),
         _ => None,

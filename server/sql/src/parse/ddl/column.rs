@@ -40,6 +40,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
         default,
         is_key,
         is_generated: _,
+        is_snowflake_identity,
         constraints,
     } = clauses;
     if is_key && nullable == Some(true) {
@@ -55,6 +56,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
             max_chars,
             nullable,
             default,
+            is_snowflake_identity,
             constraints,
         },
         is_key,
@@ -101,6 +103,7 @@ struct ColumnClauses {
     default: Option<Expr>,
     is_key: bool,
     is_generated: bool,
+    is_snowflake_identity: bool,
     constraints: Vec<NewConstraint>,
 }
 
@@ -141,6 +144,7 @@ impl ColumnClauses {
                 self.use_counter(column)?;
             } else {
                 self.is_generated = true;
+                self.is_snowflake_identity = data_type == DataType::BigInt;
             }
         } else if input.is("COMMENT") {
             return Err(Error::UnsupportedClause {

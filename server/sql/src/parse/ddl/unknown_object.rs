@@ -69,11 +69,23 @@ pub(crate) fn unknown_object(input: &TokenReader<'_>, verb: &str) -> Error {
         None if verb == "ALTER" && (input.is("VIEW") || input.is("INDEX")) => {
             Some("create a new one, and drop the old one")
         }
-        None => return input.expected("TABLE, VIEW, NAMESPACE or USER"),
+        None => return input.expected(supported_objects(verb)),
     };
     Error::UnsupportedClause {
         clause: format!("{verb} {}", object_type(input)),
         hint,
+    }
+}
+
+fn supported_objects(verb: &str) -> &'static str {
+    match verb {
+        "CREATE" => {
+            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE, USER or API KEY"
+        }
+        "ALTER" => "TABLE, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE or USER",
+        _ => {
+            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE, USER, API KEY or SAVED QUERY"
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use kalam_sql::statement::TableRef;
 use super::unique_constraints;
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
-use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
+use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, KEY_CHANGE_HINT};
 use crate::statements::ddl::tables;
 
 /// Drops a constraint. Returns false if the table has none with this name.
@@ -37,7 +37,7 @@ pub(super) async fn by_name(
     if !table.def.primary_key.is_empty() && name == table.def.primary_key_name() {
         return Err(Error::Unsupported {
             what: "dropping a primary key".to_owned(),
-            hint: Some("create a table with the new key, and copy the rows into it".to_owned()),
+            hint: Some(KEY_CHANGE_HINT.to_owned()),
         });
     }
     Ok(false)
