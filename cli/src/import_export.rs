@@ -19,6 +19,7 @@ pub mod import;
 mod input_options;
 mod insert_batches;
 mod line_reader;
+mod ordered_rows;
 mod print_warnings;
 mod progress_tracker;
 mod reader;

@@ -6,7 +6,7 @@ mod describe_queries;
 mod describe_tables;
 pub mod live;
 pub mod meta_command;
-mod name_pattern;
+pub mod name_pattern;
 mod output_sink;
 mod run_meta_command;
 mod spinner;

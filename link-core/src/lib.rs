@@ -19,6 +19,8 @@ pub mod json;
 mod json_text;
 pub mod live_rows;
 pub mod message;
+#[doc(hidden)]
+pub mod parents_first;
 mod random;
 pub mod session;
 mod sorted_map;

@@ -1,6 +1,7 @@
 //! `kalam import`: loads a file into a table in batches. A state file records the progress, so that an interrupted
 //! import can be resumed.
 
+mod advance_serials;
 mod drop_new_table;
 mod prepare;
 
@@ -16,6 +17,7 @@ use kalam_link::Client;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use self::advance_serials::advance_serials;
 use self::drop_new_table::{NewTable, drop_table};
 use self::prepare::{PreparedImport, prepare};
 use super::error::Error;
@@ -234,7 +236,7 @@ async fn send(
             request_ids_expired: state.ids_forgotten,
             progress: Arc::new(Mutex::new(progress)),
         },
-        in_flight: args.sending.in_flight as usize,
+        in_flight: in_flight(args, &state),
         max_rejects: args.max_rejects,
         watch: Arc::clone(&source.input.monitor),
         bar: bar.clone(),
@@ -279,6 +281,14 @@ async fn send(
     })
 }
 
+/// Returns the number of concurrent batches. A batch must wait for the previous one if that can contain its parents.
+fn in_flight(args: &Args, state: &ImportState) -> usize {
+    match state.self_references.foreign_keys.is_empty() {
+        true => args.sending.in_flight as usize,
+        false => 1,
+    }
+}
+
 fn show_length(bar: &ProgressBar, source: &RowSource) {
     let unit = match source.input.format {
         Format::Parquet | Format::Xlsx => "rows",
@@ -313,14 +323,16 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 }
 
 /// Reads the input on a detached thread. It is never joined, because it may block forever on an idle pipe.
+/// The outcome has the names of the columns that the input has filled.
 fn read(
     mut source: RowSource,
     state: ImportState,
     sender: mpsc::Sender<Batch>,
-) -> oneshot::Receiver<Result<(), Error>> {
+) -> oneshot::Receiver<Result<Vec<String>, Error>> {
     let (done, outcome) = oneshot::channel();
     std::thread::spawn(move || {
-        let outcome = split_into_batches(&mut source, &state, &sender);
+        let outcome = split_into_batches(&mut source, &state, &sender)
+            .map(|()| Vec::from_iter(source.fields().into_iter().map(|field| field.name)));
         // Send the outcome before closing the channel, so that it is available when the receiver sees the end.
         let _ = done.send(outcome);
         drop(sender);
@@ -347,7 +359,7 @@ impl ImportRun {
     async fn drive(
         &self,
         receiver: mpsc::Receiver<Batch>,
-        reader: oneshot::Receiver<Result<(), Error>>,
+        reader: oneshot::Receiver<Result<Vec<String>, Error>>,
         interrupts: &mut Signal,
     ) -> Result<bool, Error> {
         let stop = Notify::new();
@@ -383,9 +395,10 @@ impl ImportRun {
         if interrupted {
             return Ok(false);
         }
-        match reader.await {
-            Ok(read) => read.map(|()| true),
-            Err(_) => Err(Error::ReaderGone),
+        let filled = reader.await.map_err(|_| Error::ReaderGone)??;
+        tokio::select! {
+            advanced = advance_serials(&self.writer.client, &self.writer.table.name, &filled, &self.bar) => advanced.map(|()| true),
+            _ = interrupts.recv() => Ok(false),
         }
     }
 

@@ -10,6 +10,7 @@ use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Trans
 use tokio::sync::mpsc;
 
 use super::error::Error;
+use super::ordered_rows::OrderedRows;
 use super::progress_tracker::{BatchOutcome, Progress, RejectedRow};
 use super::row_source::{Params, Row, RowSource};
 use super::state_file::ImportState;
@@ -47,30 +48,34 @@ pub fn split_into_batches(
     state: &ImportState,
     sender: &mpsc::Sender<Batch>,
 ) -> Result<(), Error> {
-    let mut number = 0;
-    let mut batch = Vec::new();
-    let mut bytes = 0;
+    let mut rows = OrderedRows::new(state.self_references.clone());
+    let (mut number, mut group) = (0, Vec::<Row>::new());
+    let mut is_at_end = false;
     loop {
-        let row = source.next()?;
-        let is_at_end = row.is_none();
-        if let Some(row) = row {
-            bytes += row.input.len();
-            batch.push(row);
-        }
-        // JSON objects can introduce more columns than the plan has.
-        let rows_max = state
-            .plan
-            .batch_rows
-            .min(rows_that_fit(source.columns.filled().len()));
-        let full = batch.len() >= rows_max || bytes >= BATCH_BYTES_MAX;
-        if batch.is_empty() || !(full || is_at_end) {
-            if is_at_end {
-                return Ok(());
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while !is_at_end {
+            if group.is_empty() {
+                group = rows.next_group(source)?.unwrap_or_default();
+                is_at_end = group.is_empty();
             }
-            continue;
+            // JSON objects can introduce more columns than the plan has.
+            let fitting = rows_that_fit(source.columns.filled().len());
+            // A cycle is split only if no statement can hold it.
+            if group.len() > 1 && !batch.is_empty() && batch.len() + group.len() > fitting {
+                break;
+            }
+            for row in group.drain(..group.len().min(fitting)) {
+                bytes += row.input.len();
+                batch.push(row);
+            }
+            if batch.len() >= state.plan.batch_rows.min(fitting) || bytes >= BATCH_BYTES_MAX {
+                break;
+            }
         }
-        let ready = build_batch(number, source.fields(), std::mem::take(&mut batch));
-        bytes = 0;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let ready = build_batch(number, source.fields(), batch, rows.last_line);
         if number + 1 == state.batches && ready.last_line != state.last_line {
             return Err(Error::BatchMismatch {
                 line: state.last_line,
@@ -87,8 +92,7 @@ pub fn rows_that_fit(columns: usize) -> usize {
     PARAMETERS_MAX / columns.max(1)
 }
 
-fn build_batch(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
-    let last_line = all.last().map_or(0, |row| row.line);
+fn build_batch(number: u64, columns: Vec<Field>, all: Vec<Row>, last_line: u64) -> Batch {
     let mut rows = Vec::with_capacity(all.len());
     let mut rejected = Vec::new();
     for Row {

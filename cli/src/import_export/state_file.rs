@@ -7,6 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kalam_link::core::parents_first::SelfReferences;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
@@ -65,11 +66,14 @@ pub struct ImportState {
     /// Whether the server has expired the request ids of batches that may have been written.
     #[serde(default)]
     pub ids_forgotten: bool,
+    /// The foreign keys that determine the order of the rows. A resumed import must keep that order.
+    #[serde(default)]
+    pub self_references: SelfReferences,
     pub saved_ms: u64,
 }
 
 impl ImportState {
-    pub fn new(plan: ImportPlan) -> Result<Self, Error> {
+    pub fn new(plan: ImportPlan, self_references: SelfReferences) -> Result<Self, Error> {
         let mut bytes = [0_u8; ID_BYTES];
         getrandom::fill(&mut bytes).map_err(Error::Random)?;
         let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -85,6 +89,7 @@ impl ImportState {
             rejects_bytes: 0,
             halved: BTreeSet::new(),
             ids_forgotten: false,
+            self_references,
             saved_ms: now_ms(),
         })
     }

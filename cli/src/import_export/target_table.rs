@@ -2,11 +2,13 @@
 
 use std::fmt::Write as _;
 
+use kalam_link::core::parents_first::SelfReferences;
 use kalam_link::core::value::FieldFlag;
-use kalam_link::{Client, Field};
+use kalam_link::{Client, Field, Json, json};
 
 use super::error::Error;
 use super::row_source::Params;
+use crate::shell::name_pattern::NamePattern;
 
 /// The target table, as described by the server.
 #[derive(Clone, Debug)]
@@ -59,6 +61,35 @@ impl TargetTable {
             user,
             columns,
         })
+    }
+
+    /// Looks up the foreign keys with which the table references itself.
+    pub async fn self_references(&self, client: &Client) -> Result<SelfReferences, Error> {
+        let NamePattern { namespace, name } = NamePattern::parse(&self.name);
+        // `public` can be an alias of `default`.
+        let sql = "SELECT column_names, referenced_column_names FROM system.constraints
+            WHERE (namespace_id = $1 OR (namespace_id = 'default' AND $1 = 'public')) AND table_name = $2
+              AND referenced_namespace_id = namespace_id AND referenced_table_name = table_name";
+        let params = [
+            json!(namespace.as_deref().unwrap_or("default")),
+            json!(name),
+        ];
+        let names = |list: &Json| {
+            Vec::from_iter(
+                list.as_str()
+                    .unwrap_or_default()
+                    .split(", ")
+                    .map(str::to_owned),
+            )
+        };
+        let mut references = SelfReferences::default();
+        for row in query_rows(client, sql, &params).await? {
+            if let [columns, key] = row.as_slice() {
+                references.foreign_keys.push(names(columns));
+                references.key = names(key);
+            }
+        }
+        Ok(references)
     }
 
     /// Returns the named columns in the given order.
@@ -145,6 +176,17 @@ impl TargetTable {
         sql.push_str(conflict_clause);
         sql
     }
+}
+
+pub async fn query_rows(
+    client: &Client,
+    sql: &str,
+    params: &[Json],
+) -> Result<Vec<Vec<Json>>, Error> {
+    let results = client.query(sql, params).await?.results.into_iter();
+    Ok(results
+        .flat_map(|result| result.rows.unwrap_or_default())
+        .collect())
 }
 
 /// Checks that `name` is one or two identifiers, which prevents SQL injection. An unqualified name is prefixed with

@@ -66,8 +66,8 @@ pub async fn prepare(
     let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
         return Ok(PreparedImport {
             source,
+            state: ImportState::new(plan, table.self_references(client).await?)?,
             table,
-            state: ImportState::new(plan)?,
             state_path,
         });
     };
