@@ -154,7 +154,17 @@ async fn footer(
 ) -> Result<String, Error> {
     let (namespace, table, kind) = (cell(object, 0), cell(object, 1), cell(object, 2));
     let mut text = String::new();
-    if !kind.ends_with("VIEW") {
+    if kind == "SYSTEM VIEW" || (kind == "VIEW" && detail == Detail::Summary) {
+        return Ok(text);
+    }
+    let response = shell.query(&format!("SHOW CREATE TABLE {name}")).await?;
+    let statements = names(&response, 0);
+    if kind != "VIEW" {
+        // `system.tables` also has the options, but only administrators can read it.
+        let options = statements
+            .iter()
+            .find_map(|sql| sql.split_once("\n) WITH")?.1.strip_suffix(';'));
+        let _ = writeln!(text, "Type: {kind}{}", options.unwrap_or_default());
         // Object names contain no quotes.
         let sql = format!(
             "SELECT constraint_name, definition FROM system.constraints
@@ -176,14 +186,13 @@ async fn footer(
             format!("{namespace}.{table}: {name} {definition}")
         });
     }
-    if detail == Detail::Definition && kind != "SYSTEM VIEW" {
-        let response = shell.query(&format!("SHOW CREATE TABLE {name}")).await?;
+    if detail == Detail::Definition {
         text += "Definition:\n";
         let notes = response
             .results
             .iter()
             .filter_map(|one| one.message.clone());
-        for statement in names(&response, 0).into_iter().chain(notes) {
+        for statement in statements.into_iter().chain(notes) {
             let _ = writeln!(text, "    {}", statement.replace('\n', "\n    "));
         }
     }
