@@ -2,7 +2,10 @@
 //!
 //! `files` reads the directory, and `steps` splits each file into the units that are applied and recorded. `history`
 //! stores those records on the server. `runner` holds the `lock`, and sends a `step_request` for each missing step.
+//! `down_sections` and `data_loss` keep a file from deleting data that its author meant to keep.
 
+mod data_loss;
+mod down_sections;
 mod error;
 mod files;
 mod history;

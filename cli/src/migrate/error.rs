@@ -13,7 +13,7 @@ pub enum MigrateError {
     Duplicate { first: String, second: String },
     #[error("migration {version} is missing: the next file is `{next}`")]
     Gap { version: u32, next: String },
-    #[error("`{file}` has no statements")]
+    #[error("`{file}` has no statements to apply")]
     Empty { file: String },
     #[error("{place}: {what} is not closed")]
     Unclosed { place: String, what: &'static str },
@@ -29,6 +29,14 @@ pub enum MigrateError {
         "{place}: an earlier run started this statement, and it is unknown whether it took effect"
     )]
     UnknownOutcome { place: String },
+    #[error(
+        "{place}: this statement would delete other users' data in `{table}`, which the statement at {copy} has not copied"
+    )]
+    DataLoss {
+        place: String,
+        table: String,
+        copy: String,
+    },
     #[error("another runner still holds the migration lock after {seconds} s")]
     Locked { seconds: u64 },
     #[error("migrations require the role `dba` or `system`")]
@@ -53,7 +61,9 @@ impl MigrateError {
                 "files are numbered 1, 2, 3 and so on: restore the missing file, or renumber the files that have not \
                  been applied anywhere"
             }
-            Self::Empty { .. } => "write the migration, or delete the file",
+            Self::Empty { .. } => {
+                "write the migration outside any down section, or delete the file"
+            }
             Self::Changed { .. } | Self::Shortened { .. } | Self::Extended { .. } => {
                 "restore the applied statements, and put the change into a new file with `kalam migrate new NAME`"
             }
@@ -63,6 +73,10 @@ impl MigrateError {
             Self::UnknownOutcome { .. } => {
                 "inspect the schema, then run `kalam migrate up` with `--interrupted skip` if the statement took \
                  effect, or with `--interrupted retry` if it did not"
+            }
+            Self::DataLoss { .. } => {
+                "a write reaches only one user's rows of a USER table: repeat it inside EXECUTE FOR ALL USERS (…) before \
+                 this statement, or pass `--allow-data-loss`"
             }
             Self::Locked { .. } => "try again later, or pass a longer `--wait`",
             Self::Name { .. }

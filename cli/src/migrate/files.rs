@@ -3,8 +3,8 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::MigrateError;
 use super::steps::{self, Step};
+use super::{MigrateError, down_sections};
 use crate::error::Error;
 use crate::sql_file;
 
@@ -18,6 +18,8 @@ pub struct Migration {
     pub name: String,
     pub path: String,
     pub steps: Vec<Step>,
+    /// The steps including those of down sections. Earlier releases applied these, so a history can contain them.
+    pub steps_with_down: Vec<Step>,
 }
 
 impl Migration {
@@ -40,8 +42,13 @@ pub fn read_all(directory: &Path) -> Result<Vec<Migration>, Error> {
             .replace("\r\n", "\n")
             .replace('\r', "\n");
         let path = path.display().to_string();
+        let up = match down_sections::is_down_file(&name) {
+            true => String::new(),
+            false => down_sections::remove(&text),
+        };
         Ok(Migration {
-            steps: steps::split_file(&text, &path)?,
+            steps: steps::split_file(&up, &path)?,
+            steps_with_down: steps::split_file(&text, &path)?,
             version,
             name,
             path,
@@ -91,6 +98,11 @@ fn list(directory: &Path) -> Result<Vec<(u32, String)>, Error> {
             files.push((version, name));
         }
     }
+    let all = files.clone();
+    files.retain(|(version, name)| {
+        !all.iter()
+            .any(|(number, other)| number == version && down_sections::undoes(name, other))
+    });
     files.sort();
     if let Some([(_, first), (_, second)]) = files.windows(2).find(|two| two[0].0 == two[1].0) {
         let (first, second) = (first.clone(), second.clone());

@@ -158,8 +158,22 @@ impl Records {
 }
 
 impl Progress {
+    /// Returns whether an earlier release has applied the file's steps, and also steps of its down section.
+    pub fn includes_down(&self, migration: &Migration) -> bool {
+        let applied = migration.steps_with_down.iter().take(self.checksums.len());
+        self.checksums.len() > migration.steps.len()
+            && applied.map(|step| &step.checksum).eq(&self.checksums)
+            && migration
+                .steps
+                .iter()
+                .all(|step| self.checksums.contains(&step.checksum))
+    }
+
     /// Fails unless the file starts with the applied steps. A completed file must have no other steps.
     pub fn check(&self, migration: &Migration) -> Result<(), MigrateError> {
+        if self.includes_down(migration) {
+            return Ok(());
+        }
         for (index, (checksum, step)) in self.checksums.iter().zip(&migration.steps).enumerate() {
             if *checksum != step.checksum {
                 let (place, number) = (migration.place(step), index + 1);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::MigrateError;
+use super::data_loss::DataLossCheck;
 use super::files::Migration;
 use super::history::{History, Progress};
 use super::lock::Lock;
@@ -29,6 +30,9 @@ pub struct Options {
     /// Action for a statement that an earlier run started, and whose outcome is unknown
     #[arg(long, value_enum, value_name = "ACTION")]
     interrupted: Option<Resolution>,
+    /// Drop a column or table even if its data was not copied for all users
+    #[arg(long)]
+    allow_data_loss: bool,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +47,7 @@ enum Resolution {
 struct Runner<'a> {
     history: &'a History<'a>,
     lock: Lock<'a>,
+    data_loss: DataLossCheck,
     options: Options,
     colors: ColorMode,
     completed_files: Cell<u64>,
@@ -65,14 +70,11 @@ pub async fn run(
     options: Options,
     colors: ColorMode,
 ) -> Result<(), Error> {
-    if let Some(empty) = migrations.iter().find(|one| one.steps.is_empty()) {
-        let file = empty.path.clone();
-        return Err(MigrateError::Empty { file }.into());
-    }
     history.create().await?;
     let runner = Runner {
         history: &history,
         lock: Lock::new(&history)?,
+        data_loss: DataLossCheck::new(migrations),
         options,
         colors,
         completed_files: Cell::new(0),
@@ -128,8 +130,21 @@ impl Runner<'_> {
         }
         let records = self.history.read().await?;
         records.check(migrations)?;
+        if let Some(empty) = migrations
+            .iter()
+            .find(|one| one.steps.is_empty() && records.of(one).checksums.is_empty())
+        {
+            let file = empty.path.clone();
+            return Err(MigrateError::Empty { file }.into());
+        }
         for migration in migrations {
             let progress = records.of(migration);
+            if progress.includes_down(migration) {
+                print(&format!(
+                    "Warning: an earlier release also applied the down migration in {}. Check that the file's changes exist.",
+                    migration.name
+                ));
+            }
             if progress.applied_at.is_none() {
                 let pass = self.apply_file(migration, progress).await?;
                 if pass != Pass::Complete {
@@ -168,8 +183,14 @@ impl Runner<'_> {
                 migration.name
             )),
         }
+        if migration.steps_with_down.len() > migration.steps.len() {
+            print("Skipping the file's down section.");
+        }
         for request in (next..).map_while(request) {
             self.check_not_stopping()?;
+            if !self.options.allow_data_loss {
+                self.data_loss.check(&request).await?;
+            }
             match request.send().await? {
                 StepOutcome::Applied(messages) => {
                     let warnings = messages

@@ -130,7 +130,8 @@ fn starts_with(sql: &str, words: &[&str]) -> bool {
     words.iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
-fn tokens(sql: &str) -> impl Iterator<Item = &str> {
+/// Returns the pieces of `sql` other than whitespace and comments.
+pub fn tokens(sql: &str) -> impl Iterator<Item = &str> {
     pieces(sql)
         .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
         .map(|(_, text)| text)
