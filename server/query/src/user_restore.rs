@@ -9,6 +9,7 @@ mod check_rows;
 mod plan_command;
 mod related_rows;
 mod restored_files;
+mod serial_counters;
 mod table_pair;
 mod write_differences;
 
@@ -24,6 +25,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 use self::plan_command::RowCounts;
+use self::serial_counters::UsedSerial;
 use self::write_differences::DifferenceWriter;
 use crate::context::read_view::ReadView;
 use crate::error::Error;
@@ -95,9 +97,11 @@ impl UserRestore {
         }
         let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
         let pairs = related_rows::sort_parents_first(pairs, &self.engine.catalog());
-        let mut total_rows = 0_u64;
+        let (mut total_rows, mut serials) = (0_u64, Vec::new());
         for pair in &pairs {
-            total_rows += check_rows::check(pair, &self.engine.snapshot(), job)?;
+            let mut used = UsedSerial::of_table(pair, backup)?;
+            total_rows += check_rows::check(pair, &self.engine.snapshot(), &mut used, job)?;
+            serials.extend(used);
         }
         check_references::check(&pairs, &ReadView::now(&self.engine), &self.user, job)?;
         let report = |counts: &RowCounts, compared_rows: u64| {
@@ -107,7 +111,12 @@ impl UserRestore {
             });
         };
         report(&RowCounts::default(), 0);
-        DifferenceWriter::new(&self.engine, &pairs, job, &report).restore()
+        let restored = DifferenceWriter::new(&self.engine, &pairs, job, &report).restore();
+        // This can alter the tables, so it follows the writes. A failed restore may also have written rows.
+        let advanced = serials
+            .iter()
+            .try_for_each(|serial| serial.advance(&self.engine));
+        restored.and(advanced)
     }
 }
 

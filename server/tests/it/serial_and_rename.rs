@@ -152,3 +152,49 @@ async fn the_nodes_of_a_cluster_share_counters_and_names() {
         assert_eq!(node.rows("SELECT max(id) FROM v").await, json!([[first]]));
     }
 }
+
+/// Returns a script that backs up the ids 1 to 5 and an explicit one, and creates the table again.
+fn back_up_and_recreate(dir: &tempfile::TempDir) -> String {
+    let create = "CREATE USER TABLE t (id SERIAL PRIMARY KEY, n BIGINT)";
+    format!(
+        "{create}; INSERT INTO t (n) SELECT value FROM range(5); INSERT INTO t VALUES (2147483647, 0);
+        BACKUP DATABASE TO '{}'; DROP TABLE t; {create}",
+        dir.path().display()
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_of_a_user_advances_a_counter_and_never_lowers_it() {
+    let (node, dir) = (TestNode::start().await, tempfile::tempdir().unwrap());
+    node.sql_ok("root", &back_up_and_recreate(&dir)).await;
+    let sql = format!(
+        "RESTORE USER 'root' FROM '{}'; INSERT INTO t (n) VALUES (0) RETURNING id",
+        dir.path().display()
+    );
+    let reserve_from_1 =
+        "TRUNCATE t; ALTER TABLE t ALTER id RESTART; INSERT INTO t (n) VALUES (0);";
+    for (before, id) in [("", 6), ("", 7), (reserve_from_1, 6)] {
+        let response = node.sql_ok("root", &format!("{before}{sql}")).await;
+        assert_eq!(last_rows(&response), json!([[id]]));
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_restore_of_a_user_advances_the_block_of_another_node() {
+    let (cluster, dir) = (
+        TestCluster::start(3, &[]).await,
+        tempfile::tempdir().unwrap(),
+    );
+    let follower = &cluster[cluster.follower().await];
+    follower.sql_ok(&back_up_and_recreate(&dir)).await;
+    let insert = "INSERT INTO t (n) VALUES (0) RETURNING id";
+    assert_eq!(follower.rows(insert).await, json!([[1]]));
+    follower
+        .sql_ok(&format!(
+            "RESTORE USER 'root' FROM '{}'",
+            dir.path().display()
+        ))
+        .await;
+    assert_eq!(follower.rows(insert).await, json!([[6]]));
+}

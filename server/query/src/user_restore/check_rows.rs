@@ -11,14 +11,20 @@ use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::{Direction, Snapshot};
 use twox_hash::XxHash64;
 
+use super::serial_counters::UsedSerial;
 use super::table_pair::TablePair;
 use crate::error::Error;
 use crate::error::user_data::UserDataError;
 
-/// Reads and checks the rows of one table, and returns their number. Blocks.
+/// Reads and checks the rows of one table, records them in `serials`, and returns their number. Blocks.
 ///
 /// Added columns are NULL here, so an index or a CHECK on such a column is checked only when the rows are written.
-pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u64, Error> {
+pub(super) fn check(
+    pair: &TablePair,
+    current: &Snapshot,
+    serials: &mut [UsedSerial],
+    job: &Job,
+) -> Result<u64, Error> {
     let (current, is_insertable) = (pair.current(current), pair.check_insertable().is_ok());
     let mut seen = vec![HashSet::<[u64; 2]>::new(); pair.new_indexes.len()];
     let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
@@ -47,6 +53,7 @@ pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u
                 }
             }
         }
+        serials.iter_mut().for_each(|serial| serial.record(&row));
         rows += 1;
     }
     Ok(rows)

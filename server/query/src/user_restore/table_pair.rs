@@ -20,6 +20,8 @@ use crate::error::user_data::UserDataError;
 pub(super) struct TablePair {
     pub table: Arc<Table>,
     pub user: UserId,
+    /// The table's definition in the backup.
+    pub saved: TableDef,
     pub backup: SliceReader,
     pub files: RestoredFiles,
     /// The indexes whose rules the rows in the backup are not known to satisfy.
@@ -62,6 +64,7 @@ pub(super) fn match_tables(
             pairs.push(TablePair {
                 table: Arc::clone(table),
                 user: user.clone(),
+                saved: TableDef::clone(layouts.current()),
                 backup: rows,
                 files: RestoredFiles::new(engine, backup),
                 new_indexes: new_indexes(table, backup)?,
@@ -107,11 +110,19 @@ impl TablePair {
         self.table.def.number
     }
 
+    /// Returns the backup's column that supplies the current column at `position`.
+    pub fn saved_column(&self, position: usize) -> Option<&ColumnDef> {
+        match self.sources[position] {
+            ColumnSource::Backup(saved) => Some(&self.saved.columns[saved]),
+            ColumnSource::Added { .. } => None,
+        }
+    }
+
     /// Returns whether the backup has every column that the constraint reads.
     pub fn has_saved_columns(&self, constraint: &Constraint) -> bool {
         let columns = constraint.rule.columns().iter();
         let mut positions = columns.filter_map(|id| self.table.def.position_of(*id));
-        positions.all(|position| matches!(self.sources[position], ColumnSource::Backup(_)))
+        positions.all(|position| self.saved_column(position).is_some())
     }
 
     /// Fails if a row violates one of the CHECK constraints that `applies` selects by name.
