@@ -6,6 +6,7 @@
 mod access;
 mod archive;
 mod inventory;
+mod portable_name;
 
 use std::path::PathBuf;
 use std::sync::Arc;

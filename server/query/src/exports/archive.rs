@@ -16,6 +16,7 @@ use kalam_store::{BatchScan, Direction, ScanRequest, Slice, SliceReader, uploads
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
+use super::portable_name::portable_name;
 use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::error::user_data::UserDataError;
@@ -94,10 +95,7 @@ impl Archive<'_> {
         let mut batches = reader.batches(request, None, SeqRange::ALL, Direction::Forward)?;
         let (mut rows, mut number) = (0, 0_u64);
         while let Some(part) = self.encode_part(&schema, &mut batches)? {
-            let name = format!(
-                "{}/{}/part-{number:05}.parquet",
-                def.id.namespace, def.id.name
-            );
+            let name = format!("{}/part-{number:05}.parquet", directory_of(table));
             let bytes = part.bytes.len() as u64;
             (self.reserve)(bytes + ENTRY_OVERHEAD_BYTES)?;
             self.zip
@@ -115,10 +113,12 @@ impl Archive<'_> {
     }
 
     fn add_upload(&mut self, table: &Table, file: &UploadedFile) -> Result<(), Error> {
-        let (id, bytes) = (&table.def.id, file.info.size);
+        let bytes = file.info.size;
         let name = format!(
-            "{}/{}/files/{}/{}",
-            id.namespace, id.name, file.info.id, file.info.name
+            "{}/files/{}/{}",
+            directory_of(table),
+            file.info.id,
+            portable_name(&file.info.name)
         );
         // The zip format stores each name twice.
         (self.reserve)(bytes + ENTRY_OVERHEAD_BYTES + 2 * name.len() as u64)?;
@@ -157,6 +157,13 @@ impl Archive<'_> {
         }
         Ok(writer.finish()?)
     }
+}
+
+fn directory_of(table: &Table) -> String {
+    let id = &table.def.id;
+    [id.namespace.as_str(), &id.name]
+        .map(portable_name)
+        .join("/")
 }
 
 /// Returns the options of the zip entries. Parquet files are already compressed.

@@ -127,3 +127,35 @@ async fn an_export_has_the_files_of_its_user() {
     assert_eq!(read_to_string(zip.by_name(&name).unwrap()).unwrap(), "one");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_has_no_name_that_windows_forbids() {
+    let (node, ann, _) = start(USER_TABLE, &[]).await;
+    let names = [
+        ("12:30 <a|b>?*%22.txt", "12_30 _a_b____.txt"),
+        ("Nul.tar.gz", "Nul-.tar.gz"),
+        ("com1", "com1-"),
+        ("etc.", "etc_"),
+        ("console é.txt", "console é.txt"),
+    ];
+    let mut expected = vec!["default/aux-/part-00000.parquet".to_owned()];
+    for (id, (name, exported)) in names.iter().enumerate() {
+        let file = ann.upload(name, b"one").await;
+        ann.run(INSERT, json!([id, file])).await;
+        expected.push(format!(
+            "default/aux-/files/{}/{exported}",
+            file["id"].as_str().unwrap()
+        ));
+    }
+    node.sql_ok("root", "ALTER TABLE docs RENAME TO aux").await;
+    let url = ann.sql("EXPORT USER DATA").await[0][4].take();
+    let export = ann
+        .get(url.as_str().unwrap().strip_prefix(&node.url()).unwrap())
+        .await;
+    let mut zip = zip::ZipArchive::new(Cursor::new(export.bytes)).unwrap();
+    assert_eq!(zip.len(), expected.len());
+    for name in expected {
+        assert!(zip.by_name(&name).is_ok(), "{name}");
+    }
+    node.stop().await;
+}
