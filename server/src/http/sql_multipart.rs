@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Body;
 use axum::http::HeaderMap;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -18,6 +18,7 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_query::{MultipartStatement, RequestMeta, RoundedParams, rounded_params};
 use multer::{Field, Multipart};
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use super::accept_header::bytes_encoding;
@@ -200,8 +201,9 @@ impl Form {
             let key = part_name
                 .strip_prefix(FILE_PREFIX)
                 .ok_or_else(|| unexpected_part(part_name))?;
+            let name = file_name(&part)?;
             // A browser sends this part for an input in which no file was chosen.
-            if part.file_name() == Some("") {
+            if name.as_deref() == Some("") {
                 continue;
             }
             let Some(key) = expected.take(key) else {
@@ -210,8 +212,7 @@ impl Form {
                 );
                 return Err(RequestError::new(ErrorCode::ExtraFile, message));
             };
-            // Browsers and curl escape a quote in this way.
-            let name = part.file_name().unwrap_or(key).replace("%22", "\"");
+            let name = name.unwrap_or_else(|| key.to_owned());
             let (info, guard) =
                 store(&state.engine, target.upload(&name), 0, self.chunks(part)).await?;
             guards.push(guard);
@@ -274,6 +275,46 @@ fn request_of(
         as_json.as_bytes(),
     );
     Ok((request, rounded))
+}
+
+/// Returns the file name of a part. `filename*` takes precedence, because clients that send both replace or encode the
+/// non-ASCII characters in `filename`.
+fn file_name(part: &Field<'_>) -> Result<Option<String>, RequestError> {
+    let header = part.headers().get(CONTENT_DISPOSITION);
+    let header = String::from_utf8_lossy(header.map(|value| value.as_bytes()).unwrap_or_default());
+    // Browsers and curl escape a quote in this way.
+    let plain = part.file_name().map(|name| name.replace("%22", "\""));
+    let Some(extended) = parameter(&header, "filename*") else {
+        return Ok(plain);
+    };
+    let name = decode_extended(extended).or(plain);
+    name.map(Some)
+        .ok_or_else(|| invalid("`filename*` must be UTF-8'' and a percent-encoded name"))
+}
+
+/// Returns the value of a header's parameter. A semicolon inside quotes does not separate parameters.
+fn parameter<'a>(header: &'a str, wanted: &str) -> Option<&'a str> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let parameters = header.split(|c: char| {
+        is_quoted ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        c == ';' && !is_quoted
+    });
+    let mut pairs = parameters.filter_map(|pair| pair.split_once('='));
+    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
+    Some(value.trim().trim_matches('"'))
+}
+
+/// Decodes a value such as `UTF-8'en'caf%C3%A9` (RFC 5987).
+fn decode_extended(value: &str) -> Option<String> {
+    let (charset, rest) = value.split_once('\'')?;
+    let (_language, encoded) = rest.split_once('\'')?;
+    let bytes = percent_decode_str(encoded);
+    match charset.to_ascii_lowercase().as_str() {
+        "utf-8" => String::from_utf8(bytes.collect()).ok(),
+        "iso-8859-1" => Some(bytes.map(char::from).collect()),
+        _ => None,
+    }
 }
 
 fn unexpected_part(name: &str) -> RequestError {

@@ -112,3 +112,39 @@ async fn a_request_that_writes_no_row_leaves_no_file() {
     wait_for_stored(&node.data(), 0).await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extended_file_name_takes_precedence() {
+    let (node, ann, _) = start(USER_TABLE, &[]).await;
+    let cases = [
+        ("filename*=UTF-8''caf%C3%A9.png", Some("café.png")),
+        (
+            "filename=\"=?utf-8?B?w6k=?=\"; filename*=utf-8''%C3%A9",
+            Some("é"),
+        ),
+        ("FILENAME*=ISO-8859-1'fr'%E9; filename=e", Some("é")),
+        ("filename*=UTF-8''..%2Fa%0A%2522", Some("a%22")),
+        (
+            "filename=\"a; filename*=UTF-8''b\"",
+            Some("a; filename*=UTF-8''b"),
+        ),
+        ("filename=e; filename*=KOI8-R''%E9", Some("e")),
+        ("filename*=UTF-8''%E9", None),
+    ];
+    for (id, (parameters, expected)) in cases.into_iter().enumerate() {
+        let part = "--edge\r\nContent-Disposition: form-data; name=";
+        let body = format!(
+            "{part}sql\r\n\r\nINSERT INTO docs VALUES ({id}, FILE('a')) RETURNING f\r\n\
+            {part}\"file:a\"; {parameters}\r\n\r\none\r\n--edge--\r\n"
+        );
+        let request = ann
+            .request(Method::POST, "/v1/api/sql")
+            .header("content-type", "multipart/form-data; boundary=edge");
+        let response = TestResponse::of(request.body(body)).await.json();
+        match expected {
+            Some(name) => assert_eq!(parsed(&response["results"][0]["rows"][0][0])["name"], name),
+            None => assert_eq!(response["error"]["code"], "INVALID_INPUT"),
+        }
+    }
+    node.stop().await;
+}
