@@ -1,5 +1,5 @@
-//! `system.table_sizes`: the hot and cold tier sizes of each USER and SHARED table, summed over all slices. Hot rows
-//! are counted by scanning them.
+//! `system.table_sizes`: the sizes of the hot tier, the cold tier and the uploaded files of each USER and SHARED table,
+//! summed over all slices. Hot rows are counted by scanning them.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{SeqRange, TableDef, TableKind};
 use kalam_store::cold_tier::{self, ColdSummary};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::uploads::{self, Selection};
 use kalam_store::{Slice, Snapshot};
 
 use super::context::SystemContext;
@@ -27,6 +28,8 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("cold_rows", DataType::BigInt),
         ("cold_bytes", DataType::BigInt),
         ("segments", DataType::BigInt),
+        ("files", DataType::BigInt),
+        ("file_bytes", DataType::BigInt),
     ],
     rows: Rows::Pages(open),
 };
@@ -53,6 +56,7 @@ struct SizeCounter {
     table: Arc<TableDef>,
     hot: SliceLister,
     cold: SliceLister,
+    upload_cursor: Vec<u8>,
     sizes: Option<Sizes>,
 }
 
@@ -64,6 +68,8 @@ struct Sizes {
     cold_rows: u64,
     cold_bytes: u64,
     segments: u64,
+    files: u64,
+    file_bytes: u64,
 }
 
 impl SizeCounter {
@@ -71,12 +77,13 @@ impl SizeCounter {
         Self {
             hot: SliceLister::new(table.number, SlicesWith::HotRows),
             cold: SliceLister::new(table.number, SlicesWith::Segments),
+            upload_cursor: Vec::new(),
             sizes: Some(Sizes::default()),
             table,
         }
     }
 
-    /// Counts the next page of slices. Returns an empty page while slices remain, then the table's row, and then
+    /// Counts the next page of slices and uploads. Returns an empty page while any remain, then the table's row, and then
     /// `None`.
     fn step(&mut self, snapshot: &Snapshot) -> Result<Option<Vec<Vec<Value>>>, Error> {
         let Some(mut sizes) = self.sizes.take() else {
@@ -87,7 +94,16 @@ impl SizeCounter {
             self.hot.next_page(snapshot)?,
             self.cold.next_page(snapshot)?,
         );
-        if hot.is_empty() && cold.is_empty() {
+        let uploaded = if table.has_file_column() {
+            uploads::next_page(
+                snapshot,
+                Selection::Table(table.number),
+                &mut self.upload_cursor,
+            )?
+        } else {
+            None
+        };
+        if hot.is_empty() && cold.is_empty() && uploaded.is_none() {
             let names = [
                 table.id.namespace.as_str(),
                 &table.id.name,
@@ -101,6 +117,8 @@ impl SizeCounter {
                 sizes.cold_rows,
                 sizes.cold_bytes,
                 sizes.segments,
+                sizes.files,
+                sizes.file_bytes,
             ]
             .map(unsigned);
             return Ok(Some(vec![names.into_iter().chain(numbers).collect()]));
@@ -121,6 +139,14 @@ impl SizeCounter {
             sizes.cold_rows += summary.live_rows;
             sizes.cold_bytes += summary.bytes;
             sizes.segments += summary.segments.len() as u64;
+        }
+        for upload in uploaded.iter().flatten() {
+            if let Some(info) = &upload.info
+                && uploads::row_of(snapshot, Some(&**table), upload)?.is_some()
+            {
+                sizes.files += 1;
+                sizes.file_bytes += info.size;
+            }
         }
         self.sizes = Some(sizes);
         Ok(Some(Vec::new()))

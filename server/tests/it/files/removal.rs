@@ -121,3 +121,27 @@ async fn a_user_has_at_most_100_unattached_files() {
     ann.upload("a", b"").await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_sizes_count_the_files_of_all_rows() {
+    let (node, ann, bob) = start(USER_TABLE, &[]).await;
+    ann.insert(1, b"one").await;
+    ann.insert(2, b"four").await;
+    bob.insert(1, b"seven").await;
+    bob.upload("a", b"unattached").await;
+    for (user, change, expected) in [
+        ("root", "STORAGE FLUSH ALL", [3, 12]),
+        ("ann", "DELETE FROM docs WHERE id = 1", [2, 9]),
+        ("root", "ALTER TABLE docs DROP COLUMN f", [0, 0]),
+    ] {
+        node.sql_ok(user, change).await;
+        let sizes = node
+            .sql_ok(
+                "root",
+                "SELECT files::INT, file_bytes::INT FROM system.table_sizes",
+            )
+            .await;
+        assert_eq!(sizes["results"][0]["rows"], json!([expected]), "{change}");
+    }
+    node.stop().await;
+}

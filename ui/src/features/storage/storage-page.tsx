@@ -21,17 +21,19 @@ type Sizes = Record<
   | "hot_bytes"
   | "cold_rows"
   | "cold_bytes"
-  | "segments",
+  | "segments"
+  | "files"
+  | "file_bytes",
   string
 >;
 
 const nameOf = (table: Sizes): string =>
   tableName(table.namespace_id, table.table_name);
 
-function tier(rows: string, size: string): ReactNode {
+function usage(items: string, unit: string, size: string): ReactNode {
   return (
     <span>
-      {plural(Number(rows), "row")} <small>· {bytes(size)}</small>
+      {plural(Number(items), unit)} <small>· {bytes(size)}</small>
     </span>
   );
 }
@@ -79,9 +81,12 @@ export function Page(): ReactNode {
                       {nameOf(table)}
                     </Link>
                   ),
-                  hot: (table) => tier(table.hot_rows, table.hot_bytes),
-                  cold: (table) => tier(table.cold_rows, table.cold_bytes),
+                  hot: (table) => usage(table.hot_rows, "row", table.hot_bytes),
+                  cold: (table) =>
+                    usage(table.cold_rows, "row", table.cold_bytes),
                   segments: (table) => count(table.segments),
+                  files: (table) =>
+                    usage(table.files, "file", table.file_bytes),
                   storage: (table) => table.storage_id,
                 }}
                 actions={(table) =>
