@@ -1,6 +1,7 @@
 //! Backups of the whole database, and their restore.
 
 mod bank;
+mod bit_flips;
 mod consistency;
 mod damage;
 mod interruptions;

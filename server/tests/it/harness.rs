@@ -113,6 +113,10 @@ impl TestNode {
         reachable(self.node.postgres_address().unwrap())
     }
 
+    pub fn workers(&self) -> &kalam_store::worker::Workers {
+        self.node.workers()
+    }
+
     pub fn client(&self) -> &reqwest::Client {
         &self.client
     }
@@ -256,6 +260,17 @@ pub fn client() -> reqwest::Client {
 }
 
 pub async fn login(client: &reqwest::Client, url: &str, user: &str, password: &str) -> String {
+    let token = try_login(client, url, user, password).await;
+    token.unwrap_or_else(|response| panic!("login of {user}: {response}"))
+}
+
+/// Returns an access token, or the response that rejected the login.
+async fn try_login(
+    client: &reqwest::Client,
+    url: &str,
+    user: &str,
+    password: &str,
+) -> Result<String, Value> {
     let body = json!({"user": user, "password": password});
     let response: Value = client
         .post(format!("{url}/v1/api/auth/login"))
@@ -266,8 +281,6 @@ pub async fn login(client: &reqwest::Client, url: &str, user: &str, password: &s
         .json()
         .await
         .unwrap();
-    response["access_token"]
-        .as_str()
-        .unwrap_or_else(|| panic!("login of {user}: {response}"))
-        .to_owned()
+    let token = response["access_token"].as_str().map(str::to_owned);
+    token.ok_or(response)
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{ROOT_PASSWORD, client, login};
+use super::{ROOT_PASSWORD, client, try_login};
 
 /// How long a server may take to return unused memory to the OS.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
@@ -65,11 +65,25 @@ impl ServerProcess {
         Self::start_in(Arc::new(dir), Vec::new(), &[]).await
     }
 
+    /// Works like `start_on`, but returns the log if the server exits or rejects the login.
+    pub async fn try_start_on(dir: TempDir) -> Result<Self, String> {
+        Self::try_start_in(Arc::new(dir), Vec::new(), &[]).await
+    }
+
     async fn start_in(
         dir: Arc<TempDir>,
         settings: Vec<(String, String)>,
         arguments: &[&str],
     ) -> Self {
+        let started = Self::try_start_in(dir, settings, arguments).await;
+        started.unwrap_or_else(|log| panic!("the server did not start: {log}"))
+    }
+
+    async fn try_start_in(
+        dir: Arc<TempDir>,
+        settings: Vec<(String, String)>,
+        arguments: &[&str],
+    ) -> Result<Self, String> {
         let mut command = command(&dir, &settings);
         let mut child = command.args(arguments).spawn().unwrap();
         let log = Arc::new(Mutex::new(String::new()));
@@ -78,16 +92,22 @@ impl ServerProcess {
         let ready = tokio::task::spawn_blocking(move || address(output))
             .await
             .unwrap();
-        let url = ready.unwrap_or_else(|| panic!("the server exited: {}", log.lock().unwrap()));
-        let client = client();
-        let token = login(&client, &url, "root", ROOT_PASSWORD).await;
-        Self {
+        let session = Session {
+            client: client(),
+            url: String::new(),
+            token: String::new(),
+        };
+        let mut server = Self {
             child,
             dir,
             settings,
             log,
-            session: Session { client, url, token },
-        }
+            session,
+        };
+        server.session.url = ready.ok_or_else(|| server.log())?;
+        let token = try_login(server.client(), server.url(), "root", ROOT_PASSWORD).await;
+        server.session.token = token.map_err(|response| format!("{}{response}", server.log()))?;
+        Ok(server)
     }
 
     /// Kills the process with SIGKILL.
