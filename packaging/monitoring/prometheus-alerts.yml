@@ -26,6 +26,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} had an internal error. Its log has the details."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/errors.md
+      - alert: KalamDBWorkerPanicked
+        expr: increase(kalamdb_worker_panics_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The background worker {{ $labels.worker }} on {{ $labels.instance }} panicked."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations.md#background-workers
       - alert: KalamDBCertificateExpiring
         expr: kalamdb_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 10m

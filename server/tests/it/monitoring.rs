@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use kalam_store::worker::Signal;
 use serde_json::Value;
 
 use crate::harness::{TestNode, TestResponse, eventually};
@@ -110,6 +111,44 @@ async fn a_metric_keeps_its_largest_series_and_escapes_their_labels() {
     wait_for_lines(&node, &lines).await;
     let text = scrape(&node).await;
     assert_eq!(text.matches("\nkalamdb_topic_lag_messages{").count(), 250);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_panics_is_restarted_and_degrades_the_health() {
+    let node = TestNode::start().await;
+    let health = async || TestResponse::of(node.get("/health")).await.json()["status"].take();
+    let line = |worker: &str, panics: u32| {
+        format!(r#"kalamdb_worker_panics_total{{worker="{worker}"}} {panics}"#)
+    };
+    for worker in ["index", "retention", "reclaim", "cold", "router", "disk"] {
+        wait_for_lines(&node, &[&line(worker, 0)]).await;
+    }
+    assert_eq!(health().await, "healthy");
+
+    let ((sender, mut receiver), mut runs) = (tokio::sync::mpsc::channel(1), 0);
+    let work = move |signal: &Signal| {
+        runs += 1;
+        assert!(runs > 2, "a deliberate panic");
+        sender.try_send(signal.take_wake_up()).unwrap();
+        signal.sleep(std::time::Duration::MAX);
+    };
+    let thread = node
+        .workers()
+        .spawn("thread", Signal::default(), work)
+        .unwrap();
+    assert_eq!(receiver.recv().await, Some(true));
+    thread.close();
+
+    let mut starts = 0;
+    let start = move || {
+        starts += 1;
+        async move { assert!(starts > 1, "a deliberate panic") }
+    };
+    kalam_engine::supervise(node.workers(), "task", start).await;
+    wait_for_lines(&node, &[&line("thread", 2), &line("task", 1)]).await;
+    assert_eq!(health().await, "degraded");
+    assert_eq!(TestResponse::of(node.get("/readyz")).await.status, 200);
     node.stop().await;
 }
 
