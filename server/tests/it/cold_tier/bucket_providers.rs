@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::mock_bucket::{Conditions, MockBucket, Operation};
+use super::mock_bucket::{Conditions, MockBucket, Operation, PAGE_KEYS};
 use super::{FLUSH, TABLE, TOTALS, error_message, insert, run, until};
 use crate::harness::TestNode;
 
@@ -196,5 +196,21 @@ async fn a_name_that_ends_with_a_dot_gets_a_directory_of_its_own() {
     assert_eq!(bucket.segments("user/root%2E/").len(), 1);
     let response = node.sql_ok("root.", TOTALS).await;
     assert_eq!(response["results"][0]["rows"], json!([[3, 3]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listing_may_take_longer_than_the_timeout_of_a_request() {
+    let bucket = MockBucket::start().await;
+    let node = TestNode::start_with(&[("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "5000")]).await;
+    run(&node, &[&bucket.create_storage("s3")]).await;
+    let backups = 52 * PAGE_KEYS;
+    for number in 0..backups {
+        let key = format!(".backups/manifests/20260101T000000000Z-{number:06}.started");
+        bucket.state().objects.insert(key, Default::default());
+    }
+    bucket.state().page_delay = std::time::Duration::from_millis(100);
+    let listed = run(&node, &["SHOW BACKUPS FROM STORAGE far"]).await;
+    assert_eq!(listed.as_array().unwrap().len(), backups);
     node.stop().await;
 }

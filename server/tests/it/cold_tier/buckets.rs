@@ -171,6 +171,21 @@ async fn slow_responses_and_transient_errors_are_tolerated() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_request_is_retried_even_after_several_seconds() {
+    let (bucket, node) = (Bucket::start().await, TestNode::start().await);
+    run(&node, &[&bucket.create]).await;
+    for (request, seconds) in [("POST ", 0), ("if-match", 0), ("GET ", 4)] {
+        bucket.proxy.set(Fault::Reset(
+            request,
+            std::time::Duration::from_secs(seconds),
+        ));
+        check_status(&node, "healthy").await;
+        assert!(!bucket.proxy.is_pending(), "{request}");
+    }
+    node.stop().await;
+}
+
 async fn check_outage(fault: Fault) {
     let bucket = Bucket::start().await;
     let node = bucket.node().await;

@@ -18,6 +18,8 @@ pub enum Fault {
     /// Requests reach the bucket, but the responses are dropped.
     Silence,
     Slow,
+    /// The connection of the next request that contains this text is reset after the delay.
+    Reset(&'static str, Duration),
 }
 
 #[derive(Clone)]
@@ -54,6 +56,21 @@ impl Proxy {
         true
     }
 
+    pub fn is_pending(&self) -> bool {
+        !matches!(*self.fault.lock(), Fault::None)
+    }
+
+    fn takes_reset(&self, request: &[u8]) -> Option<Duration> {
+        let mut fault = self.fault.lock();
+        let Fault::Reset(text, delay) = *fault else {
+            return None;
+        };
+        String::from_utf8_lossy(request).contains(text).then(|| {
+            *fault = Fault::None;
+            delay
+        })
+    }
+
     async fn relay(self, mut client: TcpStream, bucket: SocketAddr) -> io::Result<()> {
         let mut bucket = TcpStream::connect(bucket).await?;
         let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
@@ -62,7 +79,10 @@ impl Proxy {
                 read = client.read(&mut request) => match read? {
                     0 => return Ok(()),
                     _ if self.takes_error() => return send_500(client).await,
-                    bytes => bucket.write_all(&request[..bytes]).await?,
+                    bytes => match self.takes_reset(&request[..bytes]) {
+                        Some(delay) => return reset(client, delay).await,
+                        None => bucket.write_all(&request[..bytes]).await?,
+                    },
                 },
                 read = bucket.read(&mut response) => match read? {
                     0 => return Ok(()),
@@ -77,10 +97,15 @@ impl Proxy {
         match fault {
             Fault::Silence => return Ok(()),
             Fault::Slow => tokio::time::sleep(Duration::from_millis(100)).await,
-            Fault::None | Fault::Errors(_) => {}
+            Fault::None | Fault::Errors(_) | Fault::Reset(..) => {}
         }
         client.write_all(response).await
     }
+}
+
+async fn reset(client: TcpStream, delay: Duration) -> io::Result<()> {
+    tokio::time::sleep(delay).await;
+    client.set_zero_linger()
 }
 
 async fn send_500(mut client: TcpStream) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
@@ -17,6 +18,9 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 type Parameters = BTreeMap<String, String>;
+
+/// The number of keys in a page of a listing.
+pub const PAGE_KEYS: usize = 2;
 
 /// A hook that returns the HTTP status with which a request should fail, given its operation and key.
 type Fault = Box<dyn FnMut(Operation, &str) -> Option<u16> + Send>;
@@ -46,6 +50,8 @@ pub enum Conditions {
 pub struct Bucket {
     pub conditions: Conditions,
     pub keeps_versions: bool,
+    /// The time that each page of a listing takes, apart from the first.
+    pub page_delay: Duration,
     /// The content and generation of each key.
     pub objects: BTreeMap<String, (Bytes, u64)>,
     last_generation: u64,
@@ -114,6 +120,13 @@ async fn serve_bucket(
     Query(parameters): Query<Parameters>,
     body: String,
 ) -> Result<Response, StatusCode> {
+    let (token, delay) = (
+        parameters.get("continuation-token"),
+        bucket.lock().page_delay,
+    );
+    if token.is_some() {
+        tokio::time::sleep(delay).await;
+    }
     let mut bucket = bucket.lock();
     if let Some((_, rest)) = body.split_once("<Key>") {
         let key = rest.split_once("</Key>").unwrap().0;
@@ -121,7 +134,7 @@ async fn serve_bucket(
         let deleted = format!("<DeleteResult><Deleted><Key>{key}</Key></Deleted></DeleteResult>");
         return Ok(deleted.into_response());
     }
-    bucket.list(parameters.get("prefix").map_or("", String::as_str))
+    bucket.list(parameters.get("prefix").map_or("", String::as_str), token)
 }
 
 async fn serve_object(
@@ -160,17 +173,23 @@ impl Bucket {
         }
     }
 
-    fn list(&mut self, prefix: &str) -> Result<Response, StatusCode> {
+    fn list(&mut self, prefix: &str, from: Option<&String>) -> Result<Response, StatusCode> {
         self.admit(Operation::List, prefix)?;
         let mut xml = String::new();
-        for (key, (content, _)) in &self.objects {
-            let name = key.strip_prefix(prefix);
-            if name.is_some_and(|name| !name.contains('/')) {
-                xml += &format!(
-                    "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2025-01-01T00:00:00Z</LastModified></Contents>",
-                    content.len()
-                );
-            }
+        let mut listed = self.objects.iter().filter(|(key, _)| {
+            Some(*key) >= from
+                && key
+                    .strip_prefix(prefix)
+                    .is_some_and(|name| !name.contains('/'))
+        });
+        for (key, (content, _)) in listed.by_ref().take(PAGE_KEYS) {
+            xml += &format!(
+                "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2025-01-01T00:00:00Z</LastModified></Contents>",
+                content.len()
+            );
+        }
+        if let Some((key, _)) = listed.next() {
+            xml += &format!("<NextContinuationToken>{key}</NextContinuationToken>");
         }
         Ok(format!("<ListBucketResult>{xml}</ListBucketResult>").into_response())
     }
