@@ -20,8 +20,13 @@ pub enum Error {
     Tls(#[from] rustls::Error),
     #[error("the request failed: {cause}")]
     Request { cause: String },
-    #[error("the receiver returned status {0}")]
-    Status(u16),
+    #[error("the receiver returned status {status}")]
+    Status {
+        status: u16,
+        retry_after_seconds: Option<u32>,
+    },
+    #[error("the receiver returned status 410, which asks for no more requests")]
+    Gone,
     #[error("Kafka broker {broker}: {cause}")]
     Broker {
         broker: String,
@@ -59,11 +64,17 @@ impl Error {
             | Self::Unreadable { .. } => ErrorCode::InvalidInput,
             // A code with status 503 would make clients retry, or fail over to another node.
             Self::Request { .. }
-            | Self::Status(_)
+            | Self::Status { .. }
+            | Self::Gone
             | Self::Broker { .. }
             | Self::KafkaTopic { .. } => ErrorCode::SqlExecutionError,
             Self::Panicked => ErrorCode::InternalError,
         }
+    }
+
+    /// Returns whether the connector must wait for an administrator, because a retry cannot help.
+    pub(crate) const fn stops_connector(&self) -> bool {
+        matches!(self, Self::Unreadable { .. } | Self::Gone)
     }
 
     pub(crate) fn option(name: &str, problem: impl Into<String>) -> Self {

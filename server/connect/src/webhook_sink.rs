@@ -5,13 +5,16 @@
 
 mod endpoint;
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kalam_engine::topics::{Delivery, Pacing, SinkConsumer};
 use kalam_model::TableId;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use self::endpoint::Endpoint;
 use crate::error::Error;
@@ -26,6 +29,9 @@ const RETRY_SECONDS_MAX: u32 = 3_600;
 /// The number of consecutive failures after which the sink sends one request at a time, with a pause before each.
 const FAILURES_BEFORE_PROBING: u32 = 20;
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
+
+/// The statuses that describe the receiver's load rather than one message.
+const OVERLOAD_STATUSES: [u16; 4] = [429, 502, 503, 504];
 
 /// The number of delivered messages that can wait for the next acknowledgement.
 const UNACKNOWLEDGED_MAX: usize = 1_024;
@@ -44,7 +50,12 @@ struct RunningSink {
     consumer: SinkConsumer,
     /// The start of each `webhook-id`. It has no full stop, which separates the signed fields.
     id_prefix: String,
-    delivered: mpsc::Sender<Delivery>,
+    /// The messages to acknowledge, or the error that ends the run.
+    finished: mpsc::Sender<Result<Delivery, Error>>,
+    /// Whether the receiver has reported an overload since the last success. The sink then probes too.
+    is_overloaded: AtomicBool,
+    /// The end of the wait that an overloaded receiver has requested.
+    paused_until: watch::Sender<Instant>,
 }
 
 impl WebhookSink {
@@ -59,15 +70,17 @@ impl WebhookSink {
         options.finish().map(|()| sink)
     }
 
-    /// Runs until the database fails. A failed request only delays the messages of its user.
+    /// Runs until the database fails or the receiver is gone.
     pub async fn run(self, task: &TaskContext, topic: &TableId) -> Result<(), Error> {
-        let (delivered, unacknowledged) = mpsc::channel(UNACKNOWLEDGED_MAX);
+        let (finished, unacknowledged) = mpsc::channel(UNACKNOWLEDGED_MAX);
         let running = Arc::new(RunningSink {
             sink: self,
             task: task.clone(),
             consumer: task.consumer(topic)?,
             id_prefix: format!("{}-{}", topic.namespace, topic.name),
-            delivered,
+            finished,
+            is_overloaded: AtomicBool::new(false),
+            paused_until: watch::Sender::new(Instant::now()),
         });
         task.record_success(0);
         tokio::try_join!(running.dispatch(), running.acknowledge(unacknowledged)).map(drop)
@@ -77,11 +90,17 @@ impl WebhookSink {
 impl RunningSink {
     /// Leases a message only when it can be sent immediately, so that its lease outlasts its request.
     async fn dispatch(self: &Arc<Self>) -> Result<(), Error> {
-        let mut requests = JoinSet::<Result<(), Error>>::new();
+        let (mut requests, mut paused_until) =
+            (JoinSet::<()>::new(), self.paused_until.subscribe());
         loop {
-            let is_probing = self
-                .task
-                .activity(|activity| activity.consecutive_failures >= FAILURES_BEFORE_PROBING);
+            let resume_at = *paused_until.borrow_and_update();
+            if resume_at > Instant::now() {
+                tokio::time::sleep_until(resume_at).await;
+            }
+            let is_probing = self.is_overloaded.load(Ordering::Relaxed)
+                || self
+                    .task
+                    .activity(|activity| activity.consecutive_failures >= FAILURES_BEFORE_PROBING);
             let free =
                 if is_probing { 1 } else { self.sink.concurrency }.saturating_sub(requests.len());
             let finished = if free == 0 {
@@ -90,24 +109,31 @@ impl RunningSink {
                 requests.try_join_next()
             };
             if let Some(finished) = finished {
-                finished.map_err(|_| Error::Panicked)??;
+                finished.map_err(|_| Error::Panicked)?;
                 continue;
             }
             if is_probing {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
-            for delivery in self
-                .consumer
-                .consume(free, Pacing::OnePerUser)
-                .await?
-                .deliveries
-            {
-                requests.spawn(Arc::clone(self).deliver(delivery));
+            let consumed = tokio::select! {
+                biased;
+                _ = paused_until.changed() => continue,
+                consumed = self.consumer.consume(free, Pacing::OnePerUser) => consumed?,
+            };
+            for delivery in consumed.deliveries {
+                let running = Arc::clone(self);
+                requests.spawn(async move {
+                    if let Some(outcome) = running.deliver(delivery).await.transpose() {
+                        // If the sink has stopped, the message is redelivered.
+                        let _ = running.finished.send(outcome).await;
+                    }
+                });
             }
         }
     }
 
-    async fn deliver(self: Arc<Self>, mut delivery: Delivery) -> Result<(), Error> {
+    /// Returns the message if it is to be acknowledged.
+    async fn deliver(&self, mut delivery: Delivery) -> Result<Option<Delivery>, Error> {
         let (partition, offset) = (delivery.partition, delivery.message.offset);
         let id = format!(
             "{}-{partition}-{offset}-{}",
@@ -117,38 +143,77 @@ impl RunningSink {
         // The acknowledgement needs only the offset.
         delivery.message.payload = String::new();
         match self.sink.endpoint.post(&id, body).await {
-            Ok(()) => self.task.record_success(1),
+            Ok(()) => {
+                self.is_overloaded.store(false, Ordering::Relaxed);
+                self.task.record_success(1);
+            }
+            Err(error) if error.stops_connector() => return Err(error),
             Err(error) => {
+                let requested_seconds = self.throttle(&error);
                 self.task.record_failure(&error);
                 if self
                     .sink
                     .attempts_max
                     .is_none_or(|max| delivery.attempt < max)
                 {
-                    return Ok(self
-                        .consumer
-                        .retry_later(
-                            &delivery,
-                            backoff_seconds(delivery.attempt, RETRY_SECONDS_MAX),
-                        )
-                        .await?);
+                    let seconds = retry_seconds(delivery.attempt).max(requested_seconds);
+                    self.consumer.retry_later(&delivery, seconds).await?;
+                    return Ok(None);
                 }
                 tracing::warn!(connector = %self.task.def.id, partition, offset, "a message is skipped after MAX_ATTEMPTS");
                 self.consumer.give_up(&delivery).await?;
             }
         }
-        // If the sink has stopped, the message is redelivered.
-        let _ = self.delivered.send(delivery).await;
-        Ok(())
+        Ok(Some(delivery))
+    }
+
+    /// Slows the whole sink down if the receiver is overloaded. Returns the seconds of the response's `Retry-After`, or 0.
+    fn throttle(&self, error: &Error) -> u32 {
+        let Error::Status {
+            status,
+            retry_after_seconds,
+        } = error
+        else {
+            return 0;
+        };
+        if OVERLOAD_STATUSES.contains(status) {
+            self.is_overloaded.store(true, Ordering::Relaxed);
+            if let Some(seconds) = *retry_after_seconds {
+                let requested = Instant::now() + Duration::from_secs(seconds.into());
+                self.paused_until
+                    .send_modify(|until| *until = requested.max(*until));
+            }
+        }
+        retry_after_seconds.unwrap_or(0)
     }
 
     /// Acknowledges in batches, which share an fsync.
-    async fn acknowledge(&self, mut queue: mpsc::Receiver<Delivery>) -> Result<(), Error> {
+    async fn acknowledge(
+        &self,
+        mut queue: mpsc::Receiver<Result<Delivery, Error>>,
+    ) -> Result<(), Error> {
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, UNACKNOWLEDGED_MAX).await > 0 {
-            self.consumer.acknowledge(&batch).await?;
-            batch.clear();
+            let deliveries = batch.drain(..).collect::<Result<Vec<_>, _>>()?;
+            self.consumer.acknowledge(&deliveries).await?;
         }
         Ok(())
+    }
+}
+
+/// Returns the backoff plus a random jitter of up to half, so that messages that failed together are not retried together.
+fn retry_seconds(attempt: u32) -> u32 {
+    let backoff = backoff_seconds(attempt, RETRY_SECONDS_MAX);
+    backoff + RandomState::new().hash_one(attempt) as u32 % (backoff / 2 + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn retries_are_spread_after_their_backoff() {
+        let delays = BTreeSet::from_iter((0..1_000).map(|_| super::retry_seconds(4)));
+        assert_eq!(Vec::from_iter(delays), [8, 9, 10, 11, 12]);
     }
 }

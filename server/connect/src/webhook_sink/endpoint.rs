@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chrono::NaiveDateTime;
 use kalam_model::Timestamp;
 use kalam_segment::address_guard;
-use reqwest_of_object_store::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest_of_object_store::header::{
+    AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER,
+};
 use reqwest_of_object_store::{Client, Url};
 use ring::hmac;
 
@@ -18,6 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A response body up to this size is read and discarded, so that its connection can be reused.
 const DRAINED_BYTES_MAX: usize = 64 << 10;
+
+/// The longest wait that a receiver can request, so that one wrong header does not outlast the topic's default retention.
+const RETRY_AFTER_SECONDS_MAX: u32 = 86_400;
 
 /// The receiver of a webhook sink.
 pub(crate) struct Endpoint {
@@ -79,13 +85,39 @@ impl Endpoint {
         {
             drained += chunk.len();
         }
-        let status = response.status();
-        if status.is_success() {
-            Ok(())
-        } else {
-            Err(Error::Status(status.as_u16()))
+        match response.status().as_u16() {
+            200..300 => Ok(()),
+            410 => Err(Error::Gone),
+            status => Err(Error::Status {
+                status,
+                retry_after_seconds: response
+                    .headers()
+                    .get(RETRY_AFTER)
+                    .and_then(|value| parse_retry_after(value.to_str().ok()?, Timestamp::now())),
+            }),
         }
     }
+}
+
+/// Returns the seconds to wait. RFC 9110 allows a number of seconds, or a date in one of three formats.
+fn parse_retry_after(text: &str, now: Timestamp) -> Option<u32> {
+    const DATES: [&str; 3] = [
+        "%a, %d %b %Y %T GMT",
+        "%A, %d-%b-%y %T GMT",
+        "%a %b %e %T %Y",
+    ];
+    // Some rate limiters send a fraction.
+    let seconds = text
+        .parse::<f64>()
+        .ok()
+        .filter(|seconds| seconds.is_finite())
+        .or_else(|| {
+            let date = DATES
+                .iter()
+                .find_map(|format| NaiveDateTime::parse_from_str(text, format).ok())?;
+            Some(date.and_utc().timestamp() as f64 - now.0 as f64 / 1e6)
+        })?;
+    Some((seconds.ceil() as u32).min(RETRY_AFTER_SECONDS_MAX))
 }
 
 fn parse_url(text: &str) -> Result<Url, Error> {
@@ -161,6 +193,24 @@ mod tests {
             ),
             "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
         );
+    }
+
+    #[test]
+    fn retry_after_is_a_number_of_seconds_or_a_date() {
+        let now = Timestamp::from_unix_ms(784_111_740_500);
+        for (text, seconds) in [
+            ("120", Some(120)),
+            ("0.2", Some(1)),
+            ("99999999999999999999", Some(RETRY_AFTER_SECONDS_MAX)),
+            ("Sun, 06 Nov 1994 08:49:37 GMT", Some(37)),
+            ("Sunday, 06-Nov-94 08:49:37 GMT", Some(37)),
+            ("Sun Nov  6 08:49:37 1994", Some(37)),
+            ("Sat, 05 Nov 1994 08:49:37 GMT", Some(0)),
+            ("infinity", None),
+            ("", None),
+        ] {
+            assert_eq!(parse_retry_after(text, now), seconds, "{text}");
+        }
     }
 
     /// Only text is parsed here: no client exists that could open a connection.

@@ -1,6 +1,7 @@
 //! A webhook receiver whose responses a test controls.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -15,8 +16,12 @@ pub const SECRET: &str = "OnlyTheTestsSignWithThisKey00000";
 /// Stands for a response that never comes.
 pub const HANG: u16 = 0;
 
+/// The wait that a response with status 429 requests. It exceeds the first backoff.
+pub const RETRY_AFTER: Duration = Duration::from_secs(2);
+
 #[derive(Clone)]
 pub struct Request {
+    pub at: Instant,
     pub uri: Uri,
     pub headers: HeaderMap,
     pub event: Value,
@@ -47,6 +52,7 @@ impl Receiver {
             }
             (
                 StatusCode::from_u16(status).unwrap(),
+                (status == 429).then(|| [("retry-after", RETRY_AFTER.as_secs().to_string())]),
                 [("location", "/elsewhere")],
             )
         };
@@ -61,6 +67,7 @@ impl Receiver {
             event["data"]["key"]["id"].as_u64().unwrap(),
         );
         requests.push(Request {
+            at: Instant::now(),
             uri,
             headers,
             event,

@@ -7,7 +7,7 @@ use kalam_segment::FileOptions;
 use kalam_store::{Store, StoreOptions};
 use serde_json::json;
 
-use super::receiver::{HANG, Receiver, SECRET};
+use super::receiver::{HANG, RETRY_AFTER, Receiver, SECRET};
 use super::{SCHEMA, assert_fails, insert, run, wait_for};
 use crate::cluster::cold_tier::files;
 use crate::harness::{ServerProcess, Session, TestResponse};
@@ -123,6 +123,37 @@ async fn a_message_is_skipped_after_max_attempts_and_can_be_replayed_to_a_new_ur
         (other.ids("ann", 204), receiver.requests().len()),
         (vec![2, 3, 4], 4)
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retry_after_delays_the_requests_of_all_users() {
+    let (_server, root, receiver) = start(&[], ", MAX_ATTEMPTS = 2").await;
+    let mut first = Some(429);
+    receiver.respond(move |_, _| first.take().unwrap_or(204));
+    insert(&root, "ann", 1, 1).await;
+    wait_for(&root, "failures = 1").await;
+    insert(&root, "bob", 1, 1).await;
+    wait_for(&root, "processed = 2 AND skipped = 0").await;
+    let requests = receiver.requests();
+    // A busy machine can only lengthen the wait.
+    assert!(requests[1].at >= requests[0].at + RETRY_AFTER);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_410_stops_the_sink_and_keeps_its_messages() {
+    let (_server, root, receiver) = start(&[], ", MAX_ATTEMPTS = 1").await;
+    receiver.respond(|_, _| 410);
+    insert(&root, "ann", 1, 3).await;
+    wait_for(
+        &root,
+        "state = 'stopped' AND lag = 3 AND last_error LIKE '%status 410%'",
+    )
+    .await;
+    receiver.respond(|_, _| 204);
+    run(&root, "ALTER SINK hook RESUME").await;
+    wait_for(&root, "lag = 0 AND skipped = 0").await;
+    assert_eq!(receiver.ids("ann", 410), [1]);
+    assert_eq!(receiver.ids("ann", 204), [1, 2, 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
