@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kalam_engine::Engine;
+use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{ConnectorDef, ConnectorKind};
 use kalam_model::topic::StartPosition;
 
 use crate::error::Error;
 use crate::kafka::consume::Bound;
-use crate::kafka::partition_count;
 use crate::kafka_sink::KafkaSink;
 use crate::kafka_source::KafkaSource;
 use crate::options::{Options, SECRETS};
@@ -26,15 +26,12 @@ const VALUE_BYTES_MAX: usize = 16 << 10;
 /// New values of options. `None` restores the default.
 type Changes = BTreeMap<String, Option<String>>;
 
-/// Positions by partition.
-type Positions = BTreeMap<u32, StartPosition>;
-
 /// Gives a new definition its options, and returns the positions at which it starts.
 pub async fn configure_new(
     engine: &Engine,
     def: &mut ConnectorDef,
     changes: &Changes,
-) -> Result<Positions, Error> {
+) -> Result<NewPositions, Error> {
     let mut options = changed(Options::default(), changes)?;
     let start = options.choice(
         "START",
@@ -59,7 +56,8 @@ pub async fn configure(
             .copied()
             .find(|name| changes.contains_key(*name))
     };
-    if let Some(name) = any_of(&FIXED) {
+    // The keys of an upsert sink depend on its encoding.
+    if let Some(name) = any_of(&FIXED).or(any_of(&["ENCODING"]).filter(|_| def.is_upsert())) {
         return Err(Error::option(
             name,
             "cannot be changed: create another connector",
@@ -89,30 +87,30 @@ pub async fn positions(
     def: &ConnectorDef,
     partition: Option<u32>,
     start: StartPosition,
-) -> Result<Positions, Error> {
+) -> Result<NewPositions, Error> {
     if let Some(topic) = def.topic() {
-        return Ok(
-            choose(engine.topic(topic)?.partitions.into(), partition, start)?
-                .map(|partition| (partition, start))
-                .collect(),
-        );
+        let chosen = choose(engine.topic(topic)?.partitions.into(), partition, start)?;
+        return Ok(NewPositions {
+            by_partition: chosen.map(|partition| (partition, start)).collect(),
+            topic_id: None,
+        });
     }
-    let leaders = KafkaSource::new(Options::load(engine, def)?)?
+    let topic = KafkaSource::new(Options::load(engine, def)?)?
         .kafka
         .connect()
         .await?;
-    let (chosen, mut positions) = (
-        choose(partition_count(&leaders), partition, start)?,
-        Positions::new(),
-    );
-    for mut leader in leaders {
+    let (chosen, mut by_partition) = (choose(topic.partitions, partition, start)?, BTreeMap::new());
+    for mut leader in topic.leaders {
+        leader.partitions.retain(|index| chosen.contains(index));
+        if leader.partitions.is_empty() {
+            continue;
+        }
         let (earliest, latest) = (
             leader.offsets(Bound::Earliest).await?,
             leader.offsets(Bound::Latest).await?,
         );
         for ((partition, first), end) in earliest.into_iter().zip(latest.into_values()) {
             let offset = match start {
-                _ if !chosen.contains(&partition) => continue,
                 StartPosition::Earliest => first,
                 StartPosition::Latest => end,
                 StartPosition::Offset(offset) if (first..=end).contains(&offset) => offset,
@@ -124,10 +122,16 @@ pub async fn positions(
                     });
                 }
             };
-            positions.insert(partition, StartPosition::Offset(offset));
+            by_partition.insert(partition, StartPosition::Offset(offset));
         }
     }
-    Ok(positions)
+    match topic.outage {
+        Some(error) if by_partition.len() < chosen.len() => Err(error),
+        _ => Ok(NewPositions {
+            by_partition,
+            topic_id: topic.id,
+        }),
+    }
 }
 
 fn changed(mut options: Options, changes: &Changes) -> Result<Options, Error> {
@@ -163,6 +167,12 @@ async fn validate_and_store(
         ConnectorKind::KafkaSink { .. } => KafkaSink::new(options.clone())?.kafka,
         ConnectorKind::KafkaSource { .. } => KafkaSource::new(options.clone())?.kafka,
     };
+    // An older member could not run the connector after a failover.
+    for name in ["ENCODING", "COMPRESSION"] {
+        if options.0.contains_key(name) {
+            engine.require_level(9, name)?;
+        }
+    }
     kafka.connect().await?;
     def.endpoint = kafka.brokers();
     options.store(engine, def)

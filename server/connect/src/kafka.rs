@@ -1,32 +1,31 @@
 //! A Kafka client for one topic, on the codec of `kafka-protocol` (decision 22).
 //!
-//! The client never retries. After any error its connector starts again, with new connections and new metadata.
+//! The client never retries. A partition that has failed is left out until its connector reconnects, with new metadata.
 
 mod connection;
 pub(crate) mod consume;
+pub(crate) mod log_identity;
 pub(crate) mod produce;
 mod record_batches;
 mod sasl;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use futures::future::{select_ok, try_join_all};
+use futures::future::{join_all, select_ok};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
+use kalam_model::connector::KafkaTopicId;
 use tokio_rustls::TlsConnector;
 
 use self::connection::{BrokerAddress, Connection};
-pub(crate) use self::record_batches::{FetchedRecord, NewRecord};
+pub(crate) use self::record_batches::{CommittedRecords, FetchedRecord, NewRecord};
 use self::sasl::Sasl;
 use crate::error::Error;
 use crate::options::Options;
 use crate::tls;
-
-/// The age at which a connector reconnects, to learn of new partitions. Brokers close idle connections after twice this time.
-const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 
 const BOOTSTRAP_BROKERS_MAX: usize = 16;
 
@@ -38,11 +37,23 @@ pub(crate) struct KafkaTopic {
     sasl: Option<Sasl>,
 }
 
+/// The connections to the leaders of a topic's available partitions.
+pub(crate) struct ConnectedTopic {
+    /// `None` before Kafka 2.8.
+    pub id: Option<KafkaTopicId>,
+    /// The number of partitions, including unavailable ones.
+    pub partitions: u32,
+    pub leaders: Vec<PartitionLeader>,
+    /// The reason why a partition is missing from `leaders`, if one is.
+    pub outage: Option<Error>,
+}
+
 /// A connection to a broker, and the partitions of the topic that it leads.
 pub(crate) struct PartitionLeader {
     connection: Connection,
     topic: TopicName,
-    connected_at: Instant,
+    /// The topic's id, and the time at which a broker reported it.
+    last_topic_id: (Option<KafkaTopicId>, Instant),
     pub partitions: Vec<u32>,
 }
 
@@ -88,18 +99,27 @@ impl KafkaTopic {
         Vec::from_iter(self.bootstrap.iter().map(ToString::to_string)).join(",")
     }
 
-    /// Connects to the leader of every partition. There is at least one.
-    pub async fn connect(&self) -> Result<Vec<PartitionLeader>, Error> {
+    /// Connects to the leaders of the partitions. Fails if no partition is available.
+    pub async fn connect(&self) -> Result<ConnectedTopic, Error> {
         let attempts = Vec::from_iter(
             self.bootstrap
                 .iter()
-                .map(|address| Box::pin(self.metadata(address))),
+                .map(|address| Box::pin(self.bootstrap_from(address))),
         );
         let (metadata, _) = select_ok(attempts).await?;
-        let mut led = BTreeMap::<BrokerAddress, Vec<u32>>::new();
-        for topic in &metadata.topics {
-            check(&self.name, topic.error_code)?;
-            for partition in &topic.partitions {
+        let mut topic = ConnectedTopic {
+            id: topic_id(&metadata),
+            partitions: 0,
+            leaders: Vec::new(),
+            outage: None,
+        };
+        let (mut led, last_topic_id) = (
+            BTreeMap::<BrokerAddress, Vec<u32>>::new(),
+            (topic.id, Instant::now()),
+        );
+        for listed in &metadata.topics {
+            check(&self.name, listed.error_code)?;
+            for partition in &listed.partitions {
                 let leader = metadata
                     .brokers
                     .iter()
@@ -111,36 +131,41 @@ impl KafkaTopic {
                     })
                 });
                 let index = partition.partition_index.cast_unsigned();
-                led.entry(address.ok_or_else(|| {
-                    topic_error(&self.name, format!("partition {index} has no leader"))
-                })?)
-                .or_default()
-                .push(index);
+                topic.partitions += 1;
+                match address {
+                    Some(address) => led.entry(address).or_default().push(index),
+                    None => {
+                        topic.outage = Some(topic_error(
+                            &self.name,
+                            format!("partition {index} has no leader"),
+                        ))
+                    }
+                }
             }
         }
-        if led.is_empty() {
-            return Err(topic_error(&self.name, "it has no partitions"));
+        let opening = Vec::from_iter(led.keys().map(|address| self.open(address)));
+        let connections = join_all(opening).await;
+        for (opened, partitions) in connections.into_iter().zip(led.into_values()) {
+            match opened {
+                Ok(connection) => topic.leaders.push(PartitionLeader {
+                    connection,
+                    topic: self.name.clone(),
+                    last_topic_id,
+                    partitions,
+                }),
+                Err(error) => topic.outage = Some(error),
+            }
         }
-        try_join_all(led.into_iter().map(|(address, partitions)| async move {
-            Ok(PartitionLeader {
-                connection: self.open(&address).await?,
-                topic: self.name.clone(),
-                connected_at: Instant::now(),
-                partitions,
-            })
-        }))
-        .await
+        if topic.leaders.is_empty() {
+            return Err(topic
+                .outage
+                .unwrap_or_else(|| topic_error(&self.name, "it has no partitions")));
+        }
+        Ok(topic)
     }
 
-    async fn metadata(&self, address: &BrokerAddress) -> Result<MetadataResponse, Error> {
-        let mut connection = self.open(address).await?;
-        let version = connection.version::<MetadataRequest>(1..=8)?;
-        let topic = MetadataRequestTopic::default().with_name(Some(self.name.clone()));
-        // A misspelled name must not create a topic. Older versions cannot express that.
-        let request = MetadataRequest::default()
-            .with_topics(Some(vec![topic]))
-            .with_allow_auto_topic_creation(version < 4);
-        connection.call(&request, version).await
+    async fn bootstrap_from(&self, address: &BrokerAddress) -> Result<MetadataResponse, Error> {
+        metadata(&mut self.open(address).await?, &self.name).await
     }
 
     async fn open(&self, address: &BrokerAddress) -> Result<Connection, Error> {
@@ -153,16 +178,40 @@ impl KafkaTopic {
 }
 
 impl PartitionLeader {
-    pub fn is_outdated(&self) -> bool {
-        self.connected_at.elapsed() >= METADATA_AGE_MAX
+    /// Leaves a partition that has failed out of later requests.
+    pub fn exclude(&mut self, partition: u32) {
+        self.partitions.retain(|index| *index != partition);
     }
 }
 
-pub(crate) fn partition_count(leaders: &[PartitionLeader]) -> u32 {
-    leaders
-        .iter()
-        .map(|leader| leader.partitions.len() as u32)
-        .sum()
+async fn metadata(
+    connection: &mut Connection,
+    name: &TopicName,
+) -> Result<MetadataResponse, Error> {
+    // Version 10 has the topic's id.
+    let version = connection.version::<MetadataRequest>(1..=10)?;
+    let topic = MetadataRequestTopic::default().with_name(Some(name.clone()));
+    // A misspelled name must not create a topic. Older versions cannot express that.
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(version < 4);
+    connection.call(&request, version).await
+}
+
+fn topic_id(metadata: &MetadataResponse) -> Option<KafkaTopicId> {
+    let id = metadata.topics.first()?.topic_id;
+    let (high, low) = id.as_u64_pair();
+    (!id.is_nil()).then_some(KafkaTopicId(high, low))
+}
+
+/// Fails if the response for a partition has an error code.
+fn check_partition(topic: &TopicName, partition: u32, code: i16) -> Result<(), Error> {
+    ResponseError::try_from_code(code).map_or(Ok(()), |error| {
+        Err(topic_error(
+            topic,
+            format!("{error} in partition {partition}"),
+        ))
+    })
 }
 
 /// Fails if a response has an error code.

@@ -1,33 +1,45 @@
 //! Sends a topic's messages to Kafka. Each Kafka partition has one batch in flight, which keeps the records of a key in order.
 
+mod flink_encoding;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::records::Compression;
 use kalam_engine::topics::{Delivery, LIMIT_MAX, Pacing};
 use kalam_model::TableId;
 use kalam_model::topic::{Message, Operation};
+use tokio::time::timeout_at;
 
+use self::flink_encoding::FlinkEncoder;
 use crate::error::Error;
 use crate::event;
 use crate::kafka::produce::partition_of;
-use crate::kafka::{KafkaTopic, NewRecord, PartitionLeader, partition_count};
+use crate::kafka::{KafkaTopic, NewRecord, PartitionLeader};
 use crate::options::Options;
-use crate::task::TaskContext;
+use crate::reconnect_timer::ReconnectTimer;
+use crate::task::{RESTART_SECONDS_MAX, TaskContext};
 
-/// The size of a batch with several records. It is half of Kafka's default `max.message.bytes`.
+/// The initial size of a batch with several records. It is half of Kafka's default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// The pause once the sink has caught up, so that a steady stream of messages forms batches.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// The unsent messages of each Kafka partition. No queue is empty.
+/// The unsent messages of each Kafka partition.
 type Queues = BTreeMap<u32, VecDeque<Delivery>>;
 
 /// The validated options of a Kafka sink.
 pub(crate) struct KafkaSink {
     pub kafka: KafkaTopic,
     format: Format,
+    compression: Compression,
+    flink: Option<FlinkEncoder>,
+    /// The size of a batch with several records. It shrinks whenever Kafka rejects such a batch as too large.
+    batch_bytes: AtomicUsize,
 }
 
 #[derive(Clone, Copy)]
@@ -44,94 +56,127 @@ impl KafkaSink {
                 "FORMAT",
                 &[("json", Format::Json), ("upsert", Format::Upsert)],
             )?,
+            compression: options.choice(
+                "COMPRESSION",
+                &[
+                    ("snappy", Compression::Snappy),
+                    ("none", Compression::None),
+                    ("gzip", Compression::Gzip),
+                    ("lz4", Compression::Lz4),
+                    ("zstd", Compression::Zstd),
+                ],
+            )?,
+            flink: options
+                .choice("ENCODING", &[("kalamdb", false), ("flink", true)])?
+                .then(FlinkEncoder::default),
+            batch_bytes: AtomicUsize::new(BATCH_BYTES_MAX),
         };
         options.finish().map(|()| sink)
     }
 
-    /// Runs until an error. The batches that Kafka has confirmed by then are acknowledged, so that a retry does not repeat them.
-    pub async fn run(self, task: &TaskContext, topic: &TableId) -> Result<(), Error> {
+    /// Runs until an error, or until it is time to reconnect. A Kafka partition that has failed receives nothing more. Its
+    /// messages stay unacknowledged, so the next run sends them in order.
+    pub async fn run(mut self, task: &TaskContext, topic: &TableId) -> Result<(), Error> {
         let consumer = task.consumer(topic)?;
-        let mut leaders = self.kafka.connect().await?;
+        let mut kafka = self.kafka.connect().await?;
+        let timer = ReconnectTimer::start(task, kafka.outage.as_ref());
         if task.engine.connector_progress(&task.def, None)?.lag == Some(0) {
-            task.record_success(0);
+            timer.record_progress(0);
         }
-        loop {
-            let consumed = consumer.consume(LIMIT_MAX, Pacing::Unlimited).await?;
-            // These messages are consumed again after the reconnection, by which time this node may have stopped leading.
-            if leaders.iter().any(PartitionLeader::is_outdated) {
-                return Ok(());
+        while !timer.is_due() {
+            let consuming = consumer.consume(LIMIT_MAX, Pacing::Unlimited);
+            let Ok(consumed) = timeout_at(timer.deadline(), consuming).await else {
+                break;
+            };
+            let (mut consumed, mut queues) = (consumed?, Queues::new());
+            if let Some(flink) = &mut self.flink {
+                flink.encode(&task.engine, &mut consumed.deliveries)?;
             }
-            let (partitions, mut queues) = (partition_count(&leaders), Queues::new());
             for delivery in consumed.deliveries {
-                queues
-                    .entry(partition_of(
-                        self.key(&delivery.message).as_bytes(),
-                        partitions,
-                    ))
-                    .or_default()
-                    .push_back(delivery);
+                let partition =
+                    partition_of(self.key(&delivery.message).as_bytes(), kafka.partitions);
+                queues.entry(partition).or_default().push_back(delivery);
             }
-            let (mut confirmed, mut sending) = (vec![Vec::new(); leaders.len()], Vec::new());
-            for (leader, confirmed) in leaders.iter_mut().zip(&mut confirmed) {
+            let mut sending = Vec::new();
+            for leader in &mut kafka.leaders {
                 let own = leader
                     .partitions
                     .iter()
                     .filter_map(|partition| queues.remove_entry(partition))
                     .collect();
-                sending.push(self.send(leader, own, confirmed));
+                sending.push(self.send(leader, own, &timer));
             }
-            let outcome: Result<(), Error> = join_all(sending).await.into_iter().collect();
-            let confirmed = Vec::from_iter(confirmed.into_iter().flatten());
+            let confirmed = Vec::from_iter(join_all(sending).await.into_iter().flatten());
             consumer.acknowledge(&confirmed).await?;
             if !confirmed.is_empty() {
-                task.record_success(confirmed.len());
+                timer.record_progress(confirmed.len());
             }
-            outcome?;
+            // In this format, the user's later messages have the same unavailable partition. Leasing them all would use up
+            // the leases that other users need.
+            if matches!(self.format, Format::Json) {
+                for delivery in Vec::from_iter(queues.into_values().flatten()) {
+                    consumer.retry_later(&delivery, RESTART_SECONDS_MAX).await?;
+                }
+            }
             if !consumed.has_more {
                 tokio::time::sleep(LINGER).await;
             }
         }
+        Ok(())
     }
 
-    /// Sends the queues of one broker, and moves the messages that it has stored to `confirmed`.
+    /// Sends the queues of one broker, and returns the messages that it has stored.
     async fn send(
         &self,
         leader: &mut PartitionLeader,
         mut queues: Queues,
-        confirmed: &mut Vec<Delivery>,
-    ) -> Result<(), Error> {
+        timer: &ReconnectTimer<'_>,
+    ) -> Vec<Delivery> {
+        let mut confirmed = Vec::new();
         while !queues.is_empty() {
             let batches = BTreeMap::from_iter(
                 queues
                     .iter()
                     .map(|(partition, queue)| (*partition, self.next_batch(queue))),
             );
-            let rejected = leader.produce(&batches).await?;
-            for (partition, queue) in queues
-                .iter_mut()
-                .filter(|(partition, _)| !rejected.contains_key(partition))
-            {
-                confirmed.extend(queue.drain(..batches[partition].len()));
-            }
-            if let Some((partition, error)) = rejected.first_key_value() {
-                let Delivery {
-                    partition, message, ..
-                } = &queues[partition][0];
-                return Err(leader.error(format!(
-                    "{error}, for the message at offset {} of partition {partition}",
-                    message.offset
-                )));
+            let rejected = match leader.produce(&batches, self.compression).await {
+                Ok(rejected) => rejected,
+                Err(error) => {
+                    timer.record_failure(&error);
+                    leader.partitions.clear();
+                    break;
+                }
+            };
+            for (index, queue) in &mut queues {
+                let sent = batches[index].len();
+                match rejected.get(index) {
+                    None => confirmed.extend(queue.drain(..sent)),
+                    Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge)
+                        if sent > 1 =>
+                    {
+                        let bytes: usize = queue.range(..sent).map(|one| one.message.bytes()).sum();
+                        self.batch_bytes.fetch_min(bytes / 2, Ordering::Relaxed);
+                    }
+                    Some(error) => {
+                        let (partition, offset) = (queue[0].partition, queue[0].message.offset);
+                        timer.record_failure(&leader.error(format!(
+                            "{error}, for the message at offset {offset} of partition {partition}"
+                        )));
+                        leader.exclude(*index);
+                        queue.clear();
+                    }
+                }
             }
             queues.retain(|_, queue| !queue.is_empty());
         }
-        Ok(())
+        confirmed
     }
 
     fn next_batch(&self, queue: &VecDeque<Delivery>) -> Vec<NewRecord> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for Delivery { message, .. } in queue {
             bytes += message.bytes();
-            if bytes > BATCH_BYTES_MAX && !records.is_empty() {
+            if bytes > self.batch_bytes.load(Ordering::Relaxed) && !records.is_empty() {
                 break;
             }
             let value = match self.format {

@@ -11,6 +11,7 @@
 //! | `kafka_sink` | Sends the messages of a topic to Kafka. |
 //! | `webhook_sink` | Sends each message of a topic as a signed HTTP request. |
 //! | `kafka` | A Kafka client for one topic. |
+//! | `reconnect_timer` | Decides when a Kafka connector reconnects, while its available partitions continue. |
 //! | `event` | The JSON forms of a message. |
 //! | `task` | The context of a running connector, and its statistics. |
 //! | `tls` | The TLS configuration of outgoing connections. |
@@ -24,6 +25,7 @@ mod kafka;
 mod kafka_sink;
 mod kafka_source;
 mod options;
+mod reconnect_timer;
 mod supervisor;
 mod task;
 mod tls;

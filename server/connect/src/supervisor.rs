@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use kalam_engine::Engine;
+use kalam_engine::connectors::NewPositions;
 use kalam_model::Timestamp;
 use kalam_model::connector::{ConnectorKind, ConnectorNumber, ConnectorState};
 use kalam_store::connectors::is_current;
@@ -18,11 +19,8 @@ use crate::error::Error;
 use crate::kafka_sink::KafkaSink;
 use crate::kafka_source::{KafkaSource, WriteBatch};
 use crate::options::Options;
-use crate::task::{TaskContext, backoff_seconds};
+use crate::task::{RESTART_SECONDS_MAX, TaskContext, backoff_seconds};
 use crate::webhook_sink::WebhookSink;
-
-/// The longest pause before a connector that has failed starts again.
-const RESTART_SECONDS_MAX: u32 = 30;
 
 /// The tasks by connector and revision.
 type Tasks = BTreeMap<(ConnectorNumber, u32), JoinHandle<()>>;
@@ -117,18 +115,15 @@ async fn keep_running(task: TaskContext, write_batch: WriteBatch) {
             .catch_unwind()
             .await
         {
-            Ok(Err(
-                error @ Error::Unreadable {
-                    partition, offset, ..
-                },
-            )) => {
-                tracing::error!(connector = %def.id, partition, offset, "a source has stopped: system.connectors has the reason");
+            Ok(Err(error)) if error.stops_connector() => {
+                // The reason can quote a value, so it is not logged.
+                tracing::error!(connector = %def.id, "a connector has stopped: system.connectors has the reason");
                 let state = ConnectorState::Stopped {
                     reason: error.to_string(),
                     at: Timestamp::now(),
                 };
                 engine
-                    .put_connector(def.revised(state), BTreeMap::new())
+                    .put_connector(def.revised(state), NewPositions::default())
                     .await
                     .map_err(Error::from)
             }

@@ -10,6 +10,9 @@ use kalam_model::{Caller, Role, TableId, Timestamp};
 
 use crate::error::Error;
 
+/// The longest pause before a connector that has failed starts again.
+pub(crate) const RESTART_SECONDS_MAX: u32 = 30;
+
 /// A connector's access to the database.
 #[derive(Clone)]
 pub(crate) struct TaskContext {

@@ -2,32 +2,121 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 
 use crate::error::Error;
 use crate::options::Options;
 
 /// Returns a configuration that trusts the certificates in the option TLS_CA, or else those of the operating system.
 pub(crate) fn client_config(options: &mut Options) -> Result<ClientConfig, Error> {
-    let mut roots = RootCertStore::empty();
-    if let Some(pem) = options.text("TLS_CA") {
-        let are_valid = CertificateDer::pem_slice_iter(pem.trim().as_bytes())
-            .all(|parsed| parsed.is_ok_and(|certificate| roots.add(certificate).is_ok()));
-        if !are_valid || roots.is_empty() || pem.contains("PRIVATE KEY") {
-            return Err(Error::option(
-                "TLS_CA",
-                "must contain only certificates in PEM format",
-            ));
-        }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
+    let builder = if let Some(pem) = options.text("TLS_CA") {
+        let verifier = Verifier::new(&pem, provider)
+            .filter(|_| !pem.contains("PRIVATE KEY"))
+            .ok_or_else(|| {
+                Error::option("TLS_CA", "must contain only certificates in PEM format")
+            })?;
+        builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
     } else {
+        let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        builder.with_root_certificates(roots)
+    };
+    Ok(builder.with_no_client_auth())
+}
+
+/// A verifier for certificates that are in TLS_CA or were issued by one that is. `kalam-link`, on which the server does not
+/// depend, has the same rule.
+#[derive(Debug)]
+struct Verifier {
+    certificates: Vec<CertificateDer<'static>>,
+    webpki: Arc<WebPkiServerVerifier>,
+}
+
+impl Verifier {
+    fn new(pem: &str, provider: Arc<CryptoProvider>) -> Option<Self> {
+        let certificates = CertificateDer::pem_slice_iter(pem.trim().as_bytes())
+            .collect::<Result<Vec<_>, _>>()
+            .ok()?;
+        let mut roots = RootCertStore::empty();
+        for certificate in &certificates {
+            roots.add(certificate.clone()).ok()?;
+        }
+        let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+            .build()
+            .ok()?;
+        Some(Self {
+            certificates,
+            webpki,
+        })
     }
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    Ok(builder
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth())
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let is_listed = self
+            .certificates
+            .iter()
+            .any(|listed| listed[..] == end_entity[..]);
+        match self.webpki.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        ) {
+            // `openssl req -x509` marks a self-signed certificate as a CA, and webpki rejects a CA as a server's
+            // certificate. It has checked the validity period by then, but not the name.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(cause)))
+                if is_listed && cause.to_string() == "CaUsedAsEndEntity" =>
+            {
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.webpki
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.webpki
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.webpki.supported_verify_schemes()
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::connector::{ConnectorCommand, ConnectorDef};
+use kalam_model::connector::{ConnectorCommand, ConnectorDef, KafkaTopicId};
 use kalam_model::topic::StartPosition;
 use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp};
 use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS};
@@ -31,6 +31,14 @@ pub struct ConnectorProgress {
     pub positions: BTreeMap<u32, u64>,
 }
 
+/// The positions to which a statement moves a connector. The default moves nothing.
+#[derive(Debug, Default)]
+pub struct NewPositions {
+    pub by_partition: BTreeMap<u32, StartPosition>,
+    /// The Kafka topic to which a source's offsets belong.
+    pub topic_id: Option<KafkaTopicId>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct ActivitiesCall {}
 
@@ -55,14 +63,22 @@ impl Engine {
     pub async fn put_connector(
         &self,
         def: ConnectorDef,
-        positions: BTreeMap<u32, StartPosition>,
+        positions: NewPositions,
     ) -> Result<(), Error> {
         self.connector_command(ConnectorCommand::Put {
             def: Box::new(def),
-            positions,
+            positions: positions.by_partition,
             at: Timestamp::now(),
+            topic_id: positions.topic_id.filter(|_| self.stores_log_identity()),
         })
         .await
+    }
+
+    /// Returns whether every member of the cluster stores the topic id and the leader epoch of a source's position.
+    #[must_use]
+    pub fn stores_log_identity(&self) -> bool {
+        self.require_level(ConnectorDef::LOG_IDENTITY_LEVEL, "a Kafka topic id")
+            .is_ok()
     }
 
     pub async fn drop_connector(&self, def: &ConnectorDef) -> Result<(), Error> {

@@ -39,6 +39,8 @@ impl ConnectorDef {
     pub const COUNT_MAX: usize = 64;
     /// The cluster level that connectors need.
     pub const LEVEL: u32 = 8;
+    /// The cluster level from which a source's positions have a topic id and a leader epoch.
+    pub const LOG_IDENTITY_LEVEL: u32 = 9;
 
     /// Returns the topic of a sink, or `None` for a source.
     #[must_use]
@@ -141,12 +143,19 @@ pub enum ConnectorCommand {
         def: Box<ConnectorDef>,
         positions: BTreeMap<u32, StartPosition>,
         at: Timestamp,
+        /// The Kafka topic to which a source's `positions` belong.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        topic_id: Option<KafkaTopicId>,
     },
     Drop {
         id: TableId,
         number: ConnectorNumber,
     },
 }
+
+/// The UUID of a Kafka topic, as its high and low bits. A topic that is re-created under the same name has another id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KafkaTopicId(pub u64, pub u64);
 
 /// A source's progress in one Kafka partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,6 +165,12 @@ pub struct SourcePosition {
     pub next: u64,
     /// The number of bad records that were skipped.
     pub skipped: u64,
+    /// The topic to which `next` belongs, if the broker has topic ids.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<KafkaTopicId>,
+    /// The leader epoch of the record before `next`, if the source has read that record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_epoch: Option<u32>,
 }
 
 /// The offsets that a source's write covers. They commit together with its rows (I23).
@@ -171,5 +186,5 @@ pub struct SourceStep {
 
 impl SourceStep {
     /// An upper bound on the encoded size.
-    pub(crate) const ENCODED_BYTES_MAX: usize = 300;
+    pub(crate) const ENCODED_BYTES_MAX: usize = 350;
 }

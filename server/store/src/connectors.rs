@@ -6,6 +6,7 @@ use kalam_model::connector::{ConnectorDef, ConnectorNumber, SourcePosition};
 use crate::db::Reader;
 use crate::error::Error;
 use crate::system_records::{MetaKey, PrefixOf, Space};
+use crate::write_batch::Batch;
 
 /// Sinks and sources by name.
 pub const CONNECTORS: Space<TableId, ConnectorDef> = Space::new(137, "connector");
@@ -27,9 +28,20 @@ pub fn source_position(
         .get(reader, &(source, partition))?
         .unwrap_or(SourcePosition {
             partition,
-            next: 0,
-            skipped: 0,
+            ..SourcePosition::default()
         }))
+}
+
+pub fn put_source_position(
+    batch: &mut Batch,
+    source: ConnectorNumber,
+    position: &SourcePosition,
+) -> Result<(), Error> {
+    if position.topic_id.is_some() || position.leader_epoch.is_some() {
+        batch.use_format_14()?;
+    }
+    SOURCE_POSITIONS.put(batch, &(source, position.partition), position);
+    Ok(())
 }
 
 /// Returns whether this revision of a connector is the stored one.

@@ -6,16 +6,16 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
+use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 
 use super::record_batches::{self, CommittedRecords};
-use super::{PartitionLeader, check};
+use super::{PartitionLeader, check, check_partition};
 use crate::error::Error;
 
 const READ_COMMITTED: i8 = 1;
 
 /// The replica id of a client that is not a broker.
-const CONSUMER: BrokerId = BrokerId(-1);
+pub(super) const CONSUMER: BrokerId = BrokerId(-1);
 
 /// How long a broker holds a fetch that finds no records. It responds as soon as one arrives.
 const FETCH_WAIT_MS: i32 = 2_000;
@@ -32,7 +32,10 @@ pub(crate) enum Bound {
 }
 
 /// The part of a fetch response for one partition. Its records are still compressed.
-pub(crate) struct FetchedPartition(PartitionData);
+pub(crate) struct FetchedPartition {
+    topic: TopicName,
+    data: PartitionData,
+}
 
 impl PartitionLeader {
     /// Returns an end of each partition.
@@ -91,55 +94,55 @@ impl PartitionLeader {
         let version = self.connection.version::<FetchRequest>(4..=10)?;
         let response = self.connection.call(&request, version).await?;
         check(&self.topic, response.error_code)?;
-        let validate = |data: PartitionData| {
-            let partition = data.partition_index.cast_unsigned();
-            if data.error_code == ResponseError::OffsetOutOfRange.code() {
-                let reason = "Kafka does not have this offset, because its records have expired or the topic was re-created".to_owned();
-                return Err(Error::Unreadable {
-                    partition,
-                    offset: offset_of(partition),
-                    reason,
-                });
-            }
-            check(&self.topic, data.error_code).map(|()| FetchedPartition(data))
-        };
-        response
+        let partitions = response
             .responses
             .into_iter()
-            .flat_map(|topic| topic.partitions)
-            .map(validate)
-            .collect()
+            .flat_map(|topic| topic.partitions);
+        Ok(partitions
+            .map(|data| FetchedPartition {
+                topic: self.topic.clone(),
+                data,
+            })
+            .collect())
     }
 }
 
 impl FetchedPartition {
     pub const fn index(&self) -> u32 {
-        self.0.partition_index.cast_unsigned()
+        self.data.partition_index.cast_unsigned()
     }
 
-    /// Returns the offset after the partition's newest record.
-    pub fn end_offset(&self) -> u64 {
-        self.0.high_watermark.max(0).cast_unsigned()
+    /// Returns the offset after the partition's newest record, unless the partition has failed.
+    pub fn end_offset(&self) -> Option<u64> {
+        u64::try_from(self.data.high_watermark)
+            .ok()
+            .filter(|_| self.data.error_code == 0)
     }
 
-    /// Decodes the records from the offset of the fetch on.
+    /// Decodes the records from the offset of the fetch on, or returns the partition's error.
     pub fn records(self, offset: u64) -> Result<CommittedRecords, Error> {
         let partition = self.index();
+        let unreadable = |reason| Error::Unreadable {
+            partition,
+            offset,
+            reason,
+        };
+        if self.data.error_code == ResponseError::OffsetOutOfRange.code() {
+            let reason = "Kafka does not have this offset, because its records have expired, or the topic was truncated or re-created";
+            return Err(unreadable(reason.to_owned()));
+        }
+        check_partition(&self.topic, partition, self.data.error_code)?;
         let aborted = self
-            .0
+            .data
             .aborted_transactions
             .iter()
             .flatten()
             .map(|one| (one.first_offset, one.producer_id.0));
         record_batches::decode(
-            self.0.records.unwrap_or_default(),
+            self.data.records.unwrap_or_default(),
             offset,
             aborted.collect(),
         )
-        .map_err(|error| Error::Unreadable {
-            partition,
-            offset,
-            reason: format!("the record batch cannot be decoded: {error}"),
-        })
+        .map_err(|error| unreadable(format!("the record batch cannot be decoded: {error}")))
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::records::Compression;
 
 use super::record_batches::{self, NewRecord};
 use super::{PartitionLeader, topic_error};
@@ -22,11 +23,12 @@ impl PartitionLeader {
     pub async fn produce(
         &mut self,
         batches: &BTreeMap<u32, Vec<NewRecord>>,
+        compression: Compression,
     ) -> Result<BTreeMap<u32, ResponseError>, Error> {
         let mut topic = TopicProduceData::default().with_name(self.topic.clone());
         for (partition, records) in batches {
             let records: Bytes =
-                record_batches::encode(records).map_err(|error| self.error(error))?;
+                record_batches::encode(records, compression).map_err(|error| self.error(error))?;
             topic.partition_data.push(
                 PartitionProduceData::default()
                     .with_index(partition.cast_signed())

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::io::{self, Read};
+use std::io::{self, Read, Write as _};
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use kafka_protocol::compression::{Decompressor as _, Snappy};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use kafka_protocol::compression::{Compressor as _, Decompressor as _, Snappy};
 use kafka_protocol::records::{
     Compression, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, Record,
     RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
@@ -13,6 +13,7 @@ use kafka_protocol::records::{
 
 /// The positions of the header fields that the library does not return, or only for a complete batch.
 const LENGTH_AT: usize = 8;
+const LEADER_EPOCH_AT: usize = 12;
 const LAST_OFFSET_DELTA_AT: usize = 23;
 
 /// The maximum size of one batch after decompression.
@@ -31,6 +32,7 @@ pub(crate) struct NewRecord {
 /// A record that was fetched.
 pub(crate) struct FetchedRecord {
     pub offset: u64,
+    pub leader_epoch: Option<u32>,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
 }
@@ -40,11 +42,16 @@ pub(crate) struct CommittedRecords {
     pub records: Vec<FetchedRecord>,
     /// The offset of the next fetch.
     pub next: u64,
+    /// The leader epoch of the batch that ends at `next`.
+    pub leader_epoch: Option<u32>,
 }
 
 /// Encodes exactly one batch, which is all that a broker accepts per partition and request.
-pub(super) fn encode(records: &[NewRecord]) -> io::Result<Bytes> {
-    encode_records(&Vec::from_iter(records.iter().zip(0..).map(to_wire)))
+pub(super) fn encode(records: &[NewRecord], compression: Compression) -> io::Result<Bytes> {
+    encode_records(
+        &Vec::from_iter(records.iter().zip(0..).map(to_wire)),
+        compression,
+    )
 }
 
 /// Decodes the records from the offset `from` on. `aborted` has the first offset and the producer of each aborted transaction.
@@ -56,6 +63,7 @@ pub(super) fn decode(
     let mut committed = CommittedRecords {
         records: Vec::new(),
         next: from,
+        leader_epoch: None,
     };
     let (mut aborting, decoded_bytes) = (BTreeSet::new(), Cell::new(0));
     while decoded_bytes.get() < DECODED_BYTES
@@ -69,6 +77,7 @@ pub(super) fn decode(
         let last_offset = (&batch[..])
             .get_i64()
             .saturating_add((&batch[LAST_OFFSET_DELTA_AT..]).get_i32().into());
+        let leader_epoch = u32::try_from((&batch[LEADER_EPOCH_AT..]).get_i32()).ok();
         aborting.extend(
             aborted
                 .extract_if(..=(last_offset, i64::MAX), |_| true)
@@ -88,9 +97,15 @@ pub(super) fn decode(
             if control {
                 aborting.remove(&producer_id);
             } else if offset >= from && !(transactional && aborting.contains(&producer_id)) {
-                committed.records.push(FetchedRecord { offset, key, value });
+                committed.records.push(FetchedRecord {
+                    offset,
+                    leader_epoch,
+                    key,
+                    value,
+                });
             }
         }
+        committed.leader_epoch = leader_epoch;
         committed.next = committed
             .next
             .max(last_offset.saturating_add(1).cast_unsigned());
@@ -117,18 +132,51 @@ fn to_wire((record, index): (&NewRecord, i32)) -> Record {
     }
 }
 
-fn encode_records(records: &[Record]) -> io::Result<Bytes> {
-    let mut bytes = BytesMut::new();
-    RecordBatchEncoder::encode(
+fn encode_records(records: &[Record], compression: Compression) -> io::Result<Bytes> {
+    let (mut bytes, options) = (
+        BytesMut::new(),
+        RecordEncodeOptions {
+            version: 2,
+            compression,
+        },
+    );
+    let compressor = |plain: &mut BytesMut, batch: &mut BytesMut, codec: Compression| {
+        Ok(compress(plain, batch, codec)?)
+    };
+    RecordBatchEncoder::encode_with_custom_compression(
         &mut bytes,
         records,
-        &RecordEncodeOptions {
-            version: 2,
-            compression: Compression::Snappy,
-        },
+        &options,
+        Some(compressor),
     )
     .map_err(io::Error::other)?;
     Ok(bytes.freeze())
+}
+
+fn compress(plain: &[u8], batch: &mut BytesMut, codec: Compression) -> io::Result<()> {
+    match codec {
+        Compression::None => batch.writer().write_all(plain),
+        Compression::Snappy => Snappy::compress(batch, |buffer: &mut BytesMut| {
+            Ok(buffer.writer().write_all(plain)?)
+        })
+        .map_err(io::Error::other),
+        Compression::Gzip => {
+            let mut encoder =
+                flate2::write::GzEncoder::new(batch.writer(), flate2::Compression::default());
+            encoder.write_all(plain)?;
+            encoder.try_finish()
+        }
+        // Kafka reads only frames with independent blocks, which are the encoder's default.
+        Compression::Lz4 => {
+            let mut encoder = lz4_flex::frame::FrameEncoder::new(batch.writer());
+            encoder.write_all(plain)?;
+            encoder.finish().map(drop).map_err(io::Error::other)
+        }
+        Compression::Zstd => batch.writer().write_all(&zstd::bulk::compress(
+            plain,
+            zstd::DEFAULT_COMPRESSION_LEVEL,
+        )?),
+    }
 }
 
 /// Takes the next batch, unless the broker has truncated it at the size limit of the fetch.
@@ -189,7 +237,7 @@ mod tests {
             producer_id: letter.to_ascii_lowercase().into(),
             ..to_wire((&record(), offset))
         });
-        encode_records(&Vec::from_iter(records)).unwrap()
+        encode_records(&Vec::from_iter(records), Compression::Snappy).unwrap()
     }
 
     fn check(batches: Bytes, from: u64, aborted: &[(i64, u8)]) -> (Vec<u64>, u64) {
@@ -239,7 +287,7 @@ mod tests {
     #[test]
     fn new_records_form_one_batch_without_a_sequence() {
         let batches = RecordBatchDecoder::decode_batch_info(
-            &mut encode(&[record(), record(), record()]).unwrap(),
+            &mut encode(&[record(), record(), record()], Compression::Snappy).unwrap(),
         )
         .unwrap();
         assert_eq!(

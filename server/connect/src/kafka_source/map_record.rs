@@ -6,6 +6,7 @@ use kalam_model::{ColumnDef, DataType, TableDef};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
+use super::connect_encoding;
 use crate::kafka::FetchedRecord;
 
 /// The length up to which an error quotes the name of a field.
@@ -29,15 +30,23 @@ pub(super) enum UnknownFields {
     Ignore,
 }
 
+/// The way in which a record represents the types that JSON lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Kalamdb,
+    KafkaConnect,
+}
+
 /// Returns the write, or the reason why the record is bad.
 pub(super) fn map_record(
     table: &TableDef,
     record: &FetchedRecord,
     unknown: UnknownFields,
+    encoding: Encoding,
 ) -> Result<RowWrite, String> {
     let key = record.key.as_deref().unwrap_or_default();
     let Some(value) = &record.value else {
-        let values = key_values(table, key);
+        let values = key_values(table, key, encoding)?;
         return match table
             .key_indexes()
             .find(|index| values.get(index).is_none_or(Json::is_null))
@@ -49,50 +58,56 @@ pub(super) fn map_record(
             None => Ok(RowWrite::Delete(values)),
         };
     };
-    let mut values = object_values(table, value, unknown)?;
+    let fields = object_fields(value).ok_or("the value is not a JSON object")?;
+    let mut values = column_values(table, fields, unknown, encoding)?;
     if values.is_empty() {
         return Err("the value has no field that names a column".to_owned());
     }
     for index in table.key_indexes() {
         // If the table generates its keys, a record's key only chooses its partition.
         if !values.contains_key(&index) && table.columns[index].default.is_none() {
-            values.extend(key_values(table, key).remove_entry(&index));
+            values.extend(key_values(table, key, encoding)?.remove_entry(&index));
         }
     }
     Ok(RowWrite::Upsert(values))
 }
 
 /// Returns the primary key columns that a key has: the fields of an object, or else the whole key as the only column.
-fn key_values(table: &TableDef, key: &[u8]) -> Values {
+fn key_values(table: &TableDef, key: &[u8], encoding: Encoding) -> Result<Values, String> {
     let columns = Vec::from_iter(table.key_indexes());
-    match (
-        object_values(table, key, UnknownFields::Ignore),
-        str::from_utf8(key),
-        &columns[..],
-    ) {
-        (Ok(values), ..) => values
-            .into_iter()
-            .filter(|(index, _)| columns.contains(index))
-            .collect(),
-        (_, Ok(text), &[index]) if !text.is_empty() => {
-            let column = &table.columns[index];
-            let json = serde_json::from_str(text)
-                .ok()
-                .filter(|_| column.data_type != DataType::Text || text.starts_with('"'));
-            Values::from([(
-                index,
-                json.and_then(|json| parameter(column, json).ok())
-                    .unwrap_or_else(|| text.into()),
-            )])
-        }
-        _ => Values::new(),
-    }
+    Ok(
+        match (object_fields(key), str::from_utf8(key), &columns[..]) {
+            (Some(fields), ..) => column_values(table, fields, UnknownFields::Ignore, encoding)?
+                .into_iter()
+                .filter(|(index, _)| columns.contains(index))
+                .collect(),
+            (_, Ok(text), &[index]) if !text.is_empty() => {
+                let column = &table.columns[index];
+                let json = serde_json::from_str::<&RawValue>(text)
+                    .ok()
+                    .filter(|_| column.data_type != DataType::Text || text.starts_with('"'));
+                let value = match json {
+                    Some(json) => parameter(column, json, encoding)
+                        .map_err(|error| format!("the key is invalid: {error}"))?,
+                    None => text.into(),
+                };
+                Values::from([(index, value)])
+            }
+            _ => Values::new(),
+        },
+    )
 }
 
-fn object_values(table: &TableDef, json: &[u8], unknown: UnknownFields) -> Result<Values, String> {
-    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let fields: BTreeMap<String, &RawValue> =
-        serde_json::from_slice(json).map_err(|_| "the value is not a JSON object")?;
+fn object_fields(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
+    serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)).ok()
+}
+
+fn column_values(
+    table: &TableDef,
+    fields: BTreeMap<String, &RawValue>,
+    unknown: UnknownFields,
+    encoding: Encoding,
+) -> Result<Values, String> {
     let mut values = Values::new();
     for (name, value) in fields {
         let exact = table.columns.iter().position(|column| column.name == name);
@@ -103,7 +118,7 @@ fn object_values(table: &TableDef, json: &[u8], unknown: UnknownFields) -> Resul
                 .position(|column| column.name.eq_ignore_ascii_case(&name))
         }) {
             Some(index) => {
-                let value = parameter(&table.columns[index], value)
+                let value = parameter(&table.columns[index], value, encoding)
                     .map_err(|error| format!("the field '{name}' is invalid: {error}"))?;
                 if values.insert(index, value).is_some() {
                     return Err(format!("two fields name the column '{name}'"));
@@ -122,7 +137,7 @@ fn object_values(table: &TableDef, json: &[u8], unknown: UnknownFields) -> Resul
 }
 
 /// Passes decimals and JSON documents as text, so that their numbers keep every digit.
-fn parameter(column: &ColumnDef, value: &RawValue) -> serde_json::Result<Json> {
+fn parameter(column: &ColumnDef, value: &RawValue, encoding: Encoding) -> Result<Json, String> {
     let text = value.get();
     if matches!(column.data_type, DataType::Decimal { .. } | DataType::Json)
         && text != "null"
@@ -130,5 +145,9 @@ fn parameter(column: &ColumnDef, value: &RawValue) -> serde_json::Result<Json> {
     {
         return Ok(text.into());
     }
-    serde_json::from_str(text)
+    let json: Json = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    match encoding {
+        Encoding::Kalamdb => Ok(json),
+        Encoding::KafkaConnect => connect_encoding::decode(json, column.data_type),
+    }
 }

@@ -1,7 +1,8 @@
 //! Applies the commands of connectors, and decides whether a source's write is the next one (I23).
 
 use kalam_model::connector::{
-    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, SourcePosition, SourceStep,
+    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, KafkaTopicId, SourcePosition,
+    SourceStep,
 };
 use kalam_model::topic::{Operation, Payload, StartPosition, TopicDef, TopicRejection};
 use kalam_model::{ApplyResult, Rejection, TableKind, Timestamp};
@@ -24,12 +25,13 @@ impl Applier {
                 mut def,
                 positions,
                 at,
+                topic_id,
             } => {
                 self.put_connector(batch, &mut def)?;
                 for (partition, start) in positions {
                     match self.topic_of(&def)? {
                         Some(topic) => move_sink(batch, &def, topic, partition, start, at)?,
-                        None => move_source(batch, def.number, partition, start)?,
+                        None => move_source(batch, def.number, partition, start, topic_id)?,
                     }
                 }
             }
@@ -165,7 +167,7 @@ pub(super) fn advance_source(batch: &mut Batch, step: &SourceStep) -> Result<boo
     let is_next = connectors::is_current(batch, &step.source, step.number, step.revision)?
         && connectors::source_position(batch, step.number, step.to.partition)?.next == step.from;
     if is_next {
-        SOURCE_POSITIONS.put(batch, &(step.number, step.to.partition), &step.to);
+        connectors::put_source_position(batch, step.number, &step.to)?;
     }
     Ok(is_next)
 }
@@ -195,11 +197,17 @@ fn move_source(
     source: ConnectorNumber,
     partition: u32,
     start: StartPosition,
+    topic_id: Option<KafkaTopicId>,
 ) -> Result<(), ApplyError> {
     let StartPosition::Offset(next) = start else {
         return Err(Rejection::Stale.into());
     };
     let old = connectors::source_position(batch, source, partition)?;
-    SOURCE_POSITIONS.put(batch, &(source, partition), &SourcePosition { next, ..old });
-    Ok(())
+    let moved = SourcePosition {
+        next,
+        topic_id,
+        leader_epoch: None,
+        ..old
+    };
+    Ok(connectors::put_source_position(batch, source, &moved)?)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{
     ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction,
 };
@@ -145,7 +146,7 @@ async fn alter(
     change: &AlterConnector,
 ) -> Result<(), Error> {
     let engine = &env.state.engine;
-    let (mut def, mut positions) = (old.revised(old.state.clone()), BTreeMap::new());
+    let (mut def, mut positions) = (old.revised(old.state.clone()), NewPositions::default());
     match change {
         AlterConnector::Pause => def.state = ConnectorState::Paused,
         AlterConnector::Resume => def.state = ConnectorState::Active,

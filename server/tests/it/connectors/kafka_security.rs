@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use ring::{digest, hmac, pbkdf2};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -21,12 +22,15 @@ const API_VERSIONS: u8 = 18;
 const SASL_AUTHENTICATE: u8 = 36;
 
 /// Returns the gateway's port and its certificate.
-async fn start_gateway(broker: String) -> (u16, String) {
-    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
+async fn start_gateway(broker: String, host: &str, is_ca: IsCa) -> (u16, String) {
+    let mut parameters = CertificateParams::new([host.to_owned()]).unwrap();
+    parameters.is_ca = is_ca;
+    let key = KeyPair::generate().unwrap();
+    let certificate = parameters.self_signed(&key).unwrap();
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
     let config = rustls::ServerConfig::builder()
         .with_no_client_auth()
-        .with_single_cert(vec![identity.cert.der().clone()], key.into());
+        .with_single_cert(vec![certificate.der().clone()], key.into());
     let (tls, listener) = (
         TlsAcceptor::from(Arc::new(config.unwrap())),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
@@ -41,7 +45,7 @@ async fn start_gateway(broker: String) -> (u16, String) {
         port,
         format!(
             "-----BEGIN CERTIFICATE-----\r\n{}\r\n-----END CERTIFICATE-----\r\n",
-            STANDARD.encode(identity.cert.der())
+            STANDARD.encode(certificate.der())
         ),
     )
 }
@@ -92,13 +96,13 @@ async fn serve(tls: TlsAcceptor, client: TcpStream, broker: String, port: u16) -
     }
 }
 
-async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+pub async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut frame = vec![0; stream.read_u32().await? as usize];
     stream.read_exact(&mut frame).await?;
     Ok(frame)
 }
 
-async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Result<()> {
+pub async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Result<()> {
     stream
         .write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
         .await?;
@@ -169,8 +173,10 @@ impl Login {
 async fn rows_of_every_type_pass_from_a_sink_to_a_source_over_tls_and_sasl() {
     const COLUMNS: &str = "(id BIGINT PRIMARY KEY, a DECIMAL(9, 2), b TIMESTAMP, c DATE, d JSON, e BYTES, f UUID, g EMBEDDING(2), h DOUBLE, i BOOLEAN)";
     let (server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(1).await);
-    let (root, (port, certificate)) =
-        (server.session(), start_gateway(kafka.brokers.clone()).await);
+    let (root, (port, certificate)) = (
+        server.session(),
+        start_gateway(kafka.brokers.clone(), "127.0.0.1", IsCa::NoCa).await,
+    );
     run(&root, &format!("CREATE SHARED TABLE a {COLUMNS}; CREATE SHARED TABLE b {COLUMNS}; CREATE TOPIC changes;
             ALTER TOPIC changes ADD SOURCE a ON INSERT; ALTER TOPIC changes ADD SOURCE a ON DELETE")).await;
     let tls = format!("TLS = true, TLS_CA = '{certificate}'");
@@ -208,4 +214,22 @@ async fn rows_of_every_type_pass_from_a_sink_to_a_source_over_tls_and_sasl() {
         run(&root, "SELECT * FROM b ORDER BY id").await,
         run(&root, "SELECT * FROM a ORDER BY id").await
     );
+}
+
+/// `openssl req -x509` creates such certificates.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_self_signed_certificate_that_is_marked_as_a_ca_is_trusted_for_its_own_name() {
+    const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+    let (server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(1).await);
+    let (port, certificate) = start_gateway(kafka.brokers.clone(), "127.0.0.1", CA).await;
+    let (other_port, other) = start_gateway(kafka.brokers.clone(), "other.test", CA).await;
+    let sink = |port: u16, trusted: &str| {
+        format!("CREATE SINK export FROM TOPIC changes TO KAFKA '127.0.0.1:{port}'
+             WITH (TOPIC = 't', TLS = true, TLS_CA = '{trusted}', SASL = 'plain', USER = 'k', PASSWORD = '{PASSWORD}')")
+    };
+    let root = server.session();
+    run(&root, "CREATE TOPIC changes").await;
+    assert_fails(&root, &sink(port, &other), "invalid peer certificate").await;
+    assert_fails(&root, &sink(other_port, &other), "not valid for name").await;
+    run(&root, &sink(port, &certificate)).await;
 }

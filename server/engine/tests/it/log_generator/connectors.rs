@@ -1,11 +1,12 @@
 //! Generates the commands for connectors, and the steps of sources.
 
 use kalam_model::connector::{
-    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, SourcePosition,
-    SourceStep,
+    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, KafkaTopicId,
+    SourcePosition, SourceStep,
 };
 use kalam_model::topic::StartPosition;
 use kalam_model::{Command, TableKind, WriteCommand};
+use kalam_store::cluster_records;
 use kalam_store::connectors::{CONNECTORS, source_position};
 use kalam_store::topic::TOPICS;
 
@@ -20,6 +21,9 @@ impl LogGenerator {
         )
         .id;
         let snapshot = self.fixture.store.snapshot();
+        let topic_id = (cluster_records::level(&snapshot).unwrap()
+            >= ConnectorDef::LOG_IDENTITY_LEVEL)
+            .then_some(KafkaTopicId(u64::MAX, 1));
         let def = match CONNECTORS.get(&snapshot, &id).unwrap() {
             Some(def) if self.one_in(8) => {
                 return Some(Command::Connector(ConnectorCommand::Drop {
@@ -39,6 +43,8 @@ impl LogGenerator {
                         partition: 0,
                         next: from + 2,
                         skipped: 1,
+                        topic_id,
+                        leader_epoch: topic_id.map(|_| 3),
                     },
                 };
                 return Some(Command::Write(WriteCommand {
@@ -81,6 +87,7 @@ impl LogGenerator {
             def: Box::new(def),
             positions,
             at: self.time(),
+            topic_id,
         }))
     }
 }
