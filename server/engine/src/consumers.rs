@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use kalam_model::TableId;
-use kalam_model::topic::{GroupName, Incarnation, Message, TopicDef, TopicNumber};
+use kalam_model::topic::{GroupName, Incarnation, Message, Partition, TopicDef, TopicNumber};
 use kalam_sql::parse::topic::ReportTarget;
+use kalam_store::Snapshot;
+use kalam_store::topic::consumer_progress;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
@@ -114,15 +116,26 @@ impl ConsumerRegistry {
         }
     }
 
-    pub(crate) fn in_flight(&self) -> InFlight {
+    /// Counts the leases of pending messages. A lease outlives a message that was cleared, has expired or was acknowledged by
+    /// another worker, because its holder may still be processing the message.
+    pub(crate) fn in_flight(&self, snapshot: &Snapshot) -> Result<InFlight, Error> {
         let (mut counts, now) = (InFlight::new(), Instant::now());
         let topics = self.topics.lock().clone();
         for (topic, consumers) in topics {
-            for ((group, _), assignment) in consumers.assignments.lock().iter() {
-                *counts.entry((topic, group.clone())).or_default() += assignment.in_flight(now);
+            for ((group, index), assignment) in consumers.assignments.lock().iter() {
+                let partition = Partition {
+                    topic,
+                    index: *index,
+                };
+                if let Some(position) = consumer_progress::position(snapshot, partition, group)? {
+                    let count = counts.entry((topic, group.clone())).or_default();
+                    for offset in assignment.leased(now) {
+                        *count += usize::from(!position.has_acknowledged(snapshot, offset)?);
+                    }
+                }
             }
         }
-        counts
+        Ok(counts)
     }
 
     pub(crate) fn count_leases(&self, leased: &[Delivery]) {
@@ -133,12 +146,12 @@ impl ConsumerRegistry {
             .fetch_add(repeated as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn lease_statistics(&self) -> LeaseStatistics {
-        LeaseStatistics {
-            in_flight: self.in_flight(),
+    pub(crate) fn lease_statistics(&self, snapshot: &Snapshot) -> Result<LeaseStatistics, Error> {
+        Ok(LeaseStatistics {
+            in_flight: self.in_flight(snapshot)?,
             deliveries: self.deliveries.load(Ordering::Relaxed),
             redeliveries: self.redeliveries.load(Ordering::Relaxed),
-        }
+        })
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {

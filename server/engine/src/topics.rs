@@ -175,18 +175,18 @@ impl Engine {
     }
 
     /// Returns the numbers of leased messages, or `None` if the leader of the cluster does not respond. Blocks.
-    #[must_use]
-    pub fn messages_in_flight(&self) -> Option<InFlight> {
+    pub fn messages_in_flight(&self) -> Result<Option<InFlight>, Error> {
         match self.cluster() {
-            Some(cluster) => self.in_flight_on_leader(cluster),
-            None => Some(self.state.consumers.in_flight()),
+            Some(cluster) if self.adopt_socket_term().is_none() => {
+                Ok(self.in_flight_on_leader(cluster))
+            }
+            _ => self.state.consumers.in_flight(&self.snapshot()).map(Some),
         }
     }
 
     /// Returns the statistics of this node's topic leases, without calling the leader.
-    #[must_use]
-    pub fn topic_leases(&self) -> LeaseStatistics {
-        self.state.consumers.lease_statistics()
+    pub fn topic_leases(&self) -> Result<LeaseStatistics, Error> {
+        self.state.consumers.lease_statistics(&self.snapshot())
     }
 
     /// Makes all current and future CONSUME statements return without waiting, because a graceful shutdown waits for

@@ -196,7 +196,7 @@ struct Group {
 }
 
 fn topics(engine: &Engine) -> Result<String, Error> {
-    let (catalog, leases) = (engine.catalog(), engine.topic_leases());
+    let (catalog, leases) = (engine.catalog(), engine.topic_leases()?);
     let (mut messages, mut groups) = (Vec::new(), Vec::new());
     for def in catalog.topics().all() {
         let (name, topic) = (def.id.to_string(), engine.topic_status(def)?);

@@ -279,10 +279,10 @@ impl Assignment {
         self.expiries.first().map(|(until, _)| *until)
     }
 
-    pub(crate) fn in_flight(&self, now: Instant) -> usize {
-        let held = self.expiries.range((now, 0)..);
-        held.filter(|(_, offset)| self.holder_of(*offset) != Some(LeaseHolder::Delay))
-            .count()
+    /// Returns the messages that workers have leased.
+    pub(crate) fn leased(&self, now: Instant) -> impl Iterator<Item = u64> {
+        let held = self.expiries.range((now, 0)..).map(|(_, offset)| *offset);
+        held.filter(|offset| self.holder_of(*offset) != Some(LeaseHolder::Delay))
     }
 
     fn held_by(&self, holder: LeaseHolder, offsets: &[u64]) -> Vec<u64> {

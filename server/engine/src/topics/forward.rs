@@ -150,9 +150,6 @@ impl Engine {
 
     /// Asks the leader for the numbers of leased messages. Returns `None` if it does not respond in time. Blocks.
     pub(super) fn in_flight_on_leader(&self, cluster: &dyn Cluster) -> Option<InFlight> {
-        if self.adopt_socket_term().is_some() {
-            return Some(self.state.consumers.in_flight());
-        }
         self.ask_leader_for_status(cluster, &InFlightCall {})
     }
 
@@ -172,7 +169,7 @@ impl Engine {
             engine.drop_group_here(&call.topic, &call.group).await
         });
         self.serve_as_leader(|engine, _, _: InFlightCall| async move {
-            Ok(engine.state.consumers.in_flight())
+            engine.state.consumers.in_flight(&engine.snapshot())
         });
     }
 

@@ -1,7 +1,5 @@
 //! `system.topics`: one row per topic and consumer group. SHOW TOPICS returns its leading columns.
 
-use std::cell::LazyCell;
-
 use kalam_engine::topics::GroupStatus;
 use kalam_engine::{Catalog, Engine};
 use kalam_link_core::{DataType, Value};
@@ -58,10 +56,7 @@ pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<V
 }
 
 fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let (mut rows, leased) = (
-        Vec::new(),
-        LazyCell::new(|| context.engine.messages_in_flight()),
-    );
+    let (mut rows, mut leased) = (Vec::new(), None);
     for def in context.catalog.topics().all() {
         let status = context.engine.topic_status(def)?;
         let mut topic = topic_values(&context.catalog, def, status.messages);
@@ -70,8 +65,13 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             let mut row = topic.clone();
             row.push(text(name.as_str()));
             let key = (def.number, name.clone());
+            // The leader is asked at most once, and only if there is a group.
+            if leased.is_none() {
+                leased = Some(context.engine.messages_in_flight()?);
+            }
             let in_flight = leased
                 .as_ref()
+                .and_then(Option::as_ref)
                 .map(|leased| leased.get(&key).copied().unwrap_or(0));
             row.extend(group_values(def, group, in_flight));
             row.push(text(format!("{}/{name}", def.id)));
