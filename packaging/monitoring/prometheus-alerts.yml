@@ -184,7 +184,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The connector {{ $labels.connector }} has stopped after a bad record or a restore."
+          summary: "The connector {{ $labels.connector }} has stopped, and waits for an administrator."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
       - alert: KalamDBConnectorFailing
         expr: max by (job, connector) (increase(kalamdb_connector_failures_total[5m])) > 0
@@ -193,6 +193,20 @@ groups:
           severity: warning
         annotations:
           summary: "The connector {{ $labels.connector }} has kept failing for 15 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
+      - alert: KalamDBConnectorMessagesMissed
+        expr: max by (job, connector) (increase(kalamdb_connector_missed_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages expired or were cleared before the connector {{ $labels.connector }} delivered them."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
+      - alert: KalamDBConnectorMessagesSkipped
+        expr: max by (job, connector) (increase(kalamdb_connector_skipped_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The connector {{ $labels.connector }} has skipped messages or records."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/connectors.md#monitor-connectors
       - alert: KalamDBConnectorLag
         expr: max by (job, connector) (kalamdb_connector_lag_seconds) > 900

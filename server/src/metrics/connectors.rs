@@ -46,7 +46,7 @@ pub(super) fn render(engine: &Engine) -> Result<String, Error> {
     };
     write(
         "kalamdb_connector_stopped",
-        "1 while a connector waits for an administrator after a bad record or a restore",
+        "1 while a connector is stopped and waits for an administrator",
         |sample| Some(matches!(sample.def.state, ConnectorState::Stopped { .. }).into()),
     );
     write(
