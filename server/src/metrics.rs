@@ -13,6 +13,7 @@ pub(crate) mod system_info;
 mod text_format;
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -312,7 +313,8 @@ pub(crate) struct RunningSql {
     metrics: Arc<Metrics>,
     started: Instant,
     is_finished: bool,
-    is_timed: bool,
+    /// Excludes the request from the latency metrics, because it waits on purpose.
+    pub(crate) is_long_poll: AtomicBool,
 }
 
 impl RunningSql {
@@ -322,18 +324,13 @@ impl RunningSql {
             metrics: Arc::clone(metrics),
             started: Instant::now(),
             is_finished: false,
-            is_timed: true,
+            is_long_poll: AtomicBool::new(false),
         }
     }
 
     /// Marks the request as completed, so that it is not counted as cancelled.
     pub(crate) fn finish(&mut self) {
         self.is_finished = true;
-    }
-
-    /// Excludes the request from the latency metrics, because it waited on purpose, as a long poll does.
-    pub(crate) fn exclude_from_latency(&mut self) {
-        self.is_timed = false;
     }
 
     pub(crate) fn took(&self) -> Duration {
@@ -344,16 +341,16 @@ impl RunningSql {
 impl Drop for RunningSql {
     fn drop(&mut self) {
         let counters = &self.metrics.counters;
-        if self.is_timed {
+        if !*self.is_long_poll.get_mut() {
             let took = self.took();
             counters.sql_seconds.record(took);
             self.metrics
                 .latencies_us
                 .lock()
                 .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-            if !self.is_finished {
-                counters.statements_cancelled.increment(1);
-            }
+        }
+        if !self.is_finished {
+            counters.statements_cancelled.increment(1);
         }
         // This comes last, so that a request counts as running until its outcome has been counted.
         counters.requests_running.decrement(1.0);

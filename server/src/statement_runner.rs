@@ -60,11 +60,11 @@ impl StatementRunner {
         meta: RequestMeta<'_>,
         mut running: RunningSql,
     ) -> EncodedResponse {
-        let Outcome {
-            results,
-            error,
-            waits,
-        } = match session {
+        let meta = RequestMeta {
+            is_long_poll: Some(&running.is_long_poll),
+            ..meta
+        };
+        let Outcome { results, error } = match session {
             // Boxed, so that the future of an ordinary request stays small.
             Some(session) => {
                 Box::pin(self.executor.execute_in(session, caller, request, meta)).await
@@ -72,9 +72,6 @@ impl StatementRunner {
             None => self.executor.execute(caller, request, meta).await,
         };
         running.finish();
-        if waits {
-            running.exclude_from_latency();
-        }
         self.metrics.statements_done(results.len());
         if let Some(error) = &error {
             self.metrics.statement_failed(error.code);

@@ -60,9 +60,6 @@ use slow_query_log::{SlowQueryLog, StatementTimer};
 pub struct Outcome {
     pub results: Vec<StatementResult>,
     pub error: Option<ServerError>,
-    /// Whether a statement was a long poll for topic messages. The request's duration then does not reflect server
-    /// latency.
-    pub waits: bool,
 }
 
 /// The streamed result of one SELECT. Reaching a limit ends the stream with an error, and never truncates it silently.

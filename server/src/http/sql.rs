@@ -130,6 +130,7 @@ pub(super) async fn handle(
     };
     let meta = RequestMeta {
         is_committing: None,
+        is_long_poll: None,
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts, state.scheme),

@@ -90,6 +90,7 @@ impl QueryJob {
             bytes: self.bytes,
             freshness,
             is_committing: None,
+            is_long_poll: None,
         };
         let (caller, request) = (&self.caller, &self.request);
         let run = statements.run_in(session.as_deref_mut(), caller, request, meta, running);

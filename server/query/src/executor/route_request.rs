@@ -58,7 +58,7 @@ impl Executor {
         cluster.serve(Handle::current(), move |_, routed: RoutedRequest| {
             let executor = executor.clone();
             async move {
-                let Outcome { results, error, .. } = Box::pin(executor.run_routed(&routed)).await;
+                let Outcome { results, error } = Box::pin(executor.run_routed(&routed)).await;
                 (ForwardedResponse::encode(Ok(results)), error)
             }
         });
@@ -121,11 +121,7 @@ impl Executor {
         results
             .iter_mut()
             .for_each(|one| result::reserve_unsent(one, &self.state.unsent));
-        Ok(Outcome {
-            results,
-            error,
-            waits: false,
-        })
+        Ok(Outcome { results, error })
     }
 
     async fn run_routed(&self, routed: &RoutedRequest) -> Outcome {
@@ -149,7 +145,6 @@ fn failure(error: &Error) -> Outcome {
     Outcome {
         results: Vec::new(),
         error: Some(error.to_server_error()),
-        waits: false,
     }
 }
 

@@ -28,7 +28,6 @@ impl Executor {
         let mut outcome = Outcome {
             results: Vec::with_capacity(1),
             error: None,
-            waits: false,
         };
         let ran = match self.normalize(request) {
             Ok((request, expanded)) => {
@@ -69,7 +68,9 @@ impl Executor {
             if index > 0 {
                 env.restart();
             }
-            outcome.waits |= topics::waits(&prepared.parsed.statement);
+            if topics::waits(&prepared.parsed.statement) {
+                meta.mark_long_poll();
+            }
             env.sql = &request.sql[prepared.parsed.range.clone()];
             let part = (statements.len() > 1).then_some(index);
             let key = env.request_key(request, part, env.sql)?;

@@ -52,9 +52,18 @@ pub struct RequestMeta<'a> {
     pub freshness: Freshness,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
+    /// A flag that is set before a statement waits for topic messages. The request's duration then does not reflect server
+    /// latency, even if the request is cancelled.
+    pub is_long_poll: Option<&'a AtomicBool>,
 }
 
 impl RequestMeta<'_> {
+    pub(crate) fn mark_long_poll(&self) {
+        if let Some(flag) = self.is_long_poll {
+            flag.store(true, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn mark_committing(&self) {
         if let Some(flag) = self.is_committing {
             flag.store(true, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{metric, wait_for_metric};
-use crate::harness::TestNode;
+use crate::harness::{TestNode, eventually};
 
 const RUNNING: &str = "kalamdb_sql_running";
 const CANCELLED: &str = "kalamdb_sql_cancelled_total";
@@ -68,4 +68,26 @@ async fn a_client_that_stops_reading_a_stream_cancels_it() {
         wait_until_gone(&node).await;
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_wait_of_a_consumer_that_disconnects_is_not_latency() {
+    const TIMED: &str = "kalamdb_sql_seconds_count";
+    let node = TestNode::start().await;
+    node.sql_ok("root", "CREATE TOPIC news").await;
+    let body = json!({"sql": "CONSUME FROM news GROUP 'g' WAIT 300"});
+    let in_flight = tokio::spawn(node.sql_request("root", &body).await.send());
+    eventually("the consumer has joined", async || {
+        let response = node
+            .sql_ok("root", "SELECT group_id FROM system.topics")
+            .await;
+        (response["results"][0]["rows"] == json!([["g"]])).then_some(())
+    })
+    .await;
+    let before = metric(&node, TIMED).await;
+    assert!(before > 0.0);
+    in_flight.abort();
+    wait_for_metric(&node, CANCELLED, |cancelled| cancelled == 1.0).await;
+    assert_eq!(metric(&node, TIMED).await.to_bits(), before.to_bits());
+    node.stop().await;
 }
