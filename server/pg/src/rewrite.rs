@@ -25,11 +25,20 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `now()` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()` and `pg_catalog.function()`.
 pub fn postgres_syntax(sql: &str) -> String {
     replace(sql, |cursor| {
         if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
             return float(cursor);
+        }
+        // With an option, a BIGINT identity counts from 1. JavaScript ORMs would round snowflake ids.
+        if cursor.is(0, &["IDENTITY"])
+            && cursor.is(-1, &["AS"])
+            && (cursor.is(-3, &["GENERATED"]) && cursor.is(-2, &["ALWAYS"])
+                || cursor.is(-3, &["BY"]) && cursor.is(-2, &["DEFAULT"]))
+            && !cursor.is(1, &["("])
+        {
+            return Some((1, "IDENTITY (START WITH 1)".to_owned()));
         }
         if cursor.is(0, &["pg_catalog"])
             && cursor.is(1, &["."])
