@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use crate::error::{Error, sqlstate};
 use crate::types::{self, is_string};
-use crate::values::{Formats, array, binary, bytea, parse_bool, time, utf8};
+use crate::values::{Formats, array, binary, bytea, parse_bool, time_input, utf8};
 
 /// A parameter of a prepared statement.
 #[derive(Clone, Debug)]
@@ -213,8 +213,8 @@ pub fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
             .ok()
             .map(|number| number.to_string().into()),
         Type::BYTEA => bytea::parse(text).map(|bytes| BASE64.encode(bytes).into()),
-        Type::DATE | Type::TIME | Type::TIMESTAMP => {
-            Some(time::without_extra_parts(text, pg_type).into())
+        Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            Some(time_input::normalize(text, pg_type).map_or_else(|| text.into(), Json::from))
         }
         _ => Some(text.into()),
     };

@@ -4,6 +4,7 @@ pub(crate) mod array;
 pub(crate) mod binary;
 mod numeric;
 pub(crate) mod time;
+pub(crate) mod time_input;
 
 pub(crate) use kalam_sql::bytea;
 

@@ -70,26 +70,3 @@ pub(super) fn parse_timestamp(text: &str) -> Option<i64> {
 pub(super) fn parse_time(text: &str) -> Option<i64> {
     (text.parse::<NaiveTime>().ok()? - NaiveTime::MIN).num_microseconds()
 }
-
-/// Removes the parts that the type does not have, as PostgreSQL's input functions do. JDBC and node-postgres add a UTC
-/// offset to every date and time.
-pub(crate) fn without_extra_parts<'a>(text: &'a str, pg_type: &Type) -> &'a str {
-    let text = text.trim_ascii();
-    let date_bytes = text.find([' ', 'T']).unwrap_or(text.len());
-    let time_start = if *pg_type == Type::TIME {
-        0
-    } else {
-        date_bytes
-    };
-    let time = &text[time_start..];
-    if !time
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || b" T:.+-Z".contains(&byte))
-    {
-        return text;
-    }
-    match *pg_type {
-        Type::DATE => &text[..date_bytes],
-        _ => text[..time_start + time.find(['+', '-', 'Z']).unwrap_or(time.len())].trim_ascii_end(),
-    }
-}
