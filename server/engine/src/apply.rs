@@ -339,6 +339,11 @@ impl Applier {
             Command::Upload(command) => self.apply_upload(batch, command),
             Command::Relay(relay) => self.receive(batch, relay),
             Command::Connector(command) => self.apply_connector(batch, command),
+            Command::Audited { record, command } => {
+                // The record comes first, because the command changes in-memory state that no rollback restores.
+                store_meta::append_audit(batch, &record)?;
+                self.dispatch(batch, *command)
+            }
         }
     }
 

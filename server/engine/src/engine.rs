@@ -36,7 +36,7 @@ use crate::live::Live;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::policies::PolicyCache;
-use crate::propose::{JobProposer, LocalOptions, LocalProposer, Proposer};
+use crate::propose::{JobProposer, LocalOptions, LocalProposer, Proposer, audit_scope};
 use crate::resume_safety::{seq_gaps, unclean_shutdown};
 use crate::users::Users;
 use key_locks::KeyLocks;
@@ -270,7 +270,7 @@ impl Engine {
     /// Proposes a command to `group`. Returns once it is applied and as durable as the options require (I12). Dropping
     /// the future does not cancel the command.
     pub async fn propose(&self, group: GroupId, command: Command) -> Result<ApplyResult, Error> {
-        self.proposer.propose(group, command).await
+        audit_scope::propose(&*self.proposer, &self.store, group, command).await
     }
 
     /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`], the disk reserve and the quotas.

@@ -80,6 +80,7 @@ pub use node_state::LAST_SEEN_RESOLUTION_MS;
 pub use options::{Durability, EngineOptions};
 pub use policies::{Permissions, PolicyCache};
 pub use presence::Presence;
+pub use propose::audit_scope::audited;
 pub use propose::{
     DraftTimes, Drafter, JobResult, LocalProposer, PinSnapshots, Proposer, Proposing,
 };

@@ -4,6 +4,7 @@
 //! each in its own savepoint of one batch, commits the batch with a single fsync and then returns all results.
 //! `kalam-raft` has the implementation for a cluster.
 
+pub(crate) mod audit_scope;
 mod drafter;
 mod job_proposer;
 mod local;

@@ -25,7 +25,7 @@ pub use lockout::LoginState;
 
 use crate::error::Error;
 use crate::node_state::NodeState;
-use crate::propose::{Proposer, expect_done, unexpected};
+use crate::propose::{Proposer, audit_scope, expect_done, unexpected};
 use client_network::ClientNetwork;
 use lockout::Lockout;
 use password::Passwords;
@@ -445,9 +445,13 @@ impl Users {
     }
 
     async fn meta(&self, command: MetaCommand) -> Result<ApplyResult, Error> {
-        self.proposer
-            .propose(GroupId::Meta, Command::Meta(command))
-            .await
+        audit_scope::propose(
+            &*self.proposer,
+            &self.store,
+            GroupId::Meta,
+            Command::Meta(command),
+        )
+        .await
     }
 }
 

@@ -22,3 +22,8 @@ pub struct AuditRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
+
+impl AuditRecord {
+    /// The result in a record that is stored before the outcome of its action is known.
+    pub const BEGUN: &str = "begun";
+}

@@ -122,13 +122,50 @@ pub enum Command {
     Relay(Relay),
     /// Changes a sink or a source. Needs cluster level 8.
     Connector(ConnectorCommand),
+    /// Applies an [auditable](Self::is_auditable) command, and stores its audit record unless the command is rejected.
+    /// Needs cluster level 9.
+    Audited {
+        record: Box<AuditRecord>,
+        command: Box<Self>,
+    },
 }
 
 impl Command {
     /// Returns whether the command goes to the meta group rather than a data group.
     #[must_use]
-    pub const fn is_meta(&self) -> bool {
-        matches!(self, Self::Meta(_))
+    pub fn is_meta(&self) -> bool {
+        matches!(self.without_audit(), Self::Meta(_))
+    }
+
+    /// Returns the command inside [`Audited`](Self::Audited), or else the command itself.
+    #[must_use]
+    pub fn without_audit(&self) -> &Self {
+        match self {
+            Self::Audited { command, .. } => command,
+            other => other,
+        }
+    }
+
+    /// Returns whether the command can carry an audit record. Only the main group applies such a command, because it has the
+    /// audit log.
+    #[must_use]
+    pub const fn is_auditable(&self) -> bool {
+        match self {
+            Self::Meta(
+                MetaCommand::Audit { .. }
+                | MetaCommand::ReserveSerials { .. }
+                | MetaCommand::RotateRefresh { .. }
+                | MetaCommand::Member(MemberCommand::Mark { .. }),
+            ) => false,
+            Self::Meta(_)
+            | Self::AllUsers { .. }
+            | Self::Connector(_)
+            | Self::Topic {
+                command: TopicCommand::Clear,
+                ..
+            } => true,
+            _ => false,
+        }
     }
 
     /// Replaces the time from which the command's rows get their sequence numbers. A cluster uses the leader's clock.

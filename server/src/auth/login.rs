@@ -139,9 +139,7 @@ impl Auth {
 
 /// Runs `work` to completion even if the caller is cancelled, so that a client disconnect cannot leave a session half
 /// revoked.
-pub(super) async fn run_to_completion<T: Send + 'static>(
-    work: impl Future<Output = T> + Send + 'static,
-) -> T {
+async fn run_to_completion<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     match tokio::spawn(work).await {
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),

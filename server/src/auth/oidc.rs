@@ -23,7 +23,6 @@ use quick_cache::sync::Cache;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::login::run_to_completion;
 use super::rate_limit::RateLimit;
 use super::{Auth, AuthMethod, Authenticated, Session, VERIFIED_MAX, auth_failure};
 use crate::config::{OidcConfig, ProviderSetting};
@@ -206,7 +205,7 @@ impl Auth {
             email: None,
             credential: Credential::OAuth(Some(identity.to_string())),
         };
-        match run_to_completion(create(Arc::clone(&self.engine), user)).await {
+        match create(&self.engine, user, &setting.issuer).await {
             // Either a concurrent request created this user first, or the name belongs to another account.
             Err(error) if error.code() == ErrorCode::AlreadyExists => {
                 let user = self.find_user_by_subject(setting, claims)?;
@@ -220,11 +219,11 @@ impl Auth {
 }
 
 async fn create(
-    engine: Arc<Engine>,
+    engine: &Engine,
     user: NewUser,
+    issuer: &str,
 ) -> Result<Arc<UserRecord>, kalam_engine::Error> {
     let at = Timestamp::now();
-    let user = engine.users().create(user, at).await?;
     let record = AuditRecord {
         at,
         actor: user.id.clone(),
@@ -232,12 +231,11 @@ async fn create(
         action: "SIGN_UP".to_owned(),
         target: user.id.to_string(),
         result: "success".to_owned(),
-        details: user.authentication.link().map(|link| link.issuer.clone()),
+        details: Some(issuer.to_owned()),
         request_id: None,
         address: None,
     };
-    engine.audit(record).await?;
-    Ok(user)
+    kalam_engine::audited(record, engine.users().create(user, at)).await
 }
 
 fn no_account() -> RequestError {

@@ -24,9 +24,9 @@ impl Applier {
         batch: &mut Batch,
         command: Command,
     ) -> Result<ApplyResult, ApplyFailure> {
-        let removal = removal_of(&command);
+        let removal = removal_of(command.without_audit());
         let has_indexes = matches!(
-            command,
+            command.without_audit(),
             Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
         );
         let applied = self.apply(batch, command).map_err(|error| ApplyFailure {

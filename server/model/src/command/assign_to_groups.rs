@@ -46,9 +46,11 @@ impl Command {
                 ..
             }
             | Self::Meta(MetaCommand::Member(MemberCommand::Mark { .. })) => true,
-            Self::Topic { .. } | Self::Meta(_) | Self::AllUsers { .. } | Self::Connector(_) => {
-                group.is_main()
-            }
+            Self::Topic { .. }
+            | Self::Meta(_)
+            | Self::AllUsers { .. }
+            | Self::Connector(_)
+            | Self::Audited { .. } => group.is_main(),
         }
     }
 

@@ -343,7 +343,41 @@ impl<'a> StatementEnv<'a> {
         request.request_id.as_ref().map(create_key).transpose()
     }
 
-    /// Writes an audit record. Inside EXECUTE AS USER, the record names both users.
+    /// Runs a change that is one command, which commits together with its audit record. See [`kalam_engine::audited`].
+    pub fn audited<F: Future>(
+        &self,
+        action: &str,
+        target: &str,
+        change: F,
+    ) -> impl Future<Output = F::Output> + use<'a, F> {
+        kalam_engine::audited(self.audit_record(action, target, "success"), change)
+    }
+
+    /// Runs steps whose outcome is known only later. Their first command commits together with a record of the attempt.
+    pub fn audited_steps<F: Future>(
+        &self,
+        action: &str,
+        target: &str,
+        steps: F,
+    ) -> impl Future<Output = F::Output> + use<'a, F> {
+        kalam_engine::audited(self.audit_record(action, target, AuditRecord::BEGUN), steps)
+    }
+
+    /// Runs an action that takes effect outside the database. The attempt is recorded first, and a success afterwards.
+    pub async fn audited_ahead<T>(
+        &self,
+        action: &str,
+        target: &str,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.audit(action, target, AuditRecord::BEGUN).await?;
+        let output = work.await?;
+        self.audit(action, target, "success").await?;
+        Ok(output)
+    }
+
+    /// Writes an audit record by itself. It must not be the only record of an earlier change, because the statement can be
+    /// cancelled in between.
     pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
         let record = self.audit_record(action, target, result);
         match self.state.engine.audit(record).await {
@@ -353,6 +387,7 @@ impl<'a> StatementEnv<'a> {
         }
     }
 
+    /// Creates an audit record. Inside EXECUTE AS USER, the record names both users.
     pub fn audit_record(&self, action: &str, target: &str, result: &str) -> AuditRecord {
         let as_user = self
             .caller

@@ -62,8 +62,12 @@ async fn create(
         expires_at,
     };
     let users = env.state.engine.users();
-    let key = users.create_api_key(&account, new, env.now).await?;
-    env.audit("CREATE_API_KEY", &format!("{name} for {user}"), "success")
+    let key = env
+        .audited(
+            "CREATE_API_KEY",
+            &format!("{name} for {user}"),
+            users.create_api_key(&account, new, env.now),
+        )
         .await?;
     let row = vec![
         Value::Text(name.to_owned()),
@@ -83,7 +87,7 @@ async fn remove(env: &StatementEnv<'_>, name: &str) -> Result<(), Error> {
     if let Some(account) = users.get(&key.user)? {
         require_rank(env, account.role)?;
     }
-    users.drop_api_key(&key).await?;
     let target = format!("{name} for {}", key.user);
-    env.audit("DROP_API_KEY", &target, "success").await
+    let dropping = users.drop_api_key(&key);
+    Ok(env.audited("DROP_API_KEY", &target, dropping).await?)
 }

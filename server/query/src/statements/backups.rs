@@ -56,13 +56,13 @@ async fn back_up(
     env: &StatementEnv<'_>,
     destination: &BackupLocation,
 ) -> Result<StatementResult, Error> {
-    let owned = destination.clone();
-    let started = blocking(env, move |backups| backups.start_backup(owned)).await?;
     // A backup only reads, so it must also work while the database accepts no writes.
     let target = destination.to_string();
     if let Err(error) = env.audit("BACKUP_DATABASE", &target, "started").await {
         tracing::warn!(%error, user = %env.caller.user, destination = target, "cannot audit a backup");
     }
+    let owned = destination.clone();
+    let started = blocking(env, move |backups| backups.start_backup(owned)).await?;
     let action = format!("Database backup started to '{destination}'");
     await_job(env, &started, &action, JOB_COLUMNS.len()).await
 }

@@ -5,6 +5,7 @@ mod storage_check;
 
 use std::sync::Arc;
 
+use futures::TryFutureExt as _;
 use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllUsersJob, TableKind};
@@ -58,14 +59,13 @@ pub(crate) async fn run(
         S::CheckExtended { id } => storage_check::check_files(env, id).await,
         S::Discard { id, file } => {
             storages::require(env, id)?;
+            let discarding = env.state.engine.cold().discard(id.clone(), file.clone());
             let rows = env
-                .state
-                .engine
-                .cold()
-                .discard(id.clone(), file.clone())
-                .await
-                .map_err(Error::Storage)?;
-            env.audit("DISCARD_FILE", &format!("{id}: {file}"), "success")
+                .audited_ahead(
+                    "DISCARD_FILE",
+                    &format!("{id}: {file}"),
+                    discarding.map_err(Error::Storage),
+                )
                 .await?;
             Ok(StatementResult {
                 row_count: rows,
@@ -77,11 +77,12 @@ pub(crate) async fn run(
         S::ShowManifest(tables) => show_manifest(env, tables).await,
         S::KillJob { id } => {
             if id.starts_with(AllUsersJob::ID_PREFIX) {
-                all_users::kill(env, id).await?;
+                env.audited("KILL_JOB", id, all_users::kill(env, id))
+                    .await?;
             } else {
-                env.state.engine.cold().jobs().kill(id)?;
+                let killing = async { Ok(env.state.engine.cold().jobs().kill(id)?) };
+                env.audited_ahead("KILL_JOB", id, killing).await?;
             }
-            env.audit("KILL_JOB", id, "success").await?;
             Ok(env.message(format!("Job '{id}' cancelled")))
         }
     }

@@ -40,7 +40,8 @@ pub(crate) async fn run(
         Direction::Sink => "Sink",
         Direction::Source => "Source",
     };
-    let (verb, outcome) = match (action, stored) {
+    let (suffix, target) = (noun.to_uppercase(), id.to_string());
+    let outcome = match (action, stored) {
         (
             ConnectorAction::Create {
                 if_exists: IfExists::Ignore,
@@ -52,14 +53,11 @@ pub(crate) async fn run(
             return Ok(env.message(format!("{noun} '{id}' not found")));
         }
         (ConnectorAction::Create { kind, options, .. }, _) => {
-            create(
-                env,
-                table_lookup::new_table_id(&env.catalog(), &env.namespace, name)?,
-                kind,
-                options,
-            )
-            .await?;
-            ("CREATE", "created")
+            let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, name)?;
+            let creating = create(env, id, kind, options);
+            env.audited(&format!("CREATE_{suffix}"), &target, creating)
+                .await?;
+            "created"
         }
         (_, None) => {
             return Err(kalam_engine::Error::NotFound {
@@ -69,20 +67,18 @@ pub(crate) async fn run(
             .into());
         }
         (ConnectorAction::Alter(change), Some(def)) => {
-            alter(env, &def, change).await?;
-            ("ALTER", "altered")
+            let altering = alter(env, &def, change);
+            env.audited(&format!("ALTER_{suffix}"), &target, altering)
+                .await?;
+            "altered"
         }
         (ConnectorAction::Drop(_), Some(def)) => {
-            env.state.engine.drop_connector(&def).await?;
-            ("DROP", "dropped")
+            let dropping = env.state.engine.drop_connector(&def);
+            env.audited(&format!("DROP_{suffix}"), &target, dropping)
+                .await?;
+            "dropped"
         }
     };
-    env.audit(
-        &format!("{verb}_{}", noun.to_uppercase()),
-        &id.to_string(),
-        "success",
-    )
-    .await?;
     Ok(env.message(format!("{noun} '{id}' {outcome}")))
 }
 

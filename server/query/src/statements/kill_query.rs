@@ -14,10 +14,10 @@ pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementRe
             kind: "query",
             name: id.to_owned(),
         })?;
-    query.token.cancel();
     if query.user != env.caller.user {
         env.audit("KILL_QUERY", query.user.as_str(), "success")
             .await?;
     }
+    query.token.cancel();
     Ok(env.message(format!("Query killed: {id}")))
 }

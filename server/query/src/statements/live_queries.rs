@@ -122,12 +122,12 @@ pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementRe
             action: "kill live queries of other users".to_owned(),
         });
     }
-    if !env.state.engine.live().kill(&local_id) {
-        return Err(not_found());
-    }
     if !is_own {
         env.audit("KILL_LIVE_QUERY", owner.as_str(), "success")
             .await?;
+    }
+    if !env.state.engine.live().kill(&local_id) {
+        return Err(not_found());
     }
     Ok(env.message(format!("Live query killed: {id}")))
 }

@@ -72,8 +72,10 @@ pub(crate) async fn run(
         S::Alter { topic, change } => alter(env, topic, change).await,
         S::Clear { topic } => {
             let def = existing(env, topic)?;
-            env.state.engine.clear_topic(&def).await?;
-            audited(env, "CLEAR_TOPIC", &def, "cleared").await
+            let clearing = env.state.engine.clear_topic(&def);
+            env.audited("CLEAR_TOPIC", &def.id.to_string(), clearing)
+                .await?;
+            Ok(confirm(env, &def, "cleared"))
         }
         S::Drop { topic, if_exists } => remove(env, topic, *if_exists).await,
         S::Show => {
@@ -108,8 +110,9 @@ async fn create(
     def: TopicDef,
     if_exists: IfExists,
 ) -> Result<StatementResult, Error> {
-    match env.state.engine.put_topic(def.clone()).await {
-        Ok(()) => audited(env, "CREATE_TOPIC", &def, "created").await,
+    let (target, creating) = (def.id.to_string(), env.state.engine.put_topic(def.clone()));
+    match env.audited("CREATE_TOPIC", &target, creating).await {
+        Ok(()) => Ok(confirm(env, &def, "created")),
         Err(kalam_engine::Error::Exists { .. }) if if_exists == IfExists::Ignore => {
             Ok(env.message(format!("Topic '{}' already exists", def.id)))
         }
@@ -124,8 +127,16 @@ async fn alter(
 ) -> Result<StatementResult, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let def = existing(env, topic)?;
-        match try_to_alter(env, &def, change).await {
-            Ok(()) => return audited(env, "ALTER_TOPIC", &def, "altered").await,
+        let (target, altering) = (def.id.to_string(), try_to_alter(env, &def, change));
+        let altered = match change {
+            // The leader drops a consumer group, because it has the group's leases.
+            AlterTopic::DropGroup { .. } => {
+                env.audited_ahead("ALTER_TOPIC", &target, altering).await
+            }
+            _ => env.audited("ALTER_TOPIC", &target, altering).await,
+        };
+        match altered {
+            Ok(()) => return Ok(confirm(env, &def, "altered")),
             Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
             Err(error) => return Err(error),
         }
@@ -232,11 +243,13 @@ async fn remove(
 ) -> Result<StatementResult, Error> {
     let dropped = async {
         let def = existing(env, topic)?;
-        env.state.engine.drop_topic(&def).await?;
+        let dropping = env.state.engine.drop_topic(&def);
+        env.audited("DROP_TOPIC", &def.id.to_string(), dropping)
+            .await?;
         Ok(def)
     };
     match dropped.await {
-        Ok(def) => audited(env, "DROP_TOPIC", &def, "dropped").await,
+        Ok(def) => Ok(confirm(env, &def, "dropped")),
         Err(Error::Engine(kalam_engine::Error::NotFound { name, .. }))
             if if_exists == IfExists::Ignore =>
         {
@@ -246,14 +259,8 @@ async fn remove(
     }
 }
 
-async fn audited(
-    env: &StatementEnv<'_>,
-    action: &str,
-    def: &TopicDef,
-    verb: &str,
-) -> Result<StatementResult, Error> {
-    env.audit(action, &def.id.to_string(), "success").await?;
-    Ok(env.message(format!("Topic '{}' {verb} successfully", def.id)))
+fn confirm(env: &StatementEnv<'_>, def: &TopicDef, verb: &str) -> StatementResult {
+    env.message(format!("Topic '{}' {verb} successfully", def.id))
 }
 
 async fn consume_messages(

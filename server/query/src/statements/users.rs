@@ -38,10 +38,8 @@ pub(crate) async fn create(
         credential,
     };
     let users = env.state.engine.users();
-    match users
-        .create_with(user, statement.impersonation, env.now)
-        .await
-    {
+    let creating = users.create_with(user, statement.impersonation, env.now);
+    match env.audited("CREATE_USER", id.as_str(), creating).await {
         // A dropped account also keeps its name, but nobody can use it.
         Err(kalam_engine::Error::Exists { .. })
             if statement.if_exists == IfExists::Ignore && users.active(&id)?.is_some() =>
@@ -50,7 +48,6 @@ pub(crate) async fn create(
         }
         created => created?,
     };
-    env.audit("CREATE_USER", id.as_str(), "success").await?;
     Ok(env.message(format!("User '{id}' created")))
 }
 
@@ -79,8 +76,8 @@ pub(crate) async fn alter(
             UserChange::Storage(storage.clone())
         }
     };
-    env.state.engine.users().alter(&id, change, env.now).await?;
-    env.audit("ALTER_USER", id.as_str(), "success").await?;
+    let altering = env.state.engine.users().alter(&id, change, env.now);
+    env.audited("ALTER_USER", id.as_str(), altering).await?;
     Ok(env.message(format!("User '{id}' updated")))
 }
 
@@ -96,8 +93,8 @@ pub(crate) async fn remove(
         }
         other => other?,
     };
-    env.state.engine.users().drop(&id, env.now).await?;
-    env.audit("DROP_USER", id.as_str(), "success").await?;
+    let dropping = env.state.engine.users().drop(&id, env.now);
+    env.audited("DROP_USER", id.as_str(), dropping).await?;
     Ok(env.message(format!("User '{id}' dropped (soft delete)")))
 }
 
@@ -107,8 +104,8 @@ pub(crate) async fn restore(env: &StatementEnv<'_>, user: &str) -> Result<Statem
     if let Some(record) = env.state.engine.users().get(&id)? {
         require_rank(env, record.role)?;
     }
-    env.state.engine.users().restore(&id, env.now).await?;
-    env.audit("RESTORE_USER", id.as_str(), "success").await?;
+    let restoring = env.state.engine.users().restore(&id, env.now);
+    env.audited("RESTORE_USER", id.as_str(), restoring).await?;
     Ok(env.message(format!("User '{id}' restored")))
 }
 

@@ -239,7 +239,7 @@ impl<E: Environment> ReplicaState<E> {
 /// with a read index that is up to [`PERMISSIONS_AGE_MAX`] old.
 pub(super) fn may_change_permissions(command: &Command) -> bool {
     use MetaCommand as M;
-    let Command::Meta(command) = command else {
+    let Command::Meta(command) = command.without_audit() else {
         return false;
     };
     !matches!(

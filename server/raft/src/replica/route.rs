@@ -25,8 +25,8 @@ pub(super) const RELAY_WAIT_MAX: Duration = Duration::from_secs(10);
 impl<E: Environment> ReplicaState<E> {
     pub(super) async fn route(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
         self.record_presence_write(&command);
-        let may_be_relayed =
-            may_change_permissions(&command) || matches!(command, Command::AllUsers { .. });
+        let may_be_relayed = may_change_permissions(&command)
+            || matches!(command.without_audit(), Command::AllUsers { .. });
         let closed = closed_sockets(&command);
         let result = if self.layout().is_split() {
             Box::pin(self.propose_to_owners(command)).await?

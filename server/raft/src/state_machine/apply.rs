@@ -212,7 +212,10 @@ impl<E: Environment> Worker<E> {
         let (mut results, was_split) = (Vec::new(), self.applier.layout().is_split());
         for mut command in proposal.commands.decode()? {
             command.set_write_time(time);
-            self.has_new_placements |= matches!(command, Command::Meta(MetaCommand::Member(_)));
+            self.has_new_placements |= matches!(
+                command.without_audit(),
+                Command::Meta(MetaCommand::Member(_))
+            );
             if let Command::Meta(MetaCommand::Member(MemberCommand::Mark { token })) = &command {
                 self.marks.push((*token, position.index));
             }

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::Cluster;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{MemberId, Placement, RaftGroup};
+use kalam_model::{AuditRecord, MemberId, Placement, RaftGroup};
 use kalam_store::raft_groups;
 
 use super::{has_left, members, node_not_found};
@@ -35,6 +35,7 @@ pub(super) const COLUMNS: &[(&str, DataType)] = &[
 
 /// Purges the log on every node. A single node has no log.
 pub(super) async fn snapshot(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
+    let action = GroupAction::begin(env, "snapshot", "cluster").await?;
     let mut failures = Vec::new();
     if let Some(cluster) = env.state.engine.cluster() {
         let nodes = replicas(cluster);
@@ -50,13 +51,9 @@ pub(super) async fn snapshot(env: &StatementEnv<'_>) -> Result<StatementResult, 
     }
     let failure = (!failures.is_empty()).then(|| failures.join("; "));
     let groups = env.state.engine.layout().groups();
-    report_groups(
-        env,
-        "snapshot",
-        "cluster",
-        groups.map(|group| (group, failure.clone())).collect(),
-    )
-    .await
+    action
+        .report_groups(env, groups.map(|group| (group, failure.clone())).collect())
+        .await
 }
 
 pub(super) async fn transfer_leader(
@@ -73,25 +70,29 @@ pub(super) async fn transfer_leader(
     if !is_member {
         return Err(node_not_found(id));
     }
+    let action = GroupAction::begin(env, "transfer-leader", &format!("node {id}")).await?;
     let failure = hand_over(engine, Some(id)).await?;
-    report(env, "transfer-leader", &format!("node {id}"), failure).await
+    action.report(env, failure).await
 }
 
 pub(super) async fn step_down(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
+    let action = GroupAction::begin(env, "stepdown", "cluster").await?;
     let failure = hand_over(&env.state.engine, None).await?;
-    report(env, "stepdown", "cluster", failure).await
+    action.report(env, failure).await
 }
 
 /// Makes this node the candidate of an election. The leader has to agree, because the other voters ignore a candidate
 /// while they hear from a leader.
 pub(super) async fn trigger_election(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
     let id = own_id(&env.state.engine);
+    let action = GroupAction::begin(env, "trigger-election", &format!("node {id}")).await?;
     let failure = hand_over(&env.state.engine, Some(id)).await?;
-    report(env, "trigger-election", &format!("node {id}"), failure).await
+    action.report(env, failure).await
 }
 
 /// Moves the main group's leadership if its node has left. User groups are balanced automatically, so the statement waits for that.
 pub(super) async fn rebalance(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
+    let action = GroupAction::begin(env, "rebalance", "cluster").await?;
     let (engine, mut failure) = (&*env.state.engine, None);
     if let Some(cluster) = engine.cluster()
         && has_left(engine, confirmed_leader(cluster).await?)?
@@ -115,7 +116,7 @@ pub(super) async fn rebalance(env: &StatementEnv<'_>) -> Result<StatementResult,
                 .into_iter()
                 .chain(obstacles)
                 .collect();
-            return report_groups(env, "rebalance", "cluster", outcomes).await;
+            return action.report_groups(env, outcomes).await;
         }
         settled = placements;
         tokio::time::sleep(REBALANCE_POLL_INTERVAL).await;
@@ -154,50 +155,67 @@ pub(super) async fn confirmed_leader(cluster: &dyn Cluster) -> Result<MemberId, 
     Ok(leader.member)
 }
 
-/// Works like [`report_groups`], for an action on the main group.
-async fn report(
-    env: &StatementEnv<'_>,
-    action: &str,
-    target: &str,
-    failure: Option<String>,
-) -> Result<StatementResult, Error> {
-    report_groups(env, action, target, vec![(RaftGroup::MAIN, failure)]).await
+/// An action whose attempt is in the audit log. The action is no command, so no record can commit together with it.
+struct GroupAction {
+    name: &'static str,
+    attempt: AuditRecord,
 }
 
-/// Writes the audit record of an action, and returns its result with each group's failure, if any.
-async fn report_groups(
-    env: &StatementEnv<'_>,
-    action: &str,
-    target: &str,
-    groups: Vec<(RaftGroup, Option<String>)>,
-) -> Result<StatementResult, Error> {
-    let failure = groups.iter().find_map(|(_, failure)| failure.clone());
-    let audited = format!("CLUSTER_{}", action.to_uppercase().replace('-', "_"));
-    let outcome = if failure.is_none() {
-        "success"
-    } else {
-        "failed"
-    };
-    let mut record = env.audit_record(&audited, target, outcome);
-    record.details = failure;
-    env.state.engine.audit(record).await?;
-    let row = |(group, failure): (RaftGroup, Option<String>)| {
-        // The record went through the main group's current leader, so this node knows that leader.
-        let leader = match env.state.engine.cluster() {
-            Some(cluster) => cluster.leader_of(group),
-            None => Some(own_id(&env.state.engine)),
+impl GroupAction {
+    async fn begin(
+        env: &StatementEnv<'_>,
+        name: &'static str,
+        target: &str,
+    ) -> Result<Self, Error> {
+        let action = format!("CLUSTER_{}", name.to_uppercase().replace('-', "_"));
+        let attempt = env.audit_record(&action, target, AuditRecord::BEGUN);
+        env.state.engine.audit(attempt.clone()).await?;
+        Ok(Self { name, attempt })
+    }
+
+    /// Works like [`report_groups`](Self::report_groups), for an action on the main group.
+    async fn report(
+        self,
+        env: &StatementEnv<'_>,
+        failure: Option<String>,
+    ) -> Result<StatementResult, Error> {
+        self.report_groups(env, vec![(RaftGroup::MAIN, failure)])
+            .await
+    }
+
+    /// Audits the outcome, and returns the result with each group's failure, if any.
+    async fn report_groups(
+        self,
+        env: &StatementEnv<'_>,
+        groups: Vec<(RaftGroup, Option<String>)>,
+    ) -> Result<StatementResult, Error> {
+        let Self { name, attempt } = self;
+        let details = groups.iter().find_map(|(_, failure)| failure.clone());
+        let result = details.as_ref().map_or("success", |_| "failed").to_owned();
+        let record = AuditRecord {
+            result,
+            details,
+            ..attempt
         };
-        vec![
-            Value::Text(action.to_owned()),
-            Value::BigInt(group.0.into()),
-            Value::Boolean(failure.is_none()),
-            optional_text(failure.as_deref()),
-            leader.map_or(Value::Null, |leader| Value::BigInt(leader.0.into())),
-        ]
-    };
-    Ok(result::rows(
-        &env.caller.user,
-        result::fields(COLUMNS),
-        &Vec::from_iter(groups.into_iter().map(row)),
-    ))
+        env.state.engine.audit(record).await?;
+        let row = |(group, failure): (RaftGroup, Option<String>)| {
+            // The record went through the main group's current leader, so this node knows that leader.
+            let leader = match env.state.engine.cluster() {
+                Some(cluster) => cluster.leader_of(group),
+                None => Some(own_id(&env.state.engine)),
+            };
+            vec![
+                Value::Text(name.to_owned()),
+                Value::BigInt(group.0.into()),
+                Value::Boolean(failure.is_none()),
+                optional_text(failure.as_deref()),
+                leader.map_or(Value::Null, |leader| Value::BigInt(leader.0.into())),
+            ]
+        };
+        Ok(result::rows(
+            &env.caller.user,
+            result::fields(COLUMNS),
+            &Vec::from_iter(groups.into_iter().map(row)),
+        ))
+    }
 }

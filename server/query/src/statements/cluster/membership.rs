@@ -51,7 +51,11 @@ pub(super) async fn join(
         address: address.to_owned(),
         api_address: api_address.to_owned(),
     };
-    match propose(env, command).await? {
+    let target = format!("node {id} at {address}");
+    match env
+        .audited("CLUSTER_JOIN", &target, propose(env, command))
+        .await?
+    {
         ApplyResult::Done => {}
         ApplyResult::Rejected(Rejection::Exists { name }) if name == id.to_string() => {
             return Err(Error::NodeIdTaken { id });
@@ -64,12 +68,6 @@ pub(super) async fn join(
         }
         other => return Err(unexpected(other)),
     }
-    env.audit(
-        "CLUSTER_JOIN",
-        &format!("node {id} at {address}"),
-        "success",
-    )
-    .await?;
     wait(env, "join", id, join_progress).await
 }
 
@@ -99,10 +97,11 @@ pub(super) async fn leave(env: &StatementEnv<'_>, id: MemberId) -> Result<Statem
     {
         tracing::info!(%reason, "the leader leaves without a handover");
     }
-    // The record comes first, because a node that removes itself can no longer write afterwards.
-    env.audit("CLUSTER_LEAVE", &format!("node {id}"), "success")
-        .await?;
-    match propose(env, MemberCommand::Leave { id }).await? {
+    let leaving = propose(env, MemberCommand::Leave { id });
+    match env
+        .audited("CLUSTER_LEAVE", &format!("node {id}"), leaving)
+        .await?
+    {
         ApplyResult::Done => wait(env, "leave", id, leave_progress).await,
         ApplyResult::Rejected(Rejection::Stale) => Err(Error::LastNode { id }),
         other => Err(unexpected(other)),

@@ -21,10 +21,12 @@ pub(super) async fn run(
     let split = MemberCommand::Split {
         user_groups: count as u16,
     };
-    if propose(env, split).await? == ApplyResult::Done {
-        env.audit("CLUSTER_SPLIT", &format!("{count} groups"), "success")
-            .await?;
-    } else if engine.layout() != layout {
+    let splitting = env.audited(
+        "CLUSTER_SPLIT",
+        &format!("{count} groups"),
+        propose(env, split),
+    );
+    if splitting.await? != ApplyResult::Done && engine.layout() != layout {
         return Err(explain_rejection(env)?);
     }
     let elected = engine.catch_up_with(UserRows::All, Duration::ZERO).await;

@@ -37,6 +37,51 @@ pub(crate) async fn run(
 ) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
     let table = tables::target_table(env, reference)?;
+    match change {
+        AlterTable::RenameTable { to } => return rename_table::run(env, reference, to).await,
+        AlterTable::RenameColumn { .. } => dependents::bind_to(env, &table.def).await?,
+        _ => {}
+    }
+    let target = table.def.id.to_string();
+    let altering = Box::pin(alter(env, reference, &table, change));
+    let outcome = if may_take_several_commands(change) {
+        let outcome = env.audited_steps("ALTER_TABLE", &target, altering).await?;
+        if matches!(outcome, Outcome::Altered(_)) {
+            env.audit("ALTER_TABLE", &target, "success").await?;
+        }
+        outcome
+    } else {
+        env.audited("ALTER_TABLE", &target, altering).await?
+    };
+    match outcome {
+        Outcome::Unchanged(message) => Ok(env.message(message)),
+        Outcome::Altered(table) => {
+            let id = &table.def.id;
+            let message = format!("Table '{id}' altered successfully");
+            Ok(dependents::report(env, message, |changed| changed == id).await)
+        }
+    }
+}
+
+/// Returns whether the change may still check or fill rows after its first command, and be undone if that fails.
+fn may_take_several_commands(change: &AlterTable) -> bool {
+    match change {
+        AlterTable::AddColumn { column, .. } => {
+            !column.nullable || column.default.is_some() || !column.constraints.is_empty()
+        }
+        AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
+        AlterTable::SetNullable { nullable, .. } => !nullable,
+        AlterTable::Constraint(_) => true,
+        _ => false,
+    }
+}
+
+async fn alter(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    table: &Table,
+    change: &AlterTable,
+) -> Result<Outcome, Error> {
     let outcome = match change {
         AlterTable::AddColumn {
             column: new,
@@ -50,21 +95,6 @@ pub(crate) async fn run(
                 apply(env, reference, change).await?
             }
         }
-        AlterTable::RenameTable { to } => return rename_table::run(env, reference, to).await,
-        AlterTable::AdvanceSerial { name, used } => {
-            let column = serial_column(&table, name, *used)?;
-            Box::pin(
-                env.state
-                    .engine
-                    .advance_serial(table.def.number, column, *used),
-            )
-            .await?;
-            Outcome::Altered(Arc::clone(&table))
-        }
-        AlterTable::RenameColumn { .. } => {
-            dependents::bind_to(env, &table.def).await?;
-            apply(env, reference, change).await?
-        }
         AlterTable::Constraint(change) => {
             Box::pin(constraints::alter(env, reference, change)).await?
         }
@@ -73,18 +103,7 @@ pub(crate) async fn run(
     if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(table)) = (change, &outcome) {
         Box::pin(constraints::add_to_column(env, reference, table, column)).await?;
     }
-    match outcome {
-        Outcome::Unchanged(message) => Ok(env.message(message)),
-        Outcome::Altered(table) => {
-            let id = &table.def.id;
-            env.audit("ALTER_TABLE", &id.to_string(), "success").await?;
-            let mut message = format!("Table '{id}' altered successfully");
-            if let AlterTable::AddColumn { column, .. } = change {
-                column_definition::add_identity_notice(&mut message, std::slice::from_ref(column));
-            }
-            Ok(dependents::report(env, message, |changed| changed == id).await)
-        }
-    }
+    Ok(outcome)
 }
 
 /// The result of one change.

@@ -44,8 +44,12 @@ pub(crate) async fn tables(
         constraints::check_unreferenced(&catalog, is_dropped)?;
     }
     if found.len() > 1 || cascades {
-        policies::remove_all(env, &catalog, is_dropped).await?;
-        constraints::release_tables(env, is_dropped).await?;
+        let names = Vec::from_iter(ids.iter().map(ToString::to_string)).join(", ");
+        let releasing = async {
+            policies::remove_all(env, &catalog, is_dropped).await?;
+            constraints::release_tables(env, is_dropped).await
+        };
+        env.audited_steps("DROP_TABLE", &names, releasing).await?;
     }
     for view in &views {
         messages.push(drop_view(env, view, IfExists::Ignore).await?);
@@ -145,13 +149,13 @@ async fn drop_table(
     if_exists: IfExists,
 ) -> Result<String, Error> {
     let id = &table.def.id;
-    match env.state.engine.drop_table(table).await {
+    let dropping = env.state.engine.drop_table(table);
+    match env.audited("DROP_TABLE", &id.to_string(), dropping).await {
         Err(kalam_engine::Error::TableNotFound(_)) if if_exists == IfExists::Ignore => {
             return Ok(format!("Table '{id}' not found"));
         }
         dropped => dropped?,
     }
-    env.audit("DROP_TABLE", &id.to_string(), "success").await?;
     Ok(format!("Table '{id}' dropped successfully"))
 }
 
@@ -160,13 +164,13 @@ async fn drop_view(
     id: &TableId,
     if_exists: IfExists,
 ) -> Result<String, Error> {
-    match env.state.engine.drop_view(id).await {
+    let dropping = env.state.engine.drop_view(id);
+    match env.audited("DROP_VIEW", &id.to_string(), dropping).await {
         Err(kalam_engine::Error::ViewNotFound(_)) if if_exists == IfExists::Ignore => {
             return Ok(format!("View '{id}' not found"));
         }
         dropped => dropped?,
     }
-    env.audit("DROP_VIEW", &id.to_string(), "success").await?;
     Ok(format!("View '{id}' dropped successfully"))
 }
 

@@ -74,9 +74,12 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
             return Err(Error::definition(index.name, reason));
         }
         let full_name = format!("{namespace}.{}", index.name);
-        match env.state.engine.create_index(&table, index).await {
+        let creating = env.state.engine.create_index(&table, index);
+        match env
+            .audited_steps("CREATE_INDEX", &full_name, creating)
+            .await
+        {
             Ok(index) => {
-                env.audit("CREATE_INDEX", &full_name, "begun").await?;
                 wait_for_leader(env, &table.def.id, &index).await?;
                 return Ok(env.message(format!("Index '{full_name}' created successfully")));
             }
@@ -277,11 +280,11 @@ async fn remove(
             let (constraint, table) = (index.name.clone(), table.def.id.clone());
             return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
         }
-        match env.state.engine.drop_index(index).await {
+        let dropping = env.state.engine.drop_index(index);
+        match env.audited("DROP_INDEX", &name, dropping).await {
             Err(kalam_engine::Error::IndexNotFound(_)) => break,
             dropped => dropped?,
         }
-        env.audit("DROP_INDEX", &name, "success").await?;
         return Ok(env.message(format!("Index '{name}' dropped successfully")));
     }
     match if_exists {

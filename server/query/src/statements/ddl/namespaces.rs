@@ -37,11 +37,11 @@ pub(crate) async fn alter(
 ) -> Result<StatementResult, Error> {
     require_permission(env, Action::Administer)?;
     let namespace = existing(&env.state.engine.catalog(), name)?;
-    env.state
+    let altering = env
+        .state
         .engine
-        .describe_namespace(&namespace, description.map(str::to_owned))
-        .await?;
-    env.audit("ALTER_NAMESPACE", namespace.as_str(), "success")
+        .describe_namespace(&namespace, description.map(str::to_owned));
+    env.audited("ALTER_NAMESPACE", namespace.as_str(), altering)
         .await?;
     Ok(env.message(format!("Namespace '{namespace}' updated successfully")))
 }
@@ -67,33 +67,45 @@ pub(crate) async fn remove(
         return Err(kalam_engine::Error::NamespaceRequired(namespace).into());
     }
     if cascade {
-        super::policies::remove_all(env, &catalog, |table| table.id.namespace == namespace).await?;
-        super::constraints::release_tables(env, |table| table.id.namespace == namespace).await?;
-        for connector in engine.connectors()? {
-            if connector.id.namespace == namespace {
-                ignore_not_found(engine.drop_connector(&connector).await)?;
-            }
-        }
-        for topic in catalog.topics().of_namespace(&namespace) {
-            ignore_not_found(engine.drop_topic(topic).await)?;
-        }
-        let views: Vec<_> = catalog
-            .views_in(&namespace)
-            .map(|view| view.id.clone())
-            .collect();
-        for view in views {
-            ignore_not_found(engine.drop_view(&view).await)?;
-        }
-        let tables: Vec<_> = catalog.tables_in(&namespace).map(Arc::clone).collect();
-        for table in tables {
-            ignore_not_found(engine.drop_table(&table).await)?;
-        }
+        let emptying = remove_contents(env, &catalog, &namespace);
+        env.audited_steps("DROP_NAMESPACE", namespace.as_str(), emptying)
+            .await?;
     }
-    engine.drop_namespace(&namespace).await?;
-    env.audit("DROP_NAMESPACE", namespace.as_str(), "success")
+    let dropping = engine.drop_namespace(&namespace);
+    env.audited("DROP_NAMESPACE", namespace.as_str(), dropping)
         .await?;
     let message = format!("Namespace '{namespace}' dropped successfully");
     Ok(dependents::report(env, message, |changed| changed.namespace == namespace).await)
+}
+
+async fn remove_contents(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    namespace: &Namespace,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    super::policies::remove_all(env, catalog, |table| table.id.namespace == *namespace).await?;
+    super::constraints::release_tables(env, |table| table.id.namespace == *namespace).await?;
+    for connector in engine.connectors()? {
+        if connector.id.namespace == *namespace {
+            ignore_not_found(engine.drop_connector(&connector).await)?;
+        }
+    }
+    for topic in catalog.topics().of_namespace(namespace) {
+        ignore_not_found(engine.drop_topic(topic).await)?;
+    }
+    let views: Vec<_> = catalog
+        .views_in(namespace)
+        .map(|view| view.id.clone())
+        .collect();
+    for view in views {
+        ignore_not_found(engine.drop_view(&view).await)?;
+    }
+    let tables: Vec<_> = catalog.tables_in(namespace).map(Arc::clone).collect();
+    for table in tables {
+        ignore_not_found(engine.drop_table(&table).await)?;
+    }
+    Ok(())
 }
 
 fn ignore_not_found(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {

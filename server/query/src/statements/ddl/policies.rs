@@ -49,7 +49,7 @@ async fn create(
     statement: &CreatePolicy,
 ) -> Result<StatementResult, Error> {
     let name = &statement.name;
-    let changed = change(env, &statement.table, |def| {
+    let changed = change_policy(env, "CREATE_POLICY", name, &statement.table, |def| {
         if def.each_policy().any(|policy| policy.name == *name) {
             return Ok(false);
         }
@@ -58,7 +58,7 @@ async fn create(
         Ok(true)
     });
     match (changed.await?, statement.if_exists) {
-        (Some(table), _) => audit_and_report(env, "CREATE_POLICY", "created", name, &table).await,
+        (Some(table), _) => Ok(report(env, "created", name, &table)),
         (None, IfExists::Ignore) => Ok(env.message(format!("Policy '{name}' already exists"))),
         (None, IfExists::Fail) => Err(Error::AlreadyExists {
             kind: "policy",
@@ -69,7 +69,7 @@ async fn create(
 
 async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<StatementResult, Error> {
     let name = statement.new_name.as_ref().unwrap_or(&statement.name);
-    let changed = change(env, &statement.table, |def| {
+    let changed = change_policy(env, "ALTER_POLICY", name, &statement.table, |def| {
         let Some(old) = def
             .each_policy()
             .find(|policy| policy.name == statement.name)
@@ -90,7 +90,7 @@ async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<Statem
         Ok(true)
     });
     let table = changed.await?.ok_or_else(|| not_found(&statement.name))?;
-    audit_and_report(env, "ALTER_POLICY", "altered", name, &table).await
+    Ok(report(env, "altered", name, &table))
 }
 
 async fn remove(
@@ -99,13 +99,13 @@ async fn remove(
     reference: &TableRef,
     if_exists: IfExists,
 ) -> Result<StatementResult, Error> {
-    let changed = change(env, reference, |def| {
+    let changed = change_policy(env, "DROP_POLICY", name, reference, |def| {
         let policies = def.policies.as_mut();
         let removed = |all: &mut Vec<Policy>| all.extract_if(.., |one| one.name == name).count();
         Ok(policies.map_or(0, removed) > 0)
     });
     match (changed.await, if_exists) {
-        (Ok(Some(table)), _) => audit_and_report(env, "DROP_POLICY", "dropped", name, &table).await,
+        (Ok(Some(table)), _) => Ok(report(env, "dropped", name, &table)),
         (Ok(None) | Err(Error::TableNotFound { .. }), IfExists::Ignore) => {
             Ok(env.message(format!("Policy '{name}' not found")))
         }
@@ -152,7 +152,6 @@ async fn change_privilege(
         }
         Ok(*privileges != before)
     });
-    changed.await?;
     let (action, verb) = match statement.change {
         PrivilegeChange::Grant => ("GRANT_UPDATE", "granted"),
         PrivilegeChange::Revoke => ("REVOKE_UPDATE", "revoked"),
@@ -161,7 +160,9 @@ async fn change_privilege(
         names if names.is_empty() => table.def.id.to_string(),
         names => format!("{} ({names})", table.def.id),
     };
-    env.audit(action, &target, "success").await?;
+    if env.audited(action, &target, changed).await?.is_none() {
+        env.audit(action, &target, "success").await?;
+    }
     Ok(env.message(format!("UPDATE on '{target}' {verb} successfully")))
 }
 
@@ -198,6 +199,19 @@ pub(crate) async fn remove_all(
     Ok(())
 }
 
+/// Works like [`change`], and audits the change as an action on the policy `name`.
+async fn change_policy(
+    env: &StatementEnv<'_>,
+    action: &str,
+    name: &str,
+    reference: &TableRef,
+    edit: impl Fn(&mut TableDef) -> Result<bool, Error>,
+) -> Result<Option<Arc<TableDef>>, Error> {
+    let target = format!("{name} ON {}", tables::target_table(env, reference)?.def.id);
+    env.audited(action, &target, change(env, reference, edit))
+        .await
+}
+
 /// Applies `edit` to the table's definition and commits it. Returns the new version, or `None` if `edit` reports no
 /// change.
 async fn change(
@@ -218,23 +232,15 @@ async fn change(
     Err(Error::Conflict)
 }
 
-async fn audit_and_report(
-    env: &StatementEnv<'_>,
-    action: &str,
-    verb: &str,
-    name: &str,
-    table: &TableDef,
-) -> Result<StatementResult, Error> {
+fn report(env: &StatementEnv<'_>, verb: &str, name: &str, table: &TableDef) -> StatementResult {
     let id = &table.id;
-    env.audit(action, &format!("{name} ON {id}"), "success")
-        .await?;
     let mut message = format!("Policy '{name}' on '{id}' {verb} successfully");
     let policy = table.each_policy().find(|policy| policy.name == name);
     if let Some(notice) = policy.and_then(|policy| definition::scan_notice(&env.catalog(), policy))
     {
         message = format!("{message}. Notice: {notice}");
     }
-    Ok(env.message(message))
+    env.message(message)
 }
 
 fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<StatementResult, Error> {

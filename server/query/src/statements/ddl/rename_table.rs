@@ -30,12 +30,11 @@ pub(super) async fn run(
         let to = TableId::new(from.namespace.clone(), name)?;
         let def = renamed(env, &table, &to)?;
         let views = table_rename::changed_views(&engine.catalog(), &table, &to)?;
-        match engine.rename_table(def, views).await {
+        let (target, renaming) = (format!("{from} TO {to}"), engine.rename_table(def, views));
+        match env.audited("RENAME_TABLE", &target, renaming).await {
             Err(kalam_engine::Error::Conflict) => continue,
             outcome => outcome?,
         };
-        env.audit("RENAME_TABLE", &format!("{from} TO {to}"), "success")
-            .await?;
         let message = format!("Table '{from}' renamed to '{to}'");
         return Ok(dependents::report(env, message, |changed| *changed == to).await);
     }

@@ -1,5 +1,6 @@
 //! CREATE, ALTER and DROP STORAGE. This module builds a definition from the clauses, and `kalam_segment` validates it.
 
+use futures::TryFutureExt as _;
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, TableOptions};
 use kalam_sql::parse::cold_tier::{Clause, Clauses};
 use kalam_sql::statement::IfExists;
@@ -50,13 +51,10 @@ pub(crate) async fn create(
 ) -> Result<StatementResult, Error> {
     if !exists(env, id)? {
         let def = definition(env, id, clauses).map_err(|reason| Error::definition(id, reason))?;
-        match env
-            .state
-            .engine
-            .put_storage(def, clauses.get(Clause::Credentials))
-            .await
-        {
-            Ok(()) => return audited(env, "CREATE_STORAGE", id, "created").await,
+        let credentials = clauses.get(Clause::Credentials);
+        let creating = env.state.engine.put_storage(def, credentials);
+        match env.audited("CREATE_STORAGE", id, creating).await {
+            Ok(()) => return Ok(env.message(format!("Storage '{id}' created"))),
             Err(kalam_engine::Error::Exists { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -95,19 +93,17 @@ pub(crate) async fn alter(
             "changing the endpoint requires new credentials: use SET CONFIG '…' SET CREDENTIALS '…'",
         ));
     }
-    env.state.engine.put_storage(def, credentials).await?;
-    audited(env, "ALTER_STORAGE", id, "altered").await
+    let altering = env.state.engine.put_storage(def, credentials);
+    env.audited("ALTER_STORAGE", id, altering).await?;
+    Ok(env.message(format!("Storage '{id}' altered")))
 }
 
 pub(crate) async fn take_lease(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {
     modifiable_storage(env, id)?;
-    env.state
-        .engine
-        .cold()
-        .take_lease(id.to_owned())
-        .await
-        .map_err(Error::Storage)?;
-    audited(env, "TAKE_LEASE", id, "is now leased to this server").await
+    let taking = env.state.engine.cold().take_lease(id.to_owned());
+    env.audited_ahead("TAKE_LEASE", id, taking.map_err(Error::Storage))
+        .await?;
+    Ok(env.message(format!("Storage '{id}' is now leased to this server")))
 }
 
 pub(crate) async fn remove(
@@ -120,7 +116,9 @@ pub(crate) async fn remove(
     }
     modifiable_storage(env, id)?;
     let dropping = env.state.engine.cold().drop_storage(id.to_owned());
-    let failures = dropping.await.map_err(Error::Storage)?;
+    let failures = env
+        .audited_ahead("DROP_STORAGE", id, dropping.map_err(Error::Storage))
+        .await?;
     let outcome = if failures.is_empty() {
         "dropped".to_owned()
     } else {
@@ -129,16 +127,6 @@ pub(crate) async fn remove(
             failures.join("; ")
         )
     };
-    audited(env, "DROP_STORAGE", id, &outcome).await
-}
-
-async fn audited(
-    env: &StatementEnv<'_>,
-    action: &str,
-    id: &str,
-    outcome: &str,
-) -> Result<StatementResult, Error> {
-    env.audit(action, id, "success").await?;
     Ok(env.message(format!("Storage '{id}' {outcome}")))
 }
 

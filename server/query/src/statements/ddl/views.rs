@@ -95,7 +95,13 @@ async fn put(
     let engine = &env.state.engine;
     let id = view.id.clone();
     let is_replacement = engine.catalog().view(&id).is_some();
-    match engine.put_view(view, statement.replace).await {
+    let storing = engine.put_view(view, statement.replace);
+    let stored = if is_replacement {
+        env.audited("ALTER_VIEW", &id.to_string(), storing).await
+    } else {
+        storing.await
+    };
+    match stored {
         Ok(()) => {}
         Err(kalam_engine::Error::Exists { .. }) => {
             return Err(Error::AlreadyExists {
@@ -104,9 +110,6 @@ async fn put(
             });
         }
         Err(error) => return Err(error.into()),
-    }
-    if is_replacement {
-        env.audit("ALTER_VIEW", &id.to_string(), "success").await?;
     }
     let message = format!("View '{id}' created successfully");
     Ok(dependents::report(env, message, |changed| *changed == id).await)
