@@ -70,3 +70,17 @@ fn an_awkward_schema_keeps_its_meaning() {
         "{one}"
     );
 }
+
+#[test]
+fn unvalidated_constraints_and_the_search_language_are_kept() {
+    let source = Server::start();
+    source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY, parent INT, body TEXT);
+        ALTER TABLE t ADD CHECK (id > 0) NOT VALID; ALTER TABLE t ADD FOREIGN KEY (parent) REFERENCES t NOT VALID;
+        CREATE INDEX z ON t USING fulltext (body) WITH (LANGUAGE = 'english');
+        CREATE INDEX a ON t USING fulltext (body) WITH (LANGUAGE = 'simple')"]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+    target.out(&["-c", "INSERT INTO t VALUES (7, NULL, 'running')"]);
+    let probe = "SELECT count(*) FROM system.constraints WHERE NOT is_validated; SELECT id FROM text_search('t', 'body', 'runs')";
+    assert_eq!(target.out(&["-Atc", probe]), "2\n7\n");
+}

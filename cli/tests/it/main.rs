@@ -7,6 +7,7 @@ mod doctor;
 mod dump;
 mod failover;
 mod file;
+mod import_constraints;
 mod import_export;
 mod import_export_harness;
 mod import_inputs;

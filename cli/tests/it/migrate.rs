@@ -1,5 +1,7 @@
 //! `kalam migrate` with one runner: numbering, resuming, checksums and file encodings.
 
+mod data_loss;
+mod down_sections;
 mod runners;
 
 use std::process::Command;

@@ -127,3 +127,20 @@ fn output_options_and_copy_follow_psql() {
     terminal.wait_for("wide │ 9");
     assert!(terminal.wait_for_exit().success());
 }
+
+#[test]
+fn a_user_sees_the_type_and_ttl_of_a_table() {
+    let server = Server::start();
+    server.out(&["-c", "CREATE STREAM TABLE s (n INT) WITH (TTL_SECONDS=60); CREATE USER 'ann' WITH PASSWORD 'correct-horse'"]);
+    let shown = server.out(&[
+        "-u",
+        "ann",
+        "--password",
+        "correct-horse",
+        "-F",
+        "table",
+        "-c",
+        "\\d s",
+    ]);
+    assert!(shown.contains("Type: STREAM (TTL_SECONDS=60)\n"), "{shown}");
+}

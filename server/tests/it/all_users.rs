@@ -45,7 +45,7 @@ async fn root_rows(node: &TestNode, sql: &str) -> Value {
 }
 
 #[tokio::test]
-async fn an_administrator_who_finds_nothing_gets_a_notice() {
+async fn an_administrator_who_misses_other_users_rows_gets_a_notice() {
     let node = node_with_rows().await;
     node.create_user("carol", "user").await;
     let setup = "CREATE VIEW v AS SELECT id FROM t; CREATE USER TABLE own (id INT PRIMARY KEY); INSERT INTO own VALUES (1)";
@@ -71,6 +71,29 @@ async fn an_administrator_who_finds_nothing_gets_a_notice() {
         ("EXECUTE AS USER 'carol' (SELECT * FROM t)", None),
         ("INSERT INTO t (id) VALUES (5)", None),
         ("SELECT count(*) FROM t", None),
+        ("UPDATE t SET n = 2", Some("Updated 1 row(s). Notice: ")),
+        ("UPDATE t SET n = 3 WHERE id = 5", None),
+        (
+            "INSERT INTO own SELECT id FROM v",
+            Some("EXECUTE FOR ALL USERS"),
+        ),
+        (
+            "CREATE TABLE copied AS SELECT * FROM t",
+            Some("EXECUTE FOR ALL USERS"),
+        ),
+        (
+            "CREATE TABLE unfilled AS SELECT * FROM t WITH NO DATA",
+            None,
+        ),
+        (
+            "UPDATE copied SET n = t.n FROM t WHERE t.id = copied.id",
+            read,
+        ),
+        ("DELETE FROM own WHERE id NOT IN (SELECT id FROM t)", read),
+        (
+            "WITH changed AS (UPDATE t SET n = 4 RETURNING id) SELECT * FROM changed",
+            read,
+        ),
         ("SELECT * FROM t WHERE id = 1", read),
     ] {
         check("root", sql, advice).await;

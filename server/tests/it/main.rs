@@ -17,6 +17,7 @@ mod erasure;
 mod example_scripts;
 mod files;
 mod harness;
+mod hints;
 mod http;
 mod index_build_crash;
 mod large_writes;

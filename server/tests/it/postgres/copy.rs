@@ -81,3 +81,91 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_may_precede_their_parents() {
+    let (node, mut client) =
+        start("CREATE TABLE t (id INT PRIMARY KEY, parent INT REFERENCES t)").await;
+    // A chain, which ends in a cycle that is larger than a batch.
+    let rows =
+        String::from_iter((1..3_000).map(|id| format!("{},{id}\n", id + 1))) + "1800,3000\n,0\n";
+    let copy = "COPY public.t (parent, id) FROM STDIN CSV";
+    let response = client.copy_in(copy, &format!("{rows}-2,-1\n"), 8_192).await;
+    assert_eq!(response["error"]["sqlstate"], "23503", "{response}");
+    assert!(
+        response["error"]["context"]
+            .as_str()
+            .unwrap()
+            .ends_with(", line 3002"),
+        "{response}"
+    );
+    let response = client.copy_in(copy, &rows, 8_192).await;
+    assert_eq!(response["results"][0]["tag"], "COPY 3001", "{response}");
+    assert_eq!(
+        client
+            .ok("SELECT count(*)::INT FROM t WHERE parent = id + 1")
+            .await,
+        json!([[2_999]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dates_and_times_are_read_in_unambiguous_forms() {
+    let (node, mut client) = start("CREATE TABLE t (id SERIAL PRIMARY KEY, utc TIMESTAMPTZ, at TIMESTAMP, day DATE, clock TIME)").await;
+    for (column, text, expected) in [
+        (
+            "utc",
+            "2024-01-05 09:05:00 UTC",
+            Some("2024-01-05 09:05:00+00"),
+        ),
+        (
+            "utc",
+            "2024/7/5 9:05 PM Europe/Berlin",
+            Some("2024-07-05 19:05:00+00"),
+        ),
+        (
+            "utc",
+            "2024-01-05T09:05:00.1234567-0130",
+            Some("2024-01-05 10:35:00.123457+00"),
+        ),
+        ("at", "2024-01-05 09:05:00 UTC", Some("2024-01-05 09:05:00")),
+        (
+            "at",
+            "2024-01-05 23:59:59.9999999+01",
+            Some("2024-01-06 00:00:00"),
+        ),
+        (
+            "at",
+            "9999-12-31 23:59:59.9999999",
+            Some("9999-12-31 23:59:59.999999"),
+        ),
+        ("day", "2024/01/05", Some("2024-01-05")),
+        ("day", "19600110", Some("1960-01-10")),
+        ("day", "Jan 5, 2024", Some("2024-01-05")),
+        ("day", "05-JAN-2024 +01", Some("2024-01-05")),
+        ("clock", "9:05", Some("09:05:00")),
+        ("clock", "12:05:01am", Some("00:05:01")),
+        ("day", "01/02/03", None),
+        ("day", "01/05/2024", None),
+        ("day", "2024/02/30", None),
+        ("day", "Jan 2024", None),
+        ("day", "202415", None),
+        ("at", "1711121100", None),
+        ("utc", "2024-01-05 09:05 IST", None),
+        ("clock", "13:05 PM", None),
+    ] {
+        let response = client
+            .copy_in(&format!("COPY t ({column}) FROM STDIN"), text, 100)
+            .await;
+        assert_eq!(
+            response["error"].is_null(),
+            expected.is_some(),
+            "{text}: {response}"
+        );
+        let stored = client.ok(&format!("COPY t ({column}) TO STDOUT")).await;
+        assert_eq!(stored[0].as_str().map(str::trim_end), expected, "{text}");
+        client.ok("TRUNCATE t").await;
+    }
+    node.stop().await;
+}

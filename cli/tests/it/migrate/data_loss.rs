@@ -1,0 +1,102 @@
+//! `kalam migrate` stops before it drops data that was copied for only one user.
+
+use super::Project;
+
+const STOPPED: &str = "would delete other users' data";
+const TABLES: &str = "CREATE USER TABLE u (id INT PRIMARY KEY, a TEXT, n INT, unused INT); CREATE USER TABLE v (LIKE u);
+    INSERT INTO u (id, a) VALUES (1, '1'); EXECUTE AS USER 'ann' (INSERT INTO u (id, a) VALUES (1, '2'))";
+
+fn start() -> Project {
+    let project = Project::start();
+    project.sql(&format!("CREATE USER 'ann' WITH INTERNAL; {TABLES}"));
+    project
+}
+
+#[test]
+fn a_later_run_stops_until_the_copy_is_repeated_for_all_users() {
+    let project = start();
+    project.write("1.sql", "UPDATE u SET n = a::int");
+    project.check("up", 0, "Updated 1 row(s). Notice: ");
+    project.sql("STORAGE FLUSH TABLE u");
+    project.write("2.sql", "ALTER TABLE public.u DROP COLUMN a");
+    project.check("up", 1, STOPPED);
+    project.check("up", 1, "migrations/1.sql:1 has not copied");
+    project.write(
+        "2.sql",
+        "EXECUTE FOR ALL USERS (UPDATE u SET n = a::int); ALTER TABLE u DROP COLUMN a",
+    );
+    project.check("up", 0, "Applied 1 migration.");
+    assert_eq!(
+        project.sql("SELECT _user, n FROM all_users('u') ORDER BY n"),
+        "root|1\nann|2"
+    );
+}
+
+#[test]
+fn only_a_drop_of_partly_copied_data_needs_the_flag() {
+    let project = start();
+    let cases = [
+        (
+            true,
+            "INSERT INTO v SELECT * FROM u; DROP TABLE IF EXISTS other, u",
+        ),
+        (
+            true,
+            "CREATE TABLE w AS SELECT * FROM u; ALTER TABLE u DROP a",
+        ),
+        (
+            true,
+            "CREATE TABLE default.moved AS SELECT * FROM u; DROP NAMESPACE HERE CASCADE",
+        ),
+        (
+            true,
+            "BEGIN; update U set (n, unused) = (\"a\"::int, 0); COMMIT; ALTER TABLE u RENAME a TO b; ALTER TABLE HERE.u DROP b",
+        ),
+        (
+            true,
+            "WITH x AS (SELECT * FROM u) INSERT INTO v SELECT * FROM x; ALTER TABLE u RENAME TO old; DROP USER TABLE old",
+        ),
+        (
+            true,
+            "CREATE VIEW w AS SELECT * FROM u; INSERT INTO v SELECT * FROM w; DROP TABLE u",
+        ),
+        (
+            true,
+            "INSERT INTO v SELECT * FROM u; EXECUTE FOR ALL USERS (DELETE FROM u)",
+        ),
+        (
+            true,
+            "UPDATE u SET n = a::int; EXECUTE FOR ALL USERS (UPDATE u SET unused = length(a)); ALTER TABLE u DROP a",
+        ),
+        (
+            false,
+            "INSERT INTO u (id, a) VALUES (2, ''); UPDATE u SET a = trim(a); ALTER TABLE u DROP a; DROP TABLE u",
+        ),
+        (false, "UPDATE u SET n = unused; ALTER TABLE u DROP unused"),
+        (
+            false,
+            "CREATE TABLE w AS SELECT * FROM u WITH NO DATA; DROP TABLE u",
+        ),
+        (
+            false,
+            "CREATE SHARED TABLE s (LIKE u); INSERT INTO v SELECT * FROM s; DROP TABLE s",
+        ),
+        (
+            false,
+            "INSERT INTO v SELECT * FROM u; EXECUTE FOR ALL USERS (INSERT INTO v SELECT * FROM u ON CONFLICT DO NOTHING); DROP TABLE u",
+        ),
+    ];
+    for (number, (stops, sql)) in (1..).zip(cases) {
+        let file = format!("CREATE NAMESPACE HERE; USE HERE; {TABLES}; {sql}");
+        project.write(
+            &format!("{number}.sql"),
+            file.replace("HERE", &format!("case{number}")),
+        );
+        if stops {
+            project.check("up", 1, STOPPED);
+            project.check("up --allow-data-loss", 0, "Applied 1 migration.");
+        } else {
+            project.check("up", 0, "Applied 1 migration.");
+        }
+    }
+}
