@@ -332,6 +332,9 @@ impl Applier {
                 scope,
                 until,
             } => index::finish_sweep(batch, &Slice::new(table, &scope), until),
+            Command::EndDeferredIndexing { table, scope, last } => {
+                index::finish_deferred(batch, &Slice::new(table, &scope), last)
+            }
             Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
             Command::Presence(command) => self.apply_presence(batch, command),
             Command::Meta(command) => self.apply_meta(batch, command),

@@ -92,11 +92,11 @@ impl Table {
         self.def.primary_key.first() == Some(&column) || self.indexes.iter().any(serves)
     }
 
-    /// Returns the oldest ready full-text or vector index on the column at this position.
+    /// Returns the oldest full-text or vector index on the column at this position whose first build has finished.
     #[must_use]
     pub fn search_index(&self, column: usize) -> Option<&Arc<IndexDef>> {
         self.indexes.iter().find(|index| {
-            index.state == IndexState::Ready
+            index.state != IndexState::Building
                 && !index.method.is_btree()
                 && index.positions(&self.def).eq([column])
         })

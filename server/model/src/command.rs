@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use kalam_link_core::{SeqId, UserId};
+use kalam_search::AnalyzerVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::all_users_job::{AllUsersCommand, JobStep};
@@ -101,6 +102,12 @@ pub enum Command {
         table: TableNumber,
         scope: Scope,
         until: SeqId,
+    },
+    /// Records that the slice's rows up to `last` have their deferred full-text entries. Needs cluster level 9.
+    EndDeferredIndexing {
+        table: TableNumber,
+        scope: Scope,
+        last: SeqId,
     },
     /// Changes the messages or consumer groups of a topic. Rejected as stale if the topic was dropped.
     Topic {
@@ -406,6 +413,12 @@ pub enum MetaCommand {
     FinishIndex {
         table: TableNumber,
         index: IndexNumber,
+    },
+    /// Empties a full-text index, so that it is built again with another analyzer version. Needs cluster level 9.
+    RebuildIndex {
+        table: TableNumber,
+        index: IndexNumber,
+        version: AnalyzerVersion,
     },
     DropIndex {
         table: TableNumber,

@@ -2,7 +2,7 @@
 //! subscriptions.
 
 use kalam_link_core::SeqId;
-use kalam_search::Analyzer;
+use kalam_search::{Analyzer, AnalyzerVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::row::RowKey;
@@ -31,6 +31,9 @@ pub struct IndexDef {
     pub origin: IndexOrigin,
     #[serde(default, skip_serializing_if = "IndexMethod::is_btree")]
     pub method: IndexMethod,
+    /// The version that computes the entries of a full-text index. Other indexes have the default.
+    #[serde(default, skip_serializing_if = "AnalyzerVersion::is_first")]
+    pub analyzer_version: AnalyzerVersion,
 }
 
 /// The method after USING, which determines the entries of a row. Any method but `BTree` needs cluster level 5.
@@ -102,6 +105,9 @@ pub enum IndexState {
     Building,
     /// Every live row has an entry (I15).
     Ready,
+    /// Like `Building`, for a full-text index that was ready with an older analyzer. Searches read the rows meanwhile, and a
+    /// failure does not drop the index.
+    Rebuilding,
 }
 
 /// A mapping from indexed values to one version of a row. The entry is valid only while that version is live.
@@ -127,6 +133,23 @@ impl IndexDef {
     #[must_use]
     pub fn has_column(&self, id: ColumnId) -> bool {
         self.columns.iter().any(|column| column.id == id)
+    }
+
+    /// Returns whether this is a full-text index whose entries queries cannot use, because an older analyzer computes them.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.method.analyzer().is_some() && self.analyzer_version != AnalyzerVersion::CURRENT
+    }
+
+    /// Returns the definition for a build that starts over.
+    #[must_use]
+    pub fn unbuilt(self) -> Self {
+        let state = if self.state == IndexState::Building || self.analyzer_version.is_first() {
+            IndexState::Building
+        } else {
+            IndexState::Rebuilding
+        };
+        Self { state, ..self }
     }
 
     /// Returns whether both indexes have the same table, method, columns, order and uniqueness.

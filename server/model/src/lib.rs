@@ -59,7 +59,7 @@ pub use index::{
 };
 pub use kalam_link_core::file::FileInfo;
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
-pub use kalam_search::Analyzer;
+pub use kalam_search::{Analyzer, AnalyzerVersion};
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use outbox::{OutboxRecord, Relay};

@@ -8,12 +8,32 @@ use rust_stemmers::{Algorithm, Stemmer};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::tokenizer::Tokens;
+use crate::tokenizer::{Accents, Tokens, normalize};
 
 /// The last character of a term that is a word as it was written. No stem has it, so only prefix queries find such a term.
 const UNSTEMMED_SUFFIX: char = '!';
 
-/// The text analysis for one language. Index definitions store it, so a different output needs a new variant.
+/// A revision of the text analysis of all languages. An index stores it, because `apply` must keep its output
+/// until every member of a cluster knows the next one. Queries always use the current version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AnalyzerVersion {
+    /// Stems a word only after removing its accents.
+    #[default]
+    V1,
+    /// Also stems a word with its accents, and knows all emoji. In a query, it stems prefixes and ignores clitics.
+    V2,
+}
+
+impl AnalyzerVersion {
+    pub const CURRENT: Self = Self::V2;
+
+    #[must_use]
+    pub const fn is_first(&self) -> bool {
+        matches!(self, Self::V1)
+    }
+}
+
+/// The text analysis for one language.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Analyzer {
     /// No stemming.
@@ -85,33 +105,60 @@ impl Analyzer {
     /// Returns the stems of a text's words. A word that differs from its stem is also a term, so that `meeti*` finds
     /// "meeting".
     #[must_use]
-    pub fn analyze(self, text: &str) -> AnalyzedText {
+    pub fn analyze(self, text: &str, version: AnalyzerVersion) -> AnalyzedText {
         let mut words = BTreeMap::<_, usize>::new();
-        for token in Tokens::new(text) {
-            *words.entry(token.text).or_default() += 1;
+        for token in Tokens::new(text, version) {
+            *words.entry((token.text, token.original)).or_default() += 1;
         }
         let mut analyzed = AnalyzedText::default();
-        for (word, count) in words {
-            let stem = self.stem(&word);
-            if stem != word {
-                analyzed
-                    .frequencies
-                    .insert(format!("{word}{UNSTEMMED_SUFFIX}"), count);
+        for ((word, original), count) in words {
+            let stems = self.stems(&word, original, version);
+            let is_stem = stems.iter().flatten().any(|stem| *stem == word);
+            let unstemmed = (!is_stem).then(|| format!("{word}{UNSTEMMED_SUFFIX}"));
+            for term in stems
+                .into_iter()
+                .flatten()
+                .map(Cow::into_owned)
+                .chain(unstemmed)
+            {
+                *analyzed.frequencies.entry(term).or_default() += count;
             }
-            *analyzed.frequencies.entry(stem.into_owned()).or_default() += count;
             analyzed.length += count;
         }
         analyzed
     }
 
-    /// Returns the stem of a normalised word. It has the word's [`initial`], so that matching can skip most words without
-    /// stemming them.
-    pub(crate) fn stem(self, word: &str) -> Cow<'_, str> {
-        let stem = LANGUAGES[self as usize]
-            .2
-            .map(|algorithm| Stemmer::create(algorithm).stem(word));
-        stem.filter(|stem| initial(stem) == initial(word))
-            .unwrap_or(Cow::Borrowed(word))
+    /// Returns the distinct stems of a normalised word. Two words match if they share a stem.
+    ///
+    /// A stemmer needs the accents to relate "notificación" to "notificaciones". The stem of the word without accents relates
+    /// it to "notificacion". Each stem has the word's [`initial`], so that matching can skip most words without stemming them.
+    pub(crate) fn stems<'a>(
+        self,
+        word: &'a str,
+        original: Option<&str>,
+        version: AnalyzerVersion,
+    ) -> [Option<Cow<'a, str>>; 2] {
+        let Some(stemmer) = LANGUAGES[self as usize].2.map(Stemmer::create) else {
+            return [Some(word.into()), None];
+        };
+        let unaccented =
+            |stem: &str| -> Cow<'a, str> { normalize(stem, Accents::Remove).into_owned().into() };
+        let (mut plain, mut accented) = (stemmer.stem(word), None);
+        if version != AnalyzerVersion::V1 {
+            // Some stemmers add accents.
+            if !word.starts_with(&*plain) {
+                plain = unaccented(&plain);
+            }
+            accented = original
+                .map(|original| normalize(original, Accents::Keep))
+                .filter(|with_accents| with_accents != word)
+                .map(|with_accents| unaccented(&stemmer.stem(&with_accents)));
+        }
+        if initial(&plain) != initial(word) {
+            plain = word.into();
+        }
+        let accented = accented.filter(|stem| *stem != plain && initial(stem) == initial(word));
+        [Some(plain), accented]
     }
 }
 
@@ -146,8 +193,7 @@ mod tests {
     const WORDS: &str = "meetings generously dying Häuser kinderen mangées canciones parlavano informações flickorna bøgerne \
         taloissa házakban copiilor kitaplarımız книгами ανθρώπους والمدرسة மரங்கள்";
 
-    #[test]
-    fn i2_the_terms_of_every_character_and_language_are_frozen() {
+    fn hash_of_terms(version: AnalyzerVersion, more_words: &str) -> u64 {
         let mut hasher = XxHash64::with_seed(0);
         let mut add = |analyzed: AnalyzedText| {
             for (term, count) in analyzed.frequencies {
@@ -155,13 +201,28 @@ mod tests {
             }
         };
         for c in char::MIN..=char::MAX {
-            add(Analyzer::Simple.analyze(&format!("{c}{c} a{c}b")));
+            add(Analyzer::Simple.analyze(&format!("{c}{c} a{c}b"), version));
         }
         for (analyzer, name, _) in LANGUAGES {
             assert_eq!(analyzer.language(), name);
-            add(analyzer.analyze(WORDS));
+            add(analyzer.analyze(&format!("{WORDS} {more_words}"), version));
         }
-        assert_eq!(hasher.finish(), 11_550_788_884_983_285_479);
+        hasher.finish()
+    }
+
+    #[test]
+    fn i2_the_terms_of_version_1_are_frozen() {
+        assert_eq!(
+            hash_of_terms(AnalyzerVersion::V1, ""),
+            11_550_788_884_983_285_479
+        );
+    }
+
+    #[test]
+    fn i2_the_terms_of_version_2_are_frozen() {
+        let symbols = String::from_iter(('!'..='\u{32ff}').map(|c| format!("{c}\u{fe0f} ")));
+        let words = format!("notificación İzmirli informație 🏴\u{e0067}\u{e007f} {symbols}");
+        assert_eq!(hash_of_terms(AnalyzerVersion::V2, &words), 0);
     }
 
     /// A panic in a stemmer would stop every member of a cluster.
@@ -169,6 +230,8 @@ mod tests {
     fn every_stemmer_handles_random_words_in_mixed_scripts() {
         let alphabets = [
             ('a', 'z'),
+            ('à', 'ş'),
+            ('ά', 'ώ'),
             ('α', 'ω'),
             ('а', 'я'),
             ('\u{621}', '\u{64a}'),
@@ -195,7 +258,10 @@ mod tests {
             }));
             for (analyzer, ..) in LANGUAGES {
                 assert!(
-                    !analyzer.analyze(&word).frequencies.contains_key(""),
+                    !analyzer
+                        .analyze(&word, AnalyzerVersion::CURRENT)
+                        .frequencies
+                        .contains_key(""),
                     "{word}"
                 );
             }

@@ -8,8 +8,8 @@ mod parse;
 use std::cell::LazyCell;
 use std::ops::Range;
 
-use crate::analyzer::{Analyzer, initial};
-use crate::tokenizer::Tokens;
+use crate::analyzer::{Analyzer, AnalyzerVersion, initial};
+use crate::tokenizer::{Token, Tokens};
 
 /// A set of a query's terms, with one bit for each position.
 pub type TermSet = u128;
@@ -23,7 +23,9 @@ type Phrase = Range<usize>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextQuery {
     analyzer: Analyzer,
-    terms: Vec<Term>,
+    version: AnalyzerVersion,
+    /// The alternatives at each position, in ascending order. No stored term matches two of them.
+    terms: Vec<Vec<Term>>,
     /// A text must contain one phrase of each clause.
     clauses: Vec<Vec<Phrase>>,
     excluded: Vec<Phrase>,
@@ -34,10 +36,16 @@ pub struct TextQuery {
 }
 
 /// A stem, or the beginning of a word or stem.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term {
     pub text: String,
     pub is_prefix: bool,
+}
+
+impl Term {
+    fn matches(&self, stored: &str) -> bool {
+        stored == self.text || (self.is_prefix && stored.starts_with(&self.text))
+    }
 }
 
 impl TextQuery {
@@ -54,6 +62,12 @@ impl TextQuery {
             .fold(0, |found, (reached, _)| found | reached);
         let occurs = |phrase: &Phrase| contains(found, phrase.end - 1);
         self.satisfies_clauses(occurs) && !self.excluded.iter().any(occurs)
+    }
+
+    /// Returns whether the text has any of the query's terms.
+    #[must_use]
+    pub fn has_term_in(&self, text: &str) -> bool {
+        Tokens::new(text, self.version).any(|token| self.terms_matching(&token) != 0)
     }
 
     /// Returns the disjoint ranges of code points at which the query's words and phrases occur, in ascending order.
@@ -80,28 +94,28 @@ impl TextQuery {
     pub fn required_terms(&self) -> Vec<Vec<&Term>> {
         let terms = |phrase| self.indexed(phrase).map(|position| &self.terms[position]);
         // Long words tend to be rare.
-        let longest = |phrase| terms(phrase).max_by_key(|term| term.text.len());
+        let longest = |phrase| terms(phrase).max_by_key(|terms| terms[0].text.len());
         let mut lists = Vec::from_iter(self.clauses.is_empty().then(Vec::new));
         for clause in &self.clauses {
             match clause.as_slice() {
-                [phrase] => lists.extend(terms(phrase).map(|term| vec![term])),
-                phrases => lists.push(phrases.iter().filter_map(longest).collect()),
+                [phrase] => lists.extend(terms(phrase).map(Vec::from_iter)),
+                phrases => lists.push(phrases.iter().filter_map(longest).flatten().collect()),
             }
         }
         lists
     }
 
-    /// Returns the distinct terms that contribute to a score, each with its positions.
+    /// Returns the distinct words that contribute to a score, each with its alternative terms and its positions.
     #[must_use]
-    pub fn scored_terms(&self) -> Vec<(&Term, TermSet)> {
-        let mut scored: Vec<(&Term, TermSet)> = Vec::new();
+    pub fn scored_terms(&self) -> Vec<(&[Term], TermSet)> {
+        let mut scored: Vec<(&[Term], TermSet)> = Vec::new();
         for position in self
             .clauses
             .iter()
             .flatten()
             .flat_map(|phrase| self.indexed(phrase))
         {
-            let term = &self.terms[position];
+            let term = self.terms[position].as_slice();
             match scored.iter_mut().find(|(known, _)| *known == term) {
                 Some((_, positions)) => *positions |= 1 << position,
                 None => scored.push((term, 1 << position)),
@@ -138,19 +152,23 @@ impl TextQuery {
     /// Returns, for each token, the terms up to which a phrase has matched, and the token's span.
     fn scan(&self, text: &str) -> impl Iterator<Item = (TermSet, Range<usize>)> {
         let mut reached = 0;
-        Tokens::new(text).map(move |token| {
-            reached = (reached << 1 | self.starts) & self.terms_matching(&token.text);
+        Tokens::new(text, self.version).map(move |token| {
+            reached = (reached << 1 | self.starts) & self.terms_matching(&token);
             (reached, token.span)
         })
     }
 
-    fn terms_matching(&self, word: &str) -> TermSet {
-        let (stem, mut found) = (LazyCell::new(|| self.analyzer.stem(word)), 0);
-        for (position, Term { text, is_prefix }) in self.terms.iter().enumerate() {
-            if initial(text) == initial(word)
-                && (*stem == *text
-                    || (*is_prefix && (word.starts_with(text) || stem.starts_with(text))))
-            {
+    fn terms_matching(&self, token: &Token<'_>) -> TermSet {
+        let word = &*token.text;
+        let stems = LazyCell::new(|| self.analyzer.stems(word, token.original, self.version));
+        let matches = |term: &Term| {
+            initial(&term.text) == initial(word)
+                && ((term.is_prefix && term.matches(word))
+                    || stems.iter().flatten().any(|stem| term.matches(stem)))
+        };
+        let mut found = 0;
+        for (position, terms) in self.terms.iter().enumerate() {
+            if terms.iter().any(matches) {
                 found |= 1 << position;
             }
         }

@@ -4,11 +4,13 @@
 //! change with the compiler. Unicode guarantees that the normal forms of assigned characters never change.
 
 use std::borrow::Cow;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use caseless::Caseless as _;
 use unicode_general_category::{GeneralCategory, get_general_category};
 use unicode_normalization::UnicodeNormalization as _;
+
+use crate::analyzer::AnalyzerVersion;
 
 /// The number of bytes of a word that count.
 const WORD_BYTES_MAX: usize = 64;
@@ -16,9 +18,20 @@ const WORD_BYTES_MAX: usize = 64;
 /// The number of characters of a word that are normalised. It bounds the work for a long run of combining marks.
 const WORD_CHARS_MAX: usize = 4 * WORD_BYTES_MAX;
 
+/// The letters of which two form the flag of a country.
+const REGIONAL_INDICATORS: RangeInclusive<char> = '\u{1f1e6}'..='\u{1f1ff}';
+
+/// The invisible characters that turn a black flag into that of a region, such as Wales.
+const TAGS: RangeInclusive<char> = '\u{e0020}'..='\u{e007f}';
+
+/// The variation selector that shows the preceding symbol as an emoji.
+const EMOJI_PRESENTATION: char = '\u{fe0f}';
+
 /// A normalised word, or a piece of text in a script without spaces.
 pub(crate) struct Token<'a> {
     pub text: Cow<'a, str>,
+    /// The word as it was written, if it may have accents that matter to a stemmer.
+    pub original: Option<&'a str>,
     pub kind: TokenKind,
     /// The position in the original text, in code points. For a bigram, it covers only the first character.
     pub span: Range<usize>,
@@ -39,6 +52,14 @@ pub(crate) struct Tokens<'a> {
     rest: &'a str,
     /// The number of code points before `rest`.
     offset: usize,
+    version: AnalyzerVersion,
+}
+
+/// The treatment of accents in [`normalize`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Accents {
+    Keep,
+    Remove,
 }
 
 /// The role of a character in splitting.
@@ -54,10 +75,11 @@ enum Class {
 }
 
 impl<'a> Tokens<'a> {
-    pub const fn new(text: &'a str) -> Self {
+    pub const fn new(text: &'a str, version: AnalyzerVersion) -> Self {
         Self {
             rest: text,
             offset: 0,
+            version,
         }
     }
 
@@ -67,6 +89,26 @@ impl<'a> Tokens<'a> {
         self.offset += passed.chars().count();
         passed
     }
+
+    /// Takes the emoji that comes next, if there is one. Version 1 knows only those of [`Class::Emoji`].
+    fn take_emoji(&mut self) -> Option<Token<'a>> {
+        if self.version == AnalyzerVersion::V1 {
+            return None;
+        }
+        let start = self.offset;
+        let emoji = self.advance(emoji_bytes(self.rest)?);
+        let significant = emoji
+            .chars()
+            .filter(|c| class_of(*c) != Class::Mark || TAGS.contains(c));
+        Some(Token {
+            text: significant
+                .take(WORD_BYTES_MAX / size_of::<char>())
+                .collect(),
+            original: None,
+            kind: TokenKind::Word,
+            span: start..self.offset,
+        })
+    }
 }
 
 impl<'a> Iterator for Tokens<'a> {
@@ -74,28 +116,73 @@ impl<'a> Iterator for Tokens<'a> {
 
     fn next(&mut self) -> Option<Token<'a>> {
         loop {
-            self.advance(
-                self.rest
-                    .find(|c| !matches!(class_of(c), Class::Mark | Class::Separator))?,
-            );
+            if let Some(emoji) = self.take_emoji() {
+                return Some(emoji);
+            }
             let (start, (class, bytes)) = (self.offset, first_unit(self.rest)?);
-            let (mut text, mut kind) = (normalize(self.advance(bytes)), TokenKind::Word);
+            let unit = self.advance(bytes);
+            if matches!(class, Class::Mark | Class::Separator) {
+                continue;
+            }
+            let (mut text, mut kind) = (normalize(unit, Accents::Remove), TokenKind::Word);
             if class == Class::Unspaced {
                 kind = TokenKind::Unigram;
                 if let Some((Class::Unspaced, bytes)) = first_unit(self.rest) {
-                    text += normalize(&self.rest[..bytes]);
+                    text += normalize(&self.rest[..bytes], Accents::Remove);
                     kind = TokenKind::Bigram;
                 }
             }
             if !text.is_empty() {
                 return Some(Token {
                     text,
+                    original: (class == Class::Letter && !unit.is_ascii()).then_some(unit),
                     kind,
                     span: start..self.offset,
                 });
             }
         }
     }
+}
+
+/// Returns the length in bytes of the emoji at the start of a text, with its marks.
+fn emoji_bytes(text: &str) -> Option<usize> {
+    let mut chars = text.chars();
+    let (first, mut rest) = (chars.next()?, chars.as_str());
+    let is_emoji = match u32::from(first) {
+        // Symbols that are punctuation unless they are shown as an emoji.
+        0x23
+        | 0x2a
+        | 0xa9
+        | 0xae
+        | 0x203c
+        | 0x2049
+        | 0x2122
+        | 0x2194..=0x21aa
+        | 0x24c2
+        | 0x25aa..=0x25fc
+        | 0x2934
+        | 0x2935
+        | 0x3030
+        | 0x303d
+        | 0x3297
+        | 0x3299 => rest.starts_with(EMOJI_PRESENTATION),
+        0..=0x22ff => false,
+        0x25fd | 0x25fe => true,
+        // Tiles, cards, enclosed characters and regional indicators.
+        0x1f000..=0x1f2ff => get_general_category(first) == GeneralCategory::OtherSymbol,
+        _ => class_of(first) == Class::Emoji,
+    };
+    if REGIONAL_INDICATORS.contains(&first) {
+        rest = rest
+            .strip_prefix(|c| REGIONAL_INDICATORS.contains(&c))
+            .unwrap_or(rest);
+    }
+    is_emoji.then(|| {
+        text.len()
+            - rest
+                .trim_start_matches(|c| class_of(c) == Class::Mark)
+                .len()
+    })
 }
 
 /// Returns the class and the length in bytes of the first word, or of the first other character with its marks.
@@ -148,7 +235,7 @@ const fn is_unspaced(code: u32) -> bool {
 }
 
 /// Folds case and compatibility forms, and removes the marks that people omit when they type.
-fn normalize(word: &str) -> Cow<'_, str> {
+pub(crate) fn normalize(word: &str, accents: Accents) -> Cow<'_, str> {
     if word.is_ascii() {
         let word = &word[..word.len().min(WORD_BYTES_MAX)];
         let has_capitals = word.bytes().any(|byte| byte.is_ascii_uppercase());
@@ -167,6 +254,13 @@ fn normalize(word: &str) -> Cow<'_, str> {
         .nfkd()
     {
         match c {
+            // Case folding turns the Turkish `İ` into an `i` with a second dot.
+            '\u{307}' if folded.ends_with('i') => {}
+            // The Romanian stemmer expects a cedilla in place of the comma of `ș` and `ț`.
+            '\u{326}' if accents == Accents::Keep => folded.push('\u{327}'),
+            'æ' | 'ı' | 'ø' | '\u{300}'..='\u{36f}' if accents == Accents::Keep => {
+                folded.push(c)
+            }
             // These Latin letters have no decomposition.
             'æ' => folded.push_str("ae"),
             'œ' => folded.push_str("oe"),

@@ -115,8 +115,6 @@ pub enum Error {
         "the search terms occur more than {max} times: add a rarer word, or filter on the first primary key column"
     )]
     SearchTooBroad { max: usize },
-    #[error("index '{index}' is not ready")]
-    IndexNotReady { index: String },
 }
 
 impl Error {
@@ -154,7 +152,6 @@ impl Error {
                 ErrorCode::InternalError
             }
             Self::SearchTooBroad { .. } => ErrorCode::ResultTooLarge,
-            Self::IndexNotReady { .. } => ErrorCode::NotFound,
             Self::RowTooLarge => ErrorCode::StatementTooLarge,
         }
     }

@@ -3,25 +3,63 @@
 //!
 //! Every live row has an entry with its sequence number (I15). An entry whose sequence number differs from that of its
 //! primary key is stale and is ignored. Stale entries exist because `apply` cannot read a cold row to find its old
-//! entry, and because one command removes only a limited number of full-text entries.
+//! entry, and because one command removes only a limited number of full-text entries. It also adds only a limited
+//! number. The rest are *deferred*, and searches read the rows of that slice until a job has added them.
 
 mod entry_values;
 
 use std::ops::{ControlFlow, Range};
 
-use kalam_model::{IndexEntry, IndexNumber, IndexValues, RowKey, TableNumber};
+use kalam_model::{
+    AnalyzerVersion, IndexEntry, IndexNumber, IndexValues, RowKey, Scope, SeqId, SeqRange,
+    TableNumber,
+};
 
 pub use entry_values::{
     COMMAND_POSTINGS_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of, posting_weight, values_of,
 };
-pub(crate) use entry_values::{PostingCounts, term_prefix};
+pub(crate) use entry_values::{PostingCounts, postings, term_prefix};
 
+use crate::cluster_records;
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
+use crate::system_records::{SWEEPS, Sweep};
 use crate::write_batch::Batch;
+
+/// Returns the newest analyzer version that every member of the cluster can apply.
+pub fn supported_analyzer(reader: &impl Reader) -> Result<AnalyzerVersion, Error> {
+    Ok(match cluster_records::level(reader)? {
+        ..9 => AnalyzerVersion::V1,
+        _ => AnalyzerVersion::V2,
+    })
+}
+
+/// Returns the range of a slice's rows that may lack their full-text entries.
+pub fn deferred_rows(reader: &impl Reader, slice: &Slice) -> Result<Option<SeqRange>, Error> {
+    Ok(SWEEPS.get(reader, slice)?.and_then(|sweep| sweep.deferred))
+}
+
+/// Records the index work that a write with seqs below `until` has left, together with that of earlier writes.
+pub fn request_sweep(
+    batch: &mut Batch,
+    slice: &Slice,
+    scope: &Scope,
+    until: SeqId,
+    deferred: Option<SeqRange>,
+) -> Result<(), Error> {
+    let ranges = deferred_rows(batch, slice)?.into_iter().chain(deferred);
+    let sweep = Sweep {
+        table: slice.table(),
+        scope: scope.clone(),
+        until,
+        deferred: ranges.reduce(|earlier, later| SeqRange::new(earlier.first, later.last)),
+    };
+    SWEEPS.put(batch, slice, &sweep);
+    Ok(())
+}
 
 /// Removes an index's entries from all slices in these slots.
 pub fn drop_index(batch: &mut Batch, index: IndexNumber, slots: &Range<u16>) -> Result<(), Error> {

@@ -69,7 +69,7 @@ pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
 pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segment");
 /// Dead rows, which were updated or deleted after their segment was started. Keyed by segment name and row sequence
 /// number.
-pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), DeadRow> = Space::new(18, "dead row");
+pub(crate) const DEAD: Space<(Slice, SeqId, SeqRange, SeqId), DeadRow> = Space::new(18, "dead row");
 /// The pending segment of each slice.
 pub const PENDING_SEGMENTS: Space<Slice, PendingSegment> = Space::new(19, "pending segment");
 /// Queued file tasks, each with the sequence number at which it was requested. A task that is requested again while it
@@ -150,6 +150,9 @@ pub struct Sweep {
     pub table: TableNumber,
     pub scope: Scope,
     pub until: SeqId,
+    /// The rows that may lack their full-text entries, which must be added first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred: Option<SeqRange>,
 }
 
 /// The value of a dead row record. It is empty because the key holds all the information, and a struct so that fields

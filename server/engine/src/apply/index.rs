@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey, Scope,
-    SeqId, TableDef, TableKind, TableNumber,
+    AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row,
+    RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
 };
-use kalam_store::index::{self, COMMAND_POSTINGS_MAX, IndexEntries, VALUES_BYTES_MAX};
+use kalam_store::index::{
+    self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX,
+};
 use kalam_store::{Batch, Slice, system_records};
 
 use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
@@ -58,6 +60,25 @@ impl Applier {
         self.publish_indexes(batch, table)
     }
 
+    /// Changes the analyzer version of a full-text index. The data group then removes the old entries.
+    pub(super) fn rebuild_index(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+        index: IndexNumber,
+        version: AnalyzerVersion,
+    ) -> Result<ApplyResult, ApplyError> {
+        let mut def = system_records::INDEXES
+            .get(batch, &(table, index))?
+            .filter(|def| def.method.analyzer().is_some() && def.analyzer_version != version)
+            .ok_or(Rejection::Stale)?;
+        def.analyzer_version = version;
+        batch.use_format_14()?;
+        system_records::INDEXES.put(batch, &(table, index), &def.unbuilt());
+        self.effects.has_index_work = true;
+        self.publish_indexes(batch, table)
+    }
+
     pub(super) fn drop_index(
         &mut self,
         batch: &mut Batch,
@@ -98,6 +119,9 @@ pub(super) fn store_new_index(
     if !index.method.is_btree() {
         batch.use_format_10()?;
     }
+    if !index.analyzer_version.is_first() {
+        batch.use_format_14()?;
+    }
     if !index.origin.is_statement() {
         batch.use_format_8()?;
     }
@@ -135,7 +159,10 @@ impl Applier {
         indexes: &[IndexDef],
     ) -> Result<(), ApplyError> {
         for old in self.indexes_of(table) {
-            if indexes.iter().all(|index| index.number != old.number) {
+            let keeps_entries = |index: &IndexDef| {
+                index.number == old.number && index.analyzer_version == old.analyzer_version
+            };
+            if !indexes.iter().any(keeps_entries) {
                 index::drop_index(batch, old.number, &self.slots_of(table))?;
                 system_records::INDEX_COPIES.delete(batch, &(self.group.data(), table, old.number));
             }
@@ -191,9 +218,23 @@ pub(super) fn finish_sweep(
 ) -> Result<ApplyResult, ApplyError> {
     if system_records::SWEEPS
         .get(batch, slice)?
-        .is_some_and(|sweep| sweep.until <= until)
+        .is_some_and(|sweep| sweep.until <= until && sweep.deferred.is_none())
     {
         system_records::SWEEPS.delete(batch, slice);
+    }
+    Ok(ApplyResult::Done)
+}
+
+/// Records that the rows up to `last` have their deferred entries.
+pub(super) fn finish_deferred(
+    batch: &mut Batch,
+    slice: &Slice,
+    last: SeqId,
+) -> Result<ApplyResult, ApplyError> {
+    if let Some(mut sweep) = system_records::SWEEPS.get(batch, slice)? {
+        let rest = sweep.deferred.map(|rows| rows.after(last));
+        sweep.deferred = rest.filter(|rows| !rows.is_empty());
+        system_records::SWEEPS.put(batch, slice, &sweep);
     }
     Ok(ApplyResult::Done)
 }
@@ -208,14 +249,26 @@ pub(super) struct IndexWriter<'a> {
     exclusive: Vec<(usize, IndexEntry)>,
     /// Whether stale entries of old row versions were left behind.
     pub needs_sweep: bool,
-    pub postings: PostingTotals,
+    /// The rows whose full-text entries were left to a job.
+    pub deferred: Option<SeqRange>,
+    pub postings: PostingBudget,
 }
 
-/// The weighted number of postings that a command has added and removed so far.
-#[derive(Clone, Copy, Default)]
-pub(super) struct PostingTotals {
-    added: usize,
-    removed: usize,
+/// The weighted number of postings that a command may still add and remove. It bounds the command's memory, and the time for
+/// which other writes wait.
+#[derive(Clone, Copy)]
+pub(super) struct PostingBudget {
+    pub additions: usize,
+    pub removals: usize,
+}
+
+impl Default for PostingBudget {
+    fn default() -> Self {
+        Self {
+            additions: COMMAND_POSTINGS_MAX,
+            removals: COMMAND_POSTINGS_MAX,
+        }
+    }
 }
 
 impl<'a> IndexWriter<'a> {
@@ -235,7 +288,8 @@ impl<'a> IndexWriter<'a> {
             first,
             exclusive: Vec::new(),
             needs_sweep: false,
-            postings: PostingTotals::default(),
+            deferred: None,
+            postings: PostingBudget::default(),
         }
     }
 
@@ -243,6 +297,8 @@ impl<'a> IndexWriter<'a> {
         !self.indexes.is_empty()
     }
 
+    /// Adds the entries of a row version, and defers the postings that exceed the budget. An index with analyzer version 1
+    /// rejects them instead, because it may be in a cluster below level 9.
     pub fn add(
         &mut self,
         batch: &mut Batch,
@@ -251,9 +307,18 @@ impl<'a> IndexWriter<'a> {
         row: &Row,
     ) -> Result<(), ApplyError> {
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
+            if let Some(rows) = &mut self.deferred
+                && can_skip_analysis(index, self.table, row)
+            {
+                rows.last = seq;
+                continue;
+            }
             for values in index::entries_of(index, self.table, row) {
-                self.postings.added += posting_weight(index, key);
-                if self.postings.added > COMMAND_POSTINGS_MAX {
+                let left = self
+                    .postings
+                    .additions
+                    .checked_sub(posting_weight(index, key));
+                if left.is_none() && index.analyzer_version.is_first() {
                     return Err(Rejection::TooManyPostings.into());
                 }
                 let entry = IndexEntry {
@@ -262,6 +327,11 @@ impl<'a> IndexWriter<'a> {
                     seq,
                 };
                 check_length(index, &entry, seq.0 - self.first.0)?;
+                let Some(left) = left else {
+                    self.deferred.get_or_insert(SeqRange::new(seq, seq));
+                    break;
+                };
+                self.postings.additions = left;
                 entries.put(batch, &entry);
                 if entry.values.is_exclusive {
                     self.exclusive.push((position, entry));
@@ -276,7 +346,7 @@ impl<'a> IndexWriter<'a> {
     pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
         for (index, entries) in &self.indexes {
             let weight = posting_weight(index, key);
-            let room = COMMAND_POSTINGS_MAX - self.postings.removed;
+            let room = self.postings.removals;
             let entries_max = room.checked_div(weight).unwrap_or(usize::MAX);
             let Some(old) = old.filter(|_| entries_max > 0) else {
                 self.needs_sweep = true;
@@ -284,7 +354,7 @@ impl<'a> IndexWriter<'a> {
             };
             let mut old_entries = index::entries_of(index, self.table, old);
             for values in old_entries.by_ref().take(entries_max) {
-                self.postings.removed += weight;
+                self.postings.removals -= weight;
                 entries.remove(batch, &values, key);
             }
             self.needs_sweep |= old_entries.next().is_some();
@@ -315,6 +385,13 @@ fn posting_weight(index: &IndexDef, key: &RowKey) -> usize {
         .method
         .analyzer()
         .map_or(0, |_| index::posting_weight(&key.0))
+}
+
+/// Returns whether a job can add all entries of a row. A text that is too long must fail the write instead.
+fn can_skip_analysis(index: &IndexDef, table: &TableDef, row: &Row) -> bool {
+    let is_too_long =
+        |column: usize| matches!(&row.0[column], Value::Text(text) if text.len() > TEXT_BYTES_MAX);
+    !index.analyzer_version.is_first() && !index.positions(table).any(is_too_long)
 }
 
 fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(), Rejection> {

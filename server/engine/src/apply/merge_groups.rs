@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::{Command, IndexDef, IndexState};
+use kalam_model::Command;
 use kalam_store::system_records::{EmptyKey, INDEXES, USERS};
 use kalam_store::{Batch, Store, Sync, raft_groups, replicated_keys};
 
@@ -56,11 +56,7 @@ impl Applier {
                 .iter()
                 .filter(|index| !self.indexes_of(table).contains(index))
             {
-                let unfinished = IndexDef {
-                    state: IndexState::Building,
-                    ..index.clone()
-                };
-                INDEXES.put(batch, &(table, index.number), &unfinished);
+                INDEXES.put(batch, &(table, index.number), &index.clone().unbuilt());
             }
             commands.push(match main.schema_of(table) {
                 Some(_) => Command::PutIndexes { table, indexes },

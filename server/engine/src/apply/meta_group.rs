@@ -33,6 +33,11 @@ impl Applier {
             } => self.reserve_serials(batch, table, column, count),
             M::CreateIndex { index } => self.create_index(batch, index),
             M::FinishIndex { table, index } => self.finish_index(batch, table, index),
+            M::RebuildIndex {
+                table,
+                index,
+                version,
+            } => self.rebuild_index(batch, table, index, version),
             M::DropIndex { table, index } => self.drop_index(batch, table, index),
             M::PutView { view, replace } => self.put_view(batch, view, replace),
             M::DropView { id } => self.drop_view(batch, &id),
@@ -85,7 +90,11 @@ impl Applier {
             M::Member(MemberCommand::Split { user_groups }) => self.split(batch, user_groups),
             // A user group accepts only `Mark`, and must not read the members.
             M::Member(_) if !self.group.is_main() => Ok(ApplyResult::Done),
-            M::Member(command) => members::apply(batch, command),
+            M::Member(command) => {
+                // A higher cluster level can allow a newer analyzer.
+                self.effects.has_index_work = true;
+                members::apply(batch, command)
+            }
             M::PutSetting { name, value } => {
                 system_records::SETTINGS.put(batch, &name, &(name.clone(), value));
                 Ok(ApplyResult::Done)

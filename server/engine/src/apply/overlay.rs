@@ -6,13 +6,21 @@
 use kalam_model::{
     IndexDef, PROVISIONAL_SEQ_MIN, Rejection, SeqId, SeqRange, TableWrite, WriteOutcome,
 };
+use kalam_store::index::request_sweep;
 use kalam_store::{Batch, ReadLog, Reader as _, Slice, Snapshot, cold_tier};
 
 use super::ApplyError;
 use super::foreign_keys::ReferenceChecks;
+use super::index::PostingBudget;
 use super::rows::{SliceWriter, outcome};
 use crate::catalog::Catalog;
 use crate::error::Error;
+
+/// The postings of an overlay, which take about 12 MB of the transaction's memory. Beyond them, its searches read the rows.
+const POSTINGS: PostingBudget = PostingBudget {
+    additions: 32_768,
+    removals: 32_768,
+};
 
 /// A snapshot with the uncommitted writes of a transaction on top. A clone takes constant time and does not see later
 /// writes, so a savepoint is a clone.
@@ -21,6 +29,7 @@ pub struct Overlay {
     snapshot: Snapshot,
     /// The provisional seq of the next mutation.
     next_seq: SeqId,
+    postings: PostingBudget,
 }
 
 /// The time at which unique indexes and foreign keys are checked. Primary keys are always checked immediately.
@@ -39,6 +48,7 @@ impl Overlay {
         Self {
             snapshot,
             next_seq: PROVISIONAL_SEQ_MIN,
+            postings: POSTINGS,
         }
     }
 
@@ -63,7 +73,14 @@ impl Overlay {
         checks: ConstraintChecks,
     ) -> Result<Result<WriteOutcome, Rejection>, Error> {
         let (mut batch, first) = (Batch::over(&self.snapshot), self.next_seq);
-        match write_statement(&mut batch, catalog, writes, first, checks) {
+        match write_statement(
+            &mut batch,
+            catalog,
+            writes,
+            first,
+            checks,
+            &mut self.postings,
+        ) {
             Ok(next) => {
                 let slice_of = |write: &TableWrite| Slice::new(write.table, &write.scope);
                 self.snapshot = batch.into_snapshot(writes.iter().map(slice_of));
@@ -83,13 +100,14 @@ fn write_statement(
     writes: &[TableWrite],
     first: SeqId,
     checks: ConstraintChecks,
+    postings: &mut PostingBudget,
 ) -> Result<SeqId, ApplyError> {
     let (mut next, mut references) = (first, ReferenceChecks::new(first));
     for write in writes {
         if checks == ConstraintChecks::Immediate {
             references.collect(catalog.foreign_keys(), &*batch, write, next)?;
         }
-        next = write_slice(batch, catalog, write, (first, next), checks)?;
+        next = write_slice(batch, catalog, write, (first, next), checks, postings)?;
     }
     references.verify(&*batch)?;
     Ok(next)
@@ -103,6 +121,7 @@ fn write_slice(
     write: &TableWrite,
     (first, mut next): (SeqId, SeqId),
     checks: ConstraintChecks,
+    postings: &mut PostingBudget,
 ) -> Result<SeqId, ApplyError> {
     let number = write.table;
     let table = catalog.table_by_number(number);
@@ -111,13 +130,19 @@ fn write_slice(
         return Err(Rejection::SchemaChanged { table: number }.into());
     }
     let slice = Slice::new(number, &write.scope);
-    let indexes = Vec::from_iter(table.indexes.iter().map(|index| IndexDef::clone(index)));
+    let readable = table.indexes.iter().filter(|index| !index.is_outdated());
+    let indexes = Vec::from_iter(readable.map(|index| IndexDef::clone(index)));
     let mut target = SliceWriter::new(&table.layouts, &slice, &indexes, first);
     // A replaced cold row keeps its index entries, which readers ignore as stale (I15).
     target.omits_old_rows = true;
+    target.indexes.postings = *postings;
     for mutation in &write.mutations {
         target.apply(batch, mutation.clone(), next, next.0 - first.0)?;
         next.0 += 1;
+    }
+    *postings = target.indexes.postings;
+    if target.indexes.deferred.is_some() {
+        request_sweep(batch, &slice, &write.scope, next, target.indexes.deferred)?;
     }
     if target.is_truncated {
         cold_tier::take_segments(batch, &slice, SeqRange::ALL)?;

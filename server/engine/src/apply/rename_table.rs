@@ -23,7 +23,7 @@ impl Applier {
         let stored = found.ok_or(Rejection::Stale)?;
         let old = &stored.def;
         // The job that builds an index is found by the name of its table.
-        let is_building = (stored.indexes.iter()).any(|index| index.state != IndexState::Ready);
+        let is_building = (stored.indexes.iter()).any(|index| index.state == IndexState::Building);
         if old.schema_version.wrapping_add(1) != table.schema_version
             || old.columns != table.columns
             || is_building

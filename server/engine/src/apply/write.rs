@@ -8,12 +8,12 @@ use kalam_model::{
     ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, RequestRecord,
     Scope, Segment, SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
-use kalam_store::system_records::{SWEEPS, Sweep};
+use kalam_store::index::request_sweep;
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
 use super::connectors::advance_source;
 use super::foreign_keys::ReferenceChecks;
-use super::index::PostingTotals;
+use super::index::PostingBudget;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, DeferredMessages, MessageWriter};
@@ -28,7 +28,7 @@ struct PendingEffects {
     incomplete_slices: Vec<Slice>,
     members: Vec<MembershipChange>,
     messages: MessageWriter,
-    postings: PostingTotals,
+    postings: PostingBudget,
     truncated: Vec<(TableNumber, Scope)>,
     usage: Vec<UsageChange>,
 }
@@ -198,12 +198,15 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         target.indexes.check(batch)?;
-        self.effects.has_index_work |= target.indexes.needs_sweep;
+        if target.indexes.needs_sweep || target.indexes.deferred.is_some() {
+            request_sweep(batch, &slice, &scope, next, target.indexes.deferred)?;
+            self.effects.has_index_work = true;
+        }
         if target.gained > 0 && layouts.current().options.flush_policy.is_some() {
             let slice = (table, scope.clone());
             self.effects.added_hot_rows.push((slice, target.gained));
         }
-        pending.collect(batch, target, &scope, next);
+        pending.collect(target, &scope);
         Ok(next)
     }
 
@@ -252,18 +255,10 @@ impl Applier {
 }
 
 impl PendingEffects {
-    /// Collects the follow-up work of one slice, whose mutations have seqs below `until`.
-    fn collect(&mut self, batch: &mut Batch, target: SliceWriter<'_>, scope: &Scope, until: SeqId) {
+    /// Collects the follow-up work of one slice.
+    fn collect(&mut self, target: SliceWriter<'_>, scope: &Scope) {
         let table = target.number;
         self.postings = target.indexes.postings;
-        if target.indexes.needs_sweep {
-            let sweep = Sweep {
-                table,
-                scope: scope.clone(),
-                until,
-            };
-            SWEEPS.put(batch, target.slice, &sweep);
-        }
         let to_directory = |Segment {
                                 place: location, ..
                             }| SliceDirectory {

@@ -193,7 +193,7 @@ impl Engine {
         let current = catalog.table_by_number(index.table);
         let is_ready = current.is_some_and(|table| {
             let mut indexes = table.indexes.iter();
-            indexes.any(|known| known.number == index.number && known.state == IndexState::Ready)
+            indexes.any(|known| known.number == index.number && known.state != IndexState::Building)
         });
         if is_ready {
             return Ok(None);

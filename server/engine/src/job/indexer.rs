@@ -1,10 +1,11 @@
-//! The `kalam-index` thread, which builds indexes and sweeps stale entries out of them, one job at a time.
+//! The `kalam-index` thread, which builds indexes, adds their deferred entries and sweeps stale ones, one job at a time.
 //!
 //! The pending work is recorded in the database, so a job that a shutdown or crash interrupts starts over at the next
 //! start. In a cluster the main group's leader builds, and a new leader starts over in the same way. Each group's leader
 //! sweeps that group.
 
 mod build;
+mod deferred_entries;
 mod stale_entries;
 
 use std::collections::BTreeMap;
@@ -12,10 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState, RaftGroup,
-    Rejection, Scope, TableId, Timestamp,
+    AnalyzerVersion, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber,
+    IndexState, MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
 use kalam_store::Store;
+use kalam_store::index::supported_analyzer;
 use kalam_store::worker::Worker;
 use serde_json::json;
 
@@ -39,7 +41,7 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 /// paused bucket.
 const RESUME_AFTER: Duration = Duration::from_secs(2);
 
-/// The builds that wait for a storage.
+/// The builds that wait for a storage, or for their next attempt.
 type Suspended = BTreeMap<IndexNumber, Build>;
 
 /// The handle of the index thread.
@@ -108,7 +110,10 @@ impl IndexWorker {
                 }
             }
             let built = term.map_or(Ok(()), |_| self.build_all(&mut suspended));
-            let worked = built.and_then(|()| self.sweep_if_due(&mut next_sweep_at));
+            let worked = built.and_then(|()| {
+                let added = self.add_deferred_entries();
+                added.and(self.sweep_if_due(&mut next_sweep_at))
+            });
             let mut sleep = worked.unwrap_or_else(|error| {
                 if is_interruption(&error) {
                     return RESUME_AFTER;
@@ -127,17 +132,22 @@ impl IndexWorker {
 
     /// Starts or resumes the build of every index that is not ready.
     fn build_all(&self, suspended: &mut Suspended) -> Result<(), Error> {
+        self.upgrade_analyzer(suspended)?;
         let unfinished = self.jobs.unfinished(JobKind::Index);
         let mut resumable = std::mem::take(suspended);
         for table in self.state.catalog().tables() {
             for index in table
                 .indexes
                 .iter()
-                .filter(|index| index.state == IndexState::Building)
+                .filter(|index| index.state != IndexState::Ready)
             {
                 let build = match resumable.remove(&index.number) {
-                    Some(build) => build,
-                    None => self.start_build(table, index)?,
+                    Some(build) if build.restart_at.is_none() => build,
+                    Some(build) if build.restart_at > Some(Instant::now()) => {
+                        suspended.insert(index.number, build);
+                        continue;
+                    }
+                    _ => self.start_build(table, index)?,
                 };
                 suspended.extend(self.build(index, build)?.map(|build| (index.number, build)));
             }
@@ -146,6 +156,28 @@ impl IndexWorker {
         for job in unfinished {
             if !suspended.values().any(|build| build.job.is_same(&job)) {
                 job.finish(JobStatus::Cancelled, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the outdated full-text indexes for a rebuild, once every member of the cluster has the current analyzer.
+    fn upgrade_analyzer(&self, suspended: &mut Suspended) -> Result<(), Error> {
+        let version = supported_analyzer(&self.store.snapshot())?;
+        if version != AnalyzerVersion::CURRENT {
+            return Ok(());
+        }
+        for table in self.state.catalog().tables() {
+            for index in table.indexes.iter().filter(|index| index.is_outdated()) {
+                tracing::info!(index = index.name, table = %table.def.id, "rebuilding a full-text index");
+                let (table, index) = (index.table, index.number);
+                suspended.remove(&index);
+                let rebuild = MetaCommand::RebuildIndex {
+                    table,
+                    index,
+                    version,
+                };
+                self.proposer.propose_blocking(Command::Meta(rebuild))?;
             }
         }
         Ok(())
@@ -165,6 +197,14 @@ impl IndexWorker {
     }
 
     fn job_of(&self, table: &TableId, index: &IndexDef) -> Result<Job, Error> {
+        if index.state == IndexState::Rebuilding {
+            // No statement waits for a rebuild, so each attempt has its own job.
+            let parameters =
+                json!({"work": "rebuild", "index": index.name, "index_id": index.number});
+            return self
+                .jobs
+                .add(JobKind::Index, table_job_parameters(table, parameters));
+        }
         let parameters = json!({"work": "build", "index": index.name, "index_id": index.number});
         self.jobs
             .find_or_add(JobKind::Index, table_job_parameters(table, parameters))

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
-    AccessLevel, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command, DataType,
-    IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberId,
+    AccessLevel, AnalyzerVersion, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command,
+    DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberId,
     MetaCommand, Mutation, Namespace, PendingSegment, Row, RowKey, Scope, SeqId, SeqRange,
     TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value,
     WriteCommand, WriteOutcome,
@@ -110,6 +110,7 @@ pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
         created_at: at(0),
         origin: IndexOrigin::Statement,
         method: IndexMethod::BTree,
+        analyzer_version: AnalyzerVersion::default(),
     };
     Command::PutIndexes {
         table,

@@ -24,7 +24,9 @@ impl Command {
             Self::PurgeRequestsOfUsers { slot, .. } => layout.group_of_slot(*slot) == group,
             Self::BeginSegment { folder, .. } => owns(&folder.scope),
             Self::AddSegment { begun, .. } => owns(&begun.folder.scope),
-            Self::AbandonSegment { scope, .. } | Self::EndSweep { scope, .. } => owns(scope),
+            Self::AbandonSegment { scope, .. }
+            | Self::EndSweep { scope, .. }
+            | Self::EndDeferredIndexing { scope, .. } => owns(scope),
             Self::ChangeFileRecords { changes } => changes.iter().map(scope_of_change).all(owns),
             Self::SettleEntries { slices, .. } => slices.iter().all(|(scope, _)| owns(scope)),
             Self::Upload(

@@ -202,7 +202,7 @@ impl<'a> Catalog<'a> {
             .iter()
             .map(|one| (one.id, one.is_descending))
             .unzip();
-        let (columns, is_valid) = (numbers(def, &ids), index.state == IndexState::Ready);
+        let (columns, is_valid) = (numbers(def, &ids), index.state != IndexState::Building);
         if index.origin == IndexOrigin::UniqueConstraint {
             self.add_constraint(Constraint {
                 name: index.name.clone(),

@@ -61,6 +61,8 @@ fn row(table: &Table, index: &IndexDef) -> Vec<Value> {
         Value::Boolean(index.is_unique),
         text(match index.state {
             IndexState::Building => "building",
+            IndexState::Rebuilding => "rebuilding",
+            IndexState::Ready if index.is_outdated() => "outdated",
             IndexState::Ready => "ready",
         }),
         number(index.number.0),

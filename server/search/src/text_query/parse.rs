@@ -1,9 +1,9 @@
 //! Parses what people type into a search box: words, `"phrases"`, `OR`, `-word` and `prefix*`. No input is a syntax error.
 
 use super::{Phrase, TERMS_MAX, Term, TextQuery};
-use crate::analyzer::Analyzer;
+use crate::analyzer::{Analyzer, AnalyzerVersion};
 use crate::error::Error;
-use crate::tokenizer::{TokenKind, Tokens};
+use crate::tokenizer::{Token, TokenKind, Tokens};
 
 /// The maximum number of words. A run of characters in a script without spaces counts as one word.
 const WORDS_MAX: usize = 32;
@@ -11,11 +11,23 @@ const WORDS_MAX: usize = 32;
 /// Phones and word processors replace straight quotes with those of the user's language.
 const QUOTES: [char; 9] = ['"', '“', '”', '„', '«', '»', '「', '」', '＂'];
 
+const APOSTROPHES: [char; 2] = ['\'', '’'];
+
 impl TextQuery {
     /// Parses a query. Fails only if it has too many words.
-    pub fn parse(mut input: &str, analyzer: Analyzer) -> Result<Self, Error> {
+    pub fn parse(input: &str, analyzer: Analyzer) -> Result<Self, Error> {
+        Self::parse_with_version(input, analyzer, AnalyzerVersion::CURRENT)
+    }
+
+    /// Like [`parse`](Self::parse), for the condition of a topic source.
+    pub fn parse_with_version(
+        mut input: &str,
+        analyzer: Analyzer,
+        version: AnalyzerVersion,
+    ) -> Result<Self, Error> {
         let mut query = Self {
             analyzer,
+            version,
             ..Self::default()
         };
         let (mut words, mut follows_or) = (0, false);
@@ -39,9 +51,13 @@ impl TextQuery {
 
     /// Adds the terms of an item. Punctuation joins words into a phrase, as in `e-mail`.
     fn add_phrase(&mut self, item: &str, words: &mut usize) -> Result<Phrase, Error> {
+        let item = self.without_clitics(item);
         let has_star = item.trim_end_matches(QUOTES).ends_with('*');
-        let (start, mut tokens, mut previous) =
-            (self.terms.len(), Tokens::new(item).peekable(), None);
+        let (start, mut tokens, mut previous) = (
+            self.terms.len(),
+            Tokens::new(item, self.version).peekable(),
+            None,
+        );
         while let Some(token) = tokens.next() {
             *words += usize::from(token.kind != TokenKind::Bigram);
             check_length(*words, WORDS_MAX, "words")?;
@@ -60,14 +76,56 @@ impl TextQuery {
             // The run may continue in the text, where its last character then starts a bigram.
             let is_prefix =
                 token.kind == TokenKind::Unigram || (has_star && tokens.peek().is_none());
-            let text = if is_prefix {
-                token.text.into_owned()
-            } else {
-                self.analyzer.stem(&token.text).into_owned()
-            };
-            self.terms.push(Term { text, is_prefix });
+            self.terms.push(self.alternatives(&token, is_prefix));
         }
         Ok(start..self.terms.len())
+    }
+
+    /// Removes an elided word from the start of an item, as in `l'avion`, and a possessive from its end. Both are tokens of
+    /// their own, so the rest still finds the text that has them.
+    fn without_clitics<'a>(&self, item: &'a str) -> &'a str {
+        let is_one_of = |part: &str, clitics: &str| {
+            let word = part.trim_matches(|c: char| c.is_ascii_punctuation() || QUOTES.contains(&c));
+            clitics
+                .split(' ')
+                .any(|clitic| clitic.eq_ignore_ascii_case(word))
+        };
+        let after = |clitics: &str| {
+            let (first, rest) = item.split_once(APOSTROPHES)?;
+            is_one_of(first, clitics).then_some(rest)
+        };
+        let rest = match self.analyzer {
+            _ if self.version == AnalyzerVersion::V1 => None,
+            Analyzer::English => item
+                .rsplit_once(APOSTROPHES)
+                .and_then(|(rest, last)| is_one_of(last, "s").then_some(rest)),
+            Analyzer::French => after("c d j l m n qu s t"),
+            Analyzer::Italian => after("agl all c d dagl dall degl dell l negl nell sugl sull un"),
+            _ => None,
+        };
+        rest.filter(|rest| Tokens::new(rest, self.version).next().is_some())
+            .unwrap_or(item)
+    }
+
+    /// Returns the terms of which a text must have one. A prefix also finds everything that the whole word finds.
+    fn alternatives(&self, token: &Token<'_>, is_prefix: bool) -> Vec<Term> {
+        let term = |text: &str, is_prefix| Term {
+            text: text.to_owned(),
+            is_prefix,
+        };
+        let mut terms = Vec::from_iter(is_prefix.then(|| term(&token.text, true)));
+        if !is_prefix || self.version != AnalyzerVersion::V1 {
+            let stems = self
+                .analyzer
+                .stems(&token.text, token.original, self.version);
+            for stem in stems.iter().flatten() {
+                if !terms.iter().any(|known| known.matches(stem)) {
+                    terms.push(term(stem, false));
+                }
+            }
+        }
+        terms.sort_unstable();
+        terms
     }
 }
 

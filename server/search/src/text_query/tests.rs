@@ -129,12 +129,12 @@ proptest! {
 
     #[test]
     fn i15_the_indexed_terms_find_every_match(
-        text in "(run|ning|s|東|京|é| | |-|\\PC){0,16}",
-        query in "(run|n|ning|s|東|京|e| | OR |-|\"|\\*|\\PC){0,6}",
+        text in "(run|ning|s|東|京|é|🇪|'| | |-|\\PC){0,16}",
+        query in "(run|n|ning|s|東|京|e|é|🇪|'| | OR |-|\"|\\*|\\PC){0,6}",
     ) {
-        let (query, stored) = (parse(&query), Analyzer::English.analyze(&text).frequencies);
+        let (query, stored) = (parse(&query), Analyzer::English.analyze(&text, AnalyzerVersion::CURRENT).frequencies);
         let is_stored = |term: &Term| stored.keys().any(|key| *key == term.text || (term.is_prefix && key.starts_with(&term.text)));
-        let present = query.scored_terms().iter().filter(|(term, _)| is_stored(term)).map(|(_, bits)| bits).sum();
+        let present = query.scored_terms().iter().filter(|(terms, _)| terms.iter().any(is_stored)).map(|(_, bits)| bits).sum();
         if query.matches(&text) {
             prop_assert!(query.may_match(present) && !query.highlights(&text).is_empty());
             prop_assert!(query.required_terms().into_iter().all(|terms| terms.into_iter().any(is_stored)));

@@ -43,7 +43,10 @@ impl Compiler<'_> {
                 given: arguments.len(),
             }),
             None => {
-                let function = functions::find(&name).ok_or_else(|| needs_planner(ast))?;
+                let function = functions::text_search::find_version_1(&name)
+                    .filter(|_| !self.use_revised_rules())
+                    .or_else(|| functions::find(&name))
+                    .ok_or_else(|| needs_planner(ast))?;
                 self.shared_call(function, &arguments, ast)
             }
         }

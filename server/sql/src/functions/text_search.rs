@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kalam_search::{Analyzer, TextQuery};
+use kalam_search::{Analyzer, AnalyzerVersion, TextQuery};
 
 use super::Kind::Text;
 use super::signature::{BOOLEAN, JSON};
@@ -17,15 +17,23 @@ pub(crate) const ANALYSIS_COST: usize = 24;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new(TEXT_MATCH, &[Text, Text, Text], BOOLEAN, |call| {
-        Ok(Datum::Boolean(parsed(call)?.matches(call.text(0)?)))
+        matches(call, AnalyzerVersion::CURRENT)
     })
     .optional(1),
     Function::new(TEXT_HIGHLIGHTS, &[Text, Text, Text], JSON, |call| {
-        let ranges = parsed(call)?.highlights(call.text(0)?);
-        let pairs = Vec::from_iter(ranges.iter().map(|range| [range.start, range.end]));
-        Ok(Datum::json(
-            serde_json::to_string(&pairs).expect("numbers can be serialized"),
-        ))
+        highlights(call, AnalyzerVersion::CURRENT)
+    })
+    .optional(1),
+];
+
+/// The functions of topic sources that have the original expression rules.
+const VERSION_1: &[Function] = &[
+    Function::new(TEXT_MATCH, &[Text, Text, Text], BOOLEAN, |call| {
+        matches(call, AnalyzerVersion::V1)
+    })
+    .optional(1),
+    Function::new(TEXT_HIGHLIGHTS, &[Text, Text, Text], JSON, |call| {
+        highlights(call, AnalyzerVersion::V1)
     })
     .optional(1),
 ];
@@ -38,8 +46,27 @@ pub(crate) fn is_function(name: &str) -> bool {
     [TEXT_MATCH, TEXT_HIGHLIGHTS].contains(&name)
 }
 
+/// Returns the function with this name that uses analyzer version 1.
+pub(crate) fn find_version_1(name: &str) -> Option<&'static Function> {
+    VERSION_1.iter().find(|function| function.name() == name)
+}
+
+fn matches<'a>(call: &Call<'a>, version: AnalyzerVersion) -> Result<Datum<'a>, Error> {
+    Ok(Datum::Boolean(
+        parsed(call, version)?.matches(call.text(0)?),
+    ))
+}
+
+fn highlights<'a>(call: &Call<'a>, version: AnalyzerVersion) -> Result<Datum<'a>, Error> {
+    let ranges = parsed(call, version)?.highlights(call.text(0)?);
+    let pairs = Vec::from_iter(ranges.iter().map(|range| [range.start, range.end]));
+    Ok(Datum::json(
+        serde_json::to_string(&pairs).expect("numbers can be serialized"),
+    ))
+}
+
 /// Returns the call's search query. The charge does not depend on whether the query is cached (I2).
-fn parsed(call: &Call<'_>) -> Result<Arc<TextQuery>, Error> {
+fn parsed(call: &Call<'_>, version: AnalyzerVersion) -> Result<Arc<TextQuery>, Error> {
     let input = call.text(1)?;
     let analyzer = call
         .optional(2, Call::text)?
@@ -56,7 +83,7 @@ fn parsed(call: &Call<'_>) -> Result<Arc<TextQuery>, Error> {
         Some(known) if known.0 == input && known.1.analyzer() == analyzer => known,
         _ => (
             input.to_owned(),
-            Arc::new(TextQuery::parse(input, analyzer)?),
+            Arc::new(TextQuery::parse_with_version(input, analyzer, version)?),
         ),
     };
     Ok(Arc::clone(&cache.insert(known).1))

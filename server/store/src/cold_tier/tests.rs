@@ -342,6 +342,7 @@ fn i15_a_stale_index_entry_does_not_revive_a_cached_row() {
     commit(&sample.store, |batch| {
         mark_dead(batch, &sample.slice, segment.name, SeqId(1));
         let sweep = system_records::Sweep {
+            deferred: None,
             table: sample.slice.table(),
             scope: user("ann"),
             until: SeqId(4),

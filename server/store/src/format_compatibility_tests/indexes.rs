@@ -2,8 +2,8 @@
 //! directory that the server's tests open.
 
 use kalam_model::{
-    ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin,
-    IndexState, IndexValues, MetaCommand,
+    AnalyzerVersion, ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexMethod,
+    IndexNumber, IndexOrigin, IndexState, IndexValues, MetaCommand,
 };
 
 use super::*;
@@ -40,6 +40,7 @@ fn i11_commands_and_values_of_indexes_are_readable() {
         created_at: Timestamp(1),
         origin: IndexOrigin::Statement,
         method: IndexMethod::BTree,
+        analyzer_version: AnalyzerVersion::default(),
     };
     check_commands(
         "v3/commands.txt",

@@ -1,7 +1,7 @@
 //! Computes the entries that a row has in an index, for each index method.
 
 use kalam_model::{IndexDef, IndexMethod, IndexValues, Row, RowKey, TableDef, Value};
-use kalam_search::{Analyzer, Term, quantization};
+use kalam_search::{Analyzer, AnalyzerVersion, Term, quantization};
 
 use crate::error::Error;
 use crate::key_encoding;
@@ -9,8 +9,7 @@ use crate::key_encoding;
 /// The maximum length of a string in a full-text index. `apply` analyzes it while other writes wait.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of postings that one command adds. It is also the number that a command removes before it leaves the
-/// rest to a sweep.
+/// The number of postings that one command adds, and the number that it removes, before it leaves the rest to a job.
 pub const COMMAND_POSTINGS_MAX: usize = 250_000;
 
 /// The length of a primary key that takes about as much memory as the rest of a posting.
@@ -51,7 +50,7 @@ pub fn entries_of(
     let (single, several) = match (index.method, value) {
         (IndexMethod::BTree, _) => (Some(values_of(index, table, row)), Vec::new()),
         (IndexMethod::FullText(analyzer), Some(Value::Text(text))) => {
-            (None, postings(analyzer, text))
+            (None, postings(analyzer, index.analyzer_version, text))
         }
         (IndexMethod::Vector, Some(Value::Embedding(vector))) => (
             Some(entry(Vec::new(), quantization::encode(vector))),
@@ -102,11 +101,16 @@ impl PostingCounts {
     }
 }
 
-fn postings(analyzer: Analyzer, text: &str) -> Vec<IndexValues> {
+/// Returns the entries of a text in a full-text index.
+pub(crate) fn postings(
+    analyzer: Analyzer,
+    version: AnalyzerVersion,
+    text: &str,
+) -> Vec<IndexValues> {
     if text.len() > TEXT_BYTES_MAX {
         return vec![entry(vec![0; VALUES_BYTES_MAX + 1], Vec::new())];
     }
-    let analyzed = analyzer.analyze(text);
+    let analyzed = analyzer.analyze(text, version);
     let posting = |(term, frequency): (String, usize)| {
         let counts =
             [frequency, analyzed.length].map(|count| u16::try_from(count).unwrap_or(u16::MAX));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kalam_model::{IndexNumber, RangeRead, Read, SliceRead, is_provisional};
 
-use super::validation::{is_index_ready, read_of_slice};
+use super::validation::{read_of_slice, ready_index};
 use super::{LoggedRange, ReadLog};
 use crate::db::{Family, Reader as _};
 use crate::error::Error;
@@ -119,7 +119,7 @@ fn count_entries(
     for (index, keys) in ranges {
         if let Some(number) = index
             && counted.last().is_none_or(|last| last.index != index)
-            && !is_index_ready(committed, slice, number)?
+            && ready_index(committed, slice, number)?.is_none()
         {
             return Ok(None);
         }

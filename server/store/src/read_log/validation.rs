@@ -5,7 +5,9 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use kalam_model::{IndexNumber, IndexState, RangeRead, Scope, SeqId, SeqRange, SliceRead};
+use kalam_model::{
+    IndexDef, IndexNumber, IndexState, RangeRead, Scope, SeqId, SeqRange, SliceRead,
+};
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
@@ -72,7 +74,7 @@ fn are_ranges_current(
             // Until the sweep, a cold row that was updated or deleted keeps its old entry. `until` is exclusive.
             let sweep = SWEEPS.get(reader, slice)?;
             if sweep.is_some_and(|sweep| sweep.until.0.saturating_sub(1) > as_of.0)
-                || !is_index_ready(reader, slice, index)?
+                || ready_index(reader, slice, index)?.is_none()
             {
                 return Ok(false);
             }
@@ -116,15 +118,15 @@ fn has_keys(reader: &impl Reader, slice: &Slice) -> Result<bool, Error> {
         .is_some())
 }
 
-/// Returns whether the index exists and has an entry for every row (I15).
-pub(crate) fn is_index_ready(
+/// Returns the definition of an index if it exists and has been built (I15).
+pub(crate) fn ready_index(
     reader: &impl Reader,
     slice: &Slice,
     index: IndexNumber,
-) -> Result<bool, Error> {
+) -> Result<Option<IndexDef>, Error> {
     let copy = INDEX_COPIES.get(
         reader,
         &(raft_groups::owner(reader, slice)?, slice.table(), index),
     )?;
-    Ok(copy.is_some_and(|copy| copy.state == IndexState::Ready))
+    Ok(copy.filter(|copy| copy.state == IndexState::Ready))
 }

@@ -20,9 +20,10 @@ use super::access_path::{AccessPath, PathOrder};
 use super::top_n::{LoggedScan, TopNScan};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::index::deferred_rows;
 use crate::raft_groups;
 use crate::read_log::LoggedRange;
-use crate::read_log::validation::is_index_ready;
+use crate::read_log::validation::ready_index;
 use crate::system_records::INDEX_COPIES;
 
 /// The maximum number of candidate rows. Fetching a row by sequence number costs about as much as scanning ten, and
@@ -404,8 +405,16 @@ impl SliceReader {
             .collect())
     }
 
-    /// Returns whether the index is ready in the snapshot.
+    /// Returns whether the snapshot has the entries of all of the slice's rows in this index.
     pub fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
-        is_index_ready(&self.snapshot, &self.slice, index.number)
+        let Self {
+            snapshot, slice, ..
+        } = self;
+        if index.is_outdated()
+            || (index.method.analyzer().is_some() && deferred_rows(snapshot, slice)?.is_some())
+        {
+            return Ok(false);
+        }
+        Ok(ready_index(snapshot, slice, index.number)?.is_some_and(|copy| !copy.is_outdated()))
     }
 }

@@ -5,6 +5,7 @@
 
 mod count_documents;
 mod postings;
+mod scan_rows;
 
 use kalam_model::{IndexDef, Restriction, SeqId};
 use kalam_search::{Bm25, TermSet, TextQuery};
@@ -47,18 +48,22 @@ impl RankedRows {
         restrictions: &[Restriction],
         postings_max: usize,
     ) -> Result<Self, Error> {
-        if !reader.can_read(index)? {
-            return Err(Error::IndexNotReady {
-                index: index.name.clone(),
-            });
-        }
         reader.record_whole_read();
         let (mut keys, mut lists) = (KeyArena::new(postings_max), Vec::new());
         let (visible, wanted) = (reader.key_ranges(&[]), reader.key_ranges(restrictions));
-        for (term, positions) in query.scored_terms() {
-            let mut list = PostingList::new(reader, index, term, &visible)?;
-            list.read(SAMPLE_ROWS, &mut keys).await?;
-            lists.push((list, positions));
+        for (terms, positions) in query.scored_terms() {
+            lists.push((PostingList::new(reader, index, terms, &visible)?, positions));
+        }
+        if reader.can_read(index)? {
+            for (list, _) in &mut lists {
+                list.read(SAMPLE_ROWS, &mut keys).await?;
+            }
+        } else {
+            let computed =
+                Box::pin(scan_rows::compute_postings(reader, index, query, &mut keys)).await?;
+            for ((list, _), postings) in lists.iter_mut().zip(computed) {
+                list.use_computed(postings, SAMPLE_ROWS);
+            }
         }
         let scorers = scorers(reader, &mut lists).await?;
         let mut lists = Vec::from_iter(lists.into_iter().zip(scorers));

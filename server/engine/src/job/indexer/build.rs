@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use kalam_model::{
-    Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, RaftGroup, Scope, SeqId, SeqRange,
+    Command, ErrorCode, IndexDef, IndexEntry, IndexState, MetaCommand, RaftGroup, Scope, SeqRange,
     TableOptions, Timestamp,
 };
 use kalam_segment::Error::{Missing, Unavailable};
@@ -13,7 +14,9 @@ use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
-use super::{COMMAND_ENTRIES, IndexWorker, is_interruption, mark_running, record_outcome};
+use super::{
+    COMMAND_ENTRIES, IndexWorker, RETRY_AFTER, is_interruption, mark_running, record_outcome,
+};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::{Job, JobStatus};
@@ -24,11 +27,13 @@ const ENTRY_OVERHEAD_BYTES: usize = 32;
 /// The position of an index build, from which it resumes after a storage was unavailable.
 pub(super) struct Build {
     pub job: Job,
+    /// The time at which a failed rebuild starts over.
+    pub restart_at: Option<Instant>,
     lister: SliceLister,
     /// The remaining slices of the current page.
     scopes: VecDeque<Scope>,
-    /// The last row that was read from the first of those slices.
-    last_read: SeqId,
+    /// The remaining rows of the first of those slices.
+    unread: SeqRange,
     /// Entries that were read and are not stored yet.
     pending: Vec<(Scope, Vec<IndexEntry>)>,
     pending_entries: usize,
@@ -37,6 +42,19 @@ pub(super) struct Build {
 }
 
 impl Build {
+    fn new(job: Job, index: &IndexDef) -> Self {
+        Self {
+            job,
+            restart_at: None,
+            lister: SliceLister::new(index.table, SlicesWith::Keys),
+            scopes: VecDeque::new(),
+            unread: SeqRange::ALL,
+            pending: Vec::new(),
+            pending_entries: 0,
+            pending_rows: 0,
+        }
+    }
+
     fn add(&mut self, scope: &Scope, mut entry: IndexEntry) {
         // One byte over the limit is enough for `apply` to reject the entry, if the row is still live by then.
         entry.values.bytes.truncate(VALUES_BYTES_MAX + 1);
@@ -57,20 +75,26 @@ impl IndexWorker {
         }
         let job = self.job_of(&table.def.id, def)?;
         mark_running(&job);
-        Ok(Build {
-            job,
-            lister: SliceLister::new(def.table, SlicesWith::Keys),
-            scopes: VecDeque::new(),
-            last_read: SeqId::ZERO,
-            pending: Vec::new(),
-            pending_entries: 0,
-            pending_rows: 0,
-        })
+        Ok(Build::new(job, def))
+    }
+
+    /// Adds the entries of some rows of one slice.
+    pub(super) fn index_rows(
+        &self,
+        job: &Job,
+        index: &IndexDef,
+        scope: &Scope,
+        rows: SeqRange,
+    ) -> Result<(), Error> {
+        let mut build = Build::new(job.clone(), index);
+        build.scopes.push_back(scope.clone());
+        build.unread = rows;
+        self.fill_slices(&mut build, index, &self.store.cluster_snapshot())
     }
 
     /// Runs an index build, and returns it if it has to wait for a storage. If the build fails or its job is killed,
     /// the index is dropped, so that no half-built index remains. An interrupted build keeps the index for the next
-    /// leader.
+    /// leader. A failed rebuild keeps it too, and is returned.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
         let (job, table, index) = (build.job.clone(), def.table, def.number);
         let mut filled = self.fill(&mut build, def);
@@ -114,6 +138,11 @@ impl IndexWorker {
                 error = error.for_administrators(),
                 "an index build failed"
             );
+            if def.state == IndexState::Rebuilding {
+                record_outcome(&job, &built);
+                build.restart_at = Some(Instant::now() + RETRY_AFTER);
+                return Ok(Some(build));
+            }
             dropped = self
                 .proposer
                 .propose_blocking(Command::Meta(MetaCommand::DropIndex { table, index }))
@@ -175,7 +204,7 @@ impl IndexWorker {
             );
             let mut rows = reader
                 .of_columns(Arc::clone(&columns))
-                .rows(SeqRange::ALL.after(build.last_read), Direction::Forward)?;
+                .rows(build.unread, Direction::Forward)?;
             while let Some((seq, row)) = block_on(rows.next())? {
                 let key = layouts.key_of(&row).unwrap_or_default();
                 for values in entries_of(index, table, &row) {
@@ -191,14 +220,14 @@ impl IndexWorker {
                         self.store_pending(build, index)?;
                     }
                 }
-                build.last_read = seq;
+                build.unread = build.unread.after(seq);
                 build.pending_rows += 1;
                 if build.pending_rows >= COMMAND_ENTRIES {
                     self.store_pending(build, index)?;
                 }
             }
             build.scopes.pop_front();
-            build.last_read = SeqId::ZERO;
+            build.unread = SeqRange::ALL;
         }
         self.store_pending(build, index)
     }
@@ -216,7 +245,7 @@ impl IndexWorker {
                     + entry.key.0.len()
             })
             .sum();
-        // At the disk reserve the build fails, which drops the index and frees its entries.
+        // At the disk reserve the build fails, which drops a new index and frees its entries.
         let admitting = self
             .state
             .disk

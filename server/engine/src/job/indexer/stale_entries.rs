@@ -17,26 +17,31 @@ use crate::job::{Job, JobKind, table_job_parameters};
 const SLICES_PER_SWEEP: usize = 16;
 
 impl IndexWorker {
-    /// Sweeps the next few slices. Returns false if there were none.
-    pub(super) fn sweep_some(&self) -> Result<bool, Error> {
+    /// Returns the next few sweep requests that satisfy `is_wanted`, in the groups that this node leads.
+    pub(super) fn next_sweeps(&self, is_wanted: fn(&Sweep) -> bool) -> Result<Vec<Sweep>, Error> {
         let (layout, mut sweeps) = (self.proposer.layout(), Vec::new());
         SWEEPS.visit(&self.store.snapshot(), &EmptyKey, |sweep| {
-            sweeps.extend(
-                self.proposer
-                    .leads(layout.group_of(&sweep.scope))
-                    .then_some(sweep),
-            );
+            if is_wanted(&sweep) && self.proposer.leads(layout.group_of(&sweep.scope)) {
+                sweeps.push(sweep);
+            }
             if sweeps.len() < SLICES_PER_SWEEP {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         })?;
+        Ok(sweeps)
+    }
+
+    /// Sweeps the next few slices. Returns false if there were none.
+    pub(super) fn sweep_some(&self) -> Result<bool, Error> {
+        let sweeps = self.next_sweeps(|sweep| sweep.deferred.is_none())?;
         let has_work = !sweeps.is_empty();
         for Sweep {
             table,
             scope,
             until,
+            ..
         } in sweeps
         {
             if let Some(table) = self.state.catalog().table_by_number(table) {

@@ -1,10 +1,10 @@
 //! Generates the commands for tables, policies and indexes.
 
 use kalam_model::{
-    Analyzer, ColumnId, Command, Condition, Conjunction, DataType, IndexColumn, IndexDef,
-    IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberLookup, MemberOperator,
-    MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, PrivilegeChange, TableDef,
-    TableKind,
+    Analyzer, AnalyzerVersion, ColumnId, Command, Condition, Conjunction, DataType, IndexColumn,
+    IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberLookup,
+    MemberOperator, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, PrivilegeChange,
+    TableDef, TableKind,
 };
 use kalam_store::index::entries_of;
 use kalam_store::system_records::INDEXES;
@@ -71,14 +71,25 @@ impl LogGenerator {
                 created_at: at(0),
                 origin: IndexOrigin::Statement,
                 method: self.pick(&[IndexMethod::BTree, IndexMethod::FullText(Analyzer::English)]),
+                analyzer_version: AnalyzerVersion::default(),
             };
             return Some(Command::Meta(MetaCommand::CreateIndex { index }));
         };
         let index = existing.number;
-        Some(match self.random.below(6) {
+        Some(match self.random.below(8) {
             0 => Command::Meta(MetaCommand::DropIndex { table, index }),
             1 => Command::Meta(MetaCommand::FinishIndex { table, index }),
-            2 => Command::EndSweep {
+            2 => Command::Meta(MetaCommand::RebuildIndex {
+                table,
+                index,
+                version: AnalyzerVersion::V2,
+            }),
+            3 => Command::EndDeferredIndexing {
+                table,
+                scope,
+                last: self.fixture.applier.last_seq(),
+            },
+            4 => Command::EndSweep {
                 table,
                 scope,
                 until: self.fixture.applier.last_seq(),

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
-    Action, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin,
-    IndexState, TableId, TableKind, Timestamp,
+    Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
+    IndexOrigin, IndexState, TableId, TableKind, Timestamp,
 };
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_store::index::supported_analyzer;
 
 use super::alter_table::ATTEMPTS_MAX;
 use super::{require_permission, tables};
@@ -47,6 +48,9 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
         let mut index = definition(&table, statement, env.now)?;
+        if index.method.analyzer().is_some() {
+            index.analyzer_version = supported_analyzer(&env.state.engine.store().snapshot())?;
+        }
         let catalog = env.state.engine.catalog();
         let namespace = &table.def.id.namespace;
         let existing = match &statement.name {
@@ -177,6 +181,7 @@ pub(super) fn definition(
         created_at: now,
         origin: IndexOrigin::Statement,
         method: statement.method,
+        analyzer_version: AnalyzerVersion::default(),
     };
     for named in &statement.columns {
         let column = &def.columns[dml_plan::column(&named.name, table)?];

@@ -44,7 +44,7 @@ pub(super) async fn run(
 /// Returns the next version of the table, with the name `to`.
 fn renamed(env: &StatementEnv<'_>, table: &Table, to: &TableId) -> Result<TableDef, Error> {
     let mut indexes = table.indexes.iter();
-    if let Some(index) = indexes.find(|index| index.state != IndexState::Ready) {
+    if let Some(index) = indexes.find(|index| index.state == IndexState::Building) {
         return Err(Error::Unsupported {
             what: format!("RENAME TO while index '{}' is being built", index.name),
             hint: Some("wait until the index is ready, or drop it".to_owned()),

@@ -1,4 +1,4 @@
-//! Reads the postings of one term that belong to live, visible rows. Nothing that it returns or counts depends on any other
+//! Reads the postings of one word that belong to live, visible rows. Nothing that it returns or counts depends on any other
 //! posting (I16).
 
 use std::cmp::Reverse;
@@ -24,17 +24,19 @@ pub(super) struct Posting {
     pub counts: PostingCounts,
 }
 
-/// The postings of one term that have been read so far.
+/// The postings of one word's alternative terms that have been read so far.
 pub(super) struct PostingList<'a> {
     reader: &'a SliceReader,
-    term: &'a Term,
+    terms: &'a [Term],
     prefix: Vec<u8>,
     /// The primary keys whose postings are read.
     ranges: Vec<KeyRange>,
     /// Whether only the row of a posting shows that it is live and visible.
     needs_rows: bool,
-    /// The remaining entries, or `None` at the end.
-    scan: Option<EntryScan<'a>>,
+    /// The remaining entries of each term, with the next term last.
+    scans: Vec<(&'a Term, EntryScan<'a>)>,
+    /// The remaining postings, if they were computed from the rows.
+    computed: Option<Vec<Posting>>,
     postings: Vec<Posting>,
 }
 
@@ -42,51 +44,65 @@ impl<'a> PostingList<'a> {
     pub fn new(
         reader: &'a SliceReader,
         index: &IndexDef,
-        term: &'a Term,
+        terms: &'a [Term],
         ranges: &[KeyRange],
     ) -> Result<Self, Error> {
         let mut list = Self {
             reader,
-            term,
-            prefix: [
-                reader.slice.entries_prefix(index.number),
-                term_prefix(term).0,
-            ]
-            .concat(),
+            terms,
+            prefix: reader.slice.entries_prefix(index.number),
             ranges: Vec::new(),
             needs_rows: reader.checks_whole_rows() || !reader.has_only_live_entries()?,
-            scan: None,
+            scans: Vec::new(),
+            computed: None,
             postings: Vec::new(),
         };
         list.restrict(ranges.to_vec());
         Ok(list)
     }
 
-    /// Starts again, with only the primary keys in these disjoint, ascending ranges.
+    /// Replaces the index with all postings of the word, of which the first `total` count as read.
+    pub fn use_computed(&mut self, mut postings: Vec<Posting>, total: usize) {
+        self.scans.clear();
+        self.computed = (postings.len() >= total).then(|| postings.split_off(total));
+        self.postings = postings;
+    }
+
+    /// Starts reading the index again, with only the primary keys in these disjoint, ascending ranges.
     pub fn restrict(&mut self, ranges: Vec<KeyRange>) {
-        let scanned = if self.term.is_prefix {
-            vec![KeyRange::default()]
-        } else {
-            ranges.clone()
-        };
-        self.scan = Some(EntryScan::new(self.reader, self.prefix.clone(), scanned));
+        if self.computed.is_some() {
+            return;
+        }
+        self.scans.clear();
+        for term in self.terms.iter().rev() {
+            let scanned = if term.is_prefix {
+                vec![KeyRange::default()]
+            } else {
+                ranges.clone()
+            };
+            let prefix = [&self.prefix[..], &term_prefix(term).0].concat();
+            self.scans
+                .push((term, EntryScan::new(self.reader, prefix, scanned)));
+        }
         self.ranges = ranges;
         self.postings.clear();
     }
 
     pub const fn is_complete(&self) -> bool {
-        self.scan.is_none()
+        self.scans.is_empty() && self.computed.is_none()
     }
 
-    /// Reads until the list is complete or has exactly `total` postings.
+    /// Reads until the list is complete or has exactly `total` postings from the index.
     pub async fn read(&mut self, total: usize, keys: &mut KeyArena) -> Result<(), Error> {
+        self.postings
+            .extend(self.computed.take().unwrap_or_default());
         while self.postings.len() < total
-            && let Some(scan) = &mut self.scan
+            && let Some((term, scan)) = self.scans.last_mut()
         {
             let count = CHUNK_POSTINGS_MAX.min(total - self.postings.len());
             let (mut chunk, mut chunk_keys) = (Vec::new(), KeyArena::new(usize::MAX));
             let reading = scan.visit(|seq, entry| {
-                if !self.term.is_prefix || covers(&self.ranges, entry.key) {
+                if !term.is_prefix || covers(&self.ranges, entry.key) {
                     chunk.push(Posting {
                         seq,
                         key: chunk_keys.add(entry.key)?,
@@ -100,7 +116,7 @@ impl<'a> PostingList<'a> {
                 })
             });
             if reading.await? {
-                self.scan = None;
+                self.scans.pop();
             }
             if self.needs_rows {
                 Box::pin(keep_visible(self.reader, &mut chunk)).await?;
@@ -115,7 +131,7 @@ impl<'a> PostingList<'a> {
         Ok(())
     }
 
-    /// Returns one posting for each row so far, ordered by sequence number. A prefix has the frequency of its most frequent
+    /// Returns one posting for each row so far, ordered by sequence number. A word has the frequency of its most frequent
     /// term.
     pub fn by_row(&mut self) -> &[Posting] {
         self.postings
@@ -170,7 +186,7 @@ impl KeyArena {
         }
     }
 
-    fn add(&mut self, key: &[u8]) -> Result<KeyRef, Error> {
+    pub fn add(&mut self, key: &[u8]) -> Result<KeyRef, Error> {
         self.postings += posting_weight(key);
         if self.postings > self.postings_max {
             return Err(Error::SearchTooBroad {

@@ -19,6 +19,9 @@ impl RowFetcher<'_, '_> {
         column: usize,
     ) -> Result<(Rows, Trace), FetchError> {
         let index = table.search_index(column).ok_or(FetchError::NeedsPlanner)?;
+        if !self.readers[0].can_read(index)? {
+            return Err(FetchError::NeedsPlanner);
+        }
         let query = self
             .query
             .search_query(index.method.analyzer().ok_or(FetchError::NeedsPlanner)?)?;
