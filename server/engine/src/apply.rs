@@ -299,6 +299,10 @@ impl Applier {
                     batch, before, slots,
                 )?))
             }
+            Command::ExpireAnswers { before } => {
+                let slots = self.layout.slots_of(self.group);
+                Ok(idempotent_requests::expire_answers(batch, before, slots).map(purge_result)?)
+            }
             Command::PurgeRequestsOfUsers { slot, users } => {
                 self.effects.has_erasure_work = true;
                 idempotent_requests::purge_users(batch, slot, &users)

@@ -297,7 +297,7 @@ impl Engine {
         let response_bytes = command
             .request
             .as_ref()
-            .map_or(0, |request| request.answer.len());
+            .map_or(0, |request| request.response_bytes());
         let bytes = command.encoded_bytes() - response_bytes - command.cold_bytes();
         if bytes > COMMAND_BYTES_MAX {
             return Err(Error::StatementTooLarge {

@@ -129,6 +129,8 @@ pub enum Command {
     Relay(Relay),
     /// Changes a sink or a source. Needs cluster level 8.
     Connector(ConnectorCommand),
+    /// Deletes the [`ExpiringAnswer`]s that expired before `before`. Needs cluster level 9.
+    ExpireAnswers { before: Timestamp },
     /// Applies an [auditable](Self::is_auditable) command, and stores its audit record unless the command is rejected.
     /// Needs cluster level 9.
     Audited {
@@ -303,6 +305,14 @@ impl Mutation {
 }
 
 impl RequestRecord {
+    /// Returns the part of the encoded size that is spent on responses.
+    #[must_use]
+    pub fn response_bytes(&self) -> usize {
+        const FRAME_BYTES: usize = 40;
+        let expiring = self.expiring.as_ref();
+        self.answer.len() + expiring.map_or(0, |expiring| FRAME_BYTES + expiring.answer.len())
+    }
+
     fn encoded_bytes(&self) -> usize {
         const FRAME_BYTES: usize = 52;
         const USER_FRAME_BYTES: usize = 20;
@@ -313,7 +323,7 @@ impl RequestRecord {
         FRAME_BYTES
             + self.user.as_str().len()
             + self.id.len()
-            + self.answer.len()
+            + self.response_bytes()
             + users.sum::<usize>()
     }
 }
@@ -376,6 +386,20 @@ pub struct RequestRecord {
     /// record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_behalf_of: Vec<UserId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiring: Option<Box<ExpiringAnswer>>,
+}
+
+/// A stored response with STREAM rows. Until they expire, it takes precedence over the response without them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiringAnswer {
+    pub until: Timestamp,
+    pub answer: Vec<u8>,
+}
+
+impl ExpiringAnswer {
+    /// The first cluster level that has such responses.
+    pub const LEVEL: u32 = 9;
 }
 
 /// A change to the catalog, users or settings.

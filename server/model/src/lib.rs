@@ -46,8 +46,8 @@ pub use caller::{AccessDenied, Action, Caller};
 pub use column_privileges::{PrivilegeChange, UpdatableColumns};
 pub use column_restriction::{AllowedValues, OrderColumn, Restriction};
 pub use command::{
-    ApplyResult, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite,
-    WriteCommand, WriteOutcome,
+    ApplyResult, Command, ExpiringAnswer, MetaCommand, Mutation, Rejection, RequestRecord,
+    TableWrite, WriteCommand, WriteOutcome,
 };
 pub use constraint::{
     Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey, ForeignKeyViolation,

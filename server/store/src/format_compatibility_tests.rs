@@ -202,6 +202,7 @@ fn i11_families_of_the_first_release_are_laid_out_the_same() {
     let row_key = key_encoding::encode_key(&[&Value::BigInt(5)]).unwrap();
     let seq = SeqId(1 << 45);
     let request = RequestRecord {
+        expiring: None,
         on_behalf_of: Vec::new(),
         slot: Slot(9),
         user: ann,

@@ -38,7 +38,15 @@ const INDEXED_VALUE: u8 = 1;
 const INDEXED_NULL: u8 = 2;
 
 const REQUEST_RECORD: u8 = 1;
-const REQUEST_TIME: u8 = 2;
+
+/// The indexes of request records. Each entry has the slot, this tag, a time, the user and the request id.
+#[derive(Clone, Copy)]
+pub(crate) enum RequestIndex {
+    /// By the time of the request.
+    Time = 2,
+    /// By the time at which the STREAM rows in the response expire.
+    Expiry = 3,
+}
 
 /// A slice, which is one scope's rows of one table. It holds the prefix that all keys of the slice share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -217,29 +225,29 @@ pub(crate) fn request_prefix(slot: Slot) -> Vec<u8> {
     joined(&slot.0.to_be_bytes(), &[REQUEST_RECORD])
 }
 
-/// Returns the key of the time entry for a request record's key.
-pub(crate) fn request_time_key_of(record: &[u8], slot: Slot, at: Timestamp) -> Vec<u8> {
-    joined(&request_time_prefix(slot, at), &record[SLOT_BYTES + 1..])
+/// Returns the key of an index entry for a request record's key.
+pub(crate) fn request_entry_key(
+    index: RequestIndex,
+    record: &[u8],
+    slot: Slot,
+    at: Timestamp,
+) -> Vec<u8> {
+    joined(
+        &request_entry_prefix(index, slot, at),
+        &record[SLOT_BYTES + 1..],
+    )
 }
 
-/// Returns the key of the time entry, which indexes a request by its time.
-pub(crate) fn request_time_key(slot: Slot, at: Timestamp, user: &UserId, id: &str) -> Vec<u8> {
-    let mut key = request_time_prefix(slot, at);
-    push_text(&mut key, user.as_str().as_bytes());
-    key.extend_from_slice(id.as_bytes());
-    key
-}
-
-/// Returns the prefix of the time entries for `at`.
-pub(crate) fn request_time_prefix(slot: Slot, at: Timestamp) -> Vec<u8> {
+/// Returns the prefix of the index entries for `at`.
+pub(crate) fn request_entry_prefix(index: RequestIndex, slot: Slot, at: Timestamp) -> Vec<u8> {
     let mut key = slot.0.to_be_bytes().to_vec();
-    key.push(REQUEST_TIME);
+    key.push(index as u8);
     key.extend_from_slice(&flip_64(at.0).to_be_bytes());
     key
 }
 
-/// Returns the key of the request record that a time entry refers to.
-pub(crate) fn request_key_of_time(key: &[u8]) -> Result<Vec<u8>, Error> {
+/// Returns the key of the request record that an index entry refers to.
+pub(crate) fn request_key_of_entry(key: &[u8]) -> Result<Vec<u8>, Error> {
     let slot = key.get(..SLOT_BYTES).ok_or(SHORT)?;
     let rest = key.get(SLOT_BYTES + 1 + 8..).ok_or(SHORT)?;
     let mut record = slot.to_vec();

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
     ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, RequestRecord,
-    Scope, Segment, SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
+    Scope, Segment, SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, Timestamp,
+    WriteCommand,
 };
 use kalam_store::index::request_sweep;
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
@@ -43,7 +44,7 @@ impl Applier {
             && let Some(earlier) =
                 idempotent_requests::get(batch, request.slot, &request.user, &request.id)?
         {
-            return replay(request, earlier);
+            return replay(request, earlier, command.time);
         }
         if !self.record_progress(batch, &command)? {
             return Ok(ApplyResult::Done);
@@ -87,6 +88,9 @@ impl Applier {
         references.verify(&*batch)?;
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
+            if request.expiring.is_some() {
+                batch.use_format_14()?;
+            }
             idempotent_requests::put(batch, request, command.time, outcome);
         }
         for table in streams {
@@ -304,12 +308,13 @@ fn change(target: &SliceWriter<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind)
 fn replay(
     request: &RequestRecord,
     earlier: idempotent_requests::StoredRequest,
+    now: Timestamp,
 ) -> Result<ApplyResult, ApplyError> {
     if earlier.hash != request.hash {
         return Err(Rejection::RequestMismatch.into());
     }
     Ok(ApplyResult::Replayed {
         outcome: earlier.outcome,
-        answer: earlier.answer,
+        answer: earlier.into_answer(now),
     })
 }

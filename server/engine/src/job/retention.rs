@@ -20,7 +20,7 @@ use kalam_model::{
 };
 use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::worker::{Signal, Worker};
-use kalam_store::{Store, hot_tier, stream_table, uploads};
+use kalam_store::{Store, hot_tier, idempotent_requests, stream_table, uploads};
 use parking_lot::Mutex;
 
 use crate::error::Error;
@@ -230,7 +230,15 @@ impl RetentionSchedule {
                 commands.extend(purge_tombstones(store, table, below)?);
             }
         }
-        if now_ms >= self.slow_due_ms {
+        let (now, is_slow_due) = (before(now_ms, 0), now_ms >= self.slow_due_ms);
+        let expires_rows = |command: &Command| matches!(command, Command::ExpireStream { .. });
+        // Only a cluster whose level allows the command has such responses.
+        if (is_slow_due || commands.iter().any(expires_rows))
+            && idempotent_requests::has_expired_answers(&store.snapshot(), now)?
+        {
+            commands.push(Command::ExpireAnswers { before: now });
+        }
+        if is_slow_due {
             self.slow_due_ms = now_ms + SLOW_INTERVAL_MS;
             for table in catalog
                 .tables()
@@ -246,7 +254,7 @@ impl RetentionSchedule {
             commands.push(Command::Meta(MetaCommand::PurgeAudit {
                 before: before(now_ms, self.audit_ms),
             }));
-            commands.extend(purge_families(store, before(now_ms, 0))?);
+            commands.extend(purge_families(store, now)?);
             commands.extend(expire_uploads(
                 store,
                 before(now_ms, UNATTACHED_HOURS * HOUR_MS),

@@ -81,6 +81,7 @@ fn i3_a_rejected_command_leaves_no_trace() {
             ),
         ];
         let request = RequestRecord {
+            expiring: None,
             on_behalf_of: Vec::new(),
             slot: Slot(1),
             user: user("alice"),

@@ -42,7 +42,13 @@ impl LogGenerator {
 
     pub fn generate(mut self, length: usize) -> Vec<Command> {
         while self.log.len() < length {
-            let command = self.next_command();
+            let mut command = self.next_command();
+            if command.is_auditable() && self.one_in(4) {
+                command = Command::Audited {
+                    record: Box::new(self.audit_record()),
+                    command: Box::new(command),
+                };
+            }
             self.apply(command);
         }
         self.log

@@ -263,6 +263,7 @@ fn a_key_that_is_too_long_is_rejected() {
 fn request(id: &str, hash: u64) -> RequestRecord {
     let slot = slot_of(TableNumber(1), &alice());
     RequestRecord {
+        expiring: None,
         on_behalf_of: Vec::new(),
         slot,
         user: user("alice"),

@@ -42,6 +42,7 @@ impl Command {
             | Self::PurgeUser { .. }
             | Self::ExpireStream { .. }
             | Self::PurgeRequests { .. }
+            | Self::ExpireAnswers { .. }
             | Self::Presence(PresenceCommand::End { .. })
             | Self::Topic {
                 command: TopicCommand::Define(_) | TopicCommand::Forget,

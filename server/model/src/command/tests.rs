@@ -25,6 +25,7 @@ fn write(mutations: Vec<Mutation>) -> WriteCommand {
 
 fn request(response: Vec<u8>) -> RequestRecord {
     RequestRecord {
+        expiring: None,
         on_behalf_of: Vec::new(),
         slot: Slot(5),
         user: UserId::new("alice").unwrap(),

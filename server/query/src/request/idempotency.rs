@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use kalam_engine::Engine;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{Field, SeqId, UserId};
-use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, slot_of};
+use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
 use kalam_store::{Snapshot, idempotent_requests};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -101,7 +101,7 @@ impl RequestKey {
         }
         Ok(Some((
             stored.outcome.first_seq,
-            WriteResult::decode_all(&stored.answer)?,
+            WriteResult::decode_all(&stored.into_answer(Timestamp::now()))?,
         )))
     }
 
@@ -115,6 +115,7 @@ impl RequestKey {
             id: self.id.clone(),
             hash: self.hash,
             answer: WriteResult::encode_all(results),
+            expiring: None,
         }
     }
 
@@ -170,7 +171,7 @@ pub(crate) struct WriteResult {
 }
 
 impl WriteResult {
-    fn encode_all(results: &[Self]) -> Vec<u8> {
+    pub fn encode_all(results: &[Self]) -> Vec<u8> {
         let mut bytes = vec![FORMAT_VERSION];
         serde_json::to_writer(&mut bytes, results).expect("a result is always valid JSON");
         bytes

@@ -17,6 +17,7 @@ mod locks;
 mod rejections;
 mod request_keys;
 mod single_group;
+mod stored_response;
 mod unit;
 
 use std::sync::Arc;
@@ -129,7 +130,7 @@ pub(crate) async fn run(
             // Use the current time, because the statement may have waited or read for longer than a STREAM table's TTL.
             time: Timestamp::now(),
             writes: sealed.writes,
-            request: request.map(|(key, slots)| key.record(slots.current, &results)),
+            request: request.map(|request| stored_response::record(env, unit, request, &results)),
             as_of: SeqId::ZERO,
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),

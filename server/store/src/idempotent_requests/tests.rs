@@ -7,6 +7,7 @@ use crate::testing::commit;
 fn record(user: &str, id: &str) -> RequestRecord {
     let user = UserId::new(user).unwrap();
     RequestRecord {
+        expiring: None,
         on_behalf_of: Vec::new(),
         slot: Slot(3),
         user,
@@ -33,6 +34,7 @@ fn a_request_is_remembered_until_it_is_purged() {
         get(&store.snapshot(), request.slot, &request.user, &request.id).unwrap()
     };
     let stored = StoredRequest {
+        expiring: None,
         on_behalf_of: Vec::new(),
         time: Timestamp(100),
         hash: 42,

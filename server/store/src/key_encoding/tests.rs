@@ -100,11 +100,12 @@ fn a_range_ends_above_every_key_with_its_prefix() {
 #[test]
 fn a_request_is_found_by_its_time() {
     let alice = UserId::new("alice").unwrap();
-    let time = request_time_key(Slot(3), Timestamp(-5), &alice, "r1");
+    let record = request_key(Slot(3), &alice, "r1");
+    let time = request_entry_key(RequestIndex::Time, &record, Slot(3), Timestamp(-5));
     assert_eq!(
-        request_key_of_time(&time).unwrap(),
+        request_key_of_entry(&time).unwrap(),
         request_key(Slot(3), &alice, "r1")
     );
-    assert!(time >= request_time_prefix(Slot(3), Timestamp(-5)));
-    assert!(time < request_time_prefix(Slot(3), Timestamp(-4)));
+    assert!(time >= request_entry_prefix(RequestIndex::Time, Slot(3), Timestamp(-5)));
+    assert!(time < request_entry_prefix(RequestIndex::Time, Slot(3), Timestamp(-4)));
 }

@@ -73,6 +73,9 @@ impl LogGenerator {
                 scopes: vec![Scope::Shared, Scope::User(user("alice"))],
             },
             1 => Command::ExpireStream { table, below },
+            2 if self.one_in(2) => Command::ExpireAnswers {
+                before: self.time(),
+            },
             2 => Command::PurgeRequests {
                 before: kalam_model::Timestamp::from_unix_ms(below.unix_ms()),
             },
@@ -87,6 +90,20 @@ impl LogGenerator {
                 at: self.time(),
             }),
             _ => Command::Meta(MetaCommand::PurgeAudit { before: at(1_000) }),
+        }
+    }
+
+    pub(super) fn audit_record(&mut self) -> AuditRecord {
+        AuditRecord {
+            at: self.time(),
+            actor: user("root"),
+            as_user: None,
+            action: "A".to_owned(),
+            target: "t".to_owned(),
+            result: "ok".to_owned(),
+            details: None,
+            request_id: None,
+            address: None,
         }
     }
 
@@ -110,17 +127,7 @@ impl LogGenerator {
                 value: format!("{}", self.random.below(9)),
             },
             _ => MetaCommand::Audit {
-                record: AuditRecord {
-                    at: self.time(),
-                    actor: user("root"),
-                    as_user: None,
-                    action: "A".to_owned(),
-                    target: "t".to_owned(),
-                    result: "ok".to_owned(),
-                    details: None,
-                    request_id: None,
-                    address: None,
-                },
+                record: self.audit_record(),
             },
         })
     }

@@ -2,9 +2,9 @@
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ColumnId, Command, DataType, LookupKey, MemberId, Mutation, PresenceCommand, RangeRead, Read,
-    RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, SliceRead, Slot,
-    SocketId, StorageLocation, TableDef, TableKind, Value, WriteCommand,
+    ColumnId, Command, DataType, ExpiringAnswer, LookupKey, MemberId, Mutation, PresenceCommand,
+    RangeRead, Read, RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory,
+    SliceRead, Slot, SocketId, StorageLocation, TableDef, TableKind, Value, WriteCommand,
 };
 use kalam_store::system_records::{INDEXES, PENDING_SEGMENTS};
 use kalam_store::{Slice, hot_tier};
@@ -31,6 +31,12 @@ impl LogGenerator {
             id: format!("r{}", self.random.below(20)),
             hash: self.random.below(2),
             answer: vec![7],
+            expiring: self.one_in(2).then(|| {
+                Box::new(ExpiringAnswer {
+                    until: self.time().plus_ms(5_000),
+                    answer: vec![8],
+                })
+            }),
         });
         let (as_of, reads) = self.reads();
         let write = WriteCommand {
