@@ -7,13 +7,13 @@ mod foreign_keys;
 mod topics;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef, TableDef,
     TableId, TableNumber, ViewDef,
 };
-use kalam_sql::CheckCondition;
+use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
 use kalam_store::{Layouts, Reader, system_records};
 
 pub use foreign_keys::{ForeignKeyLink, ForeignKeys};
@@ -130,16 +130,15 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Returns whether `public` is an alias of the default namespace, because no namespace has that name.
+    /// Returns the meaning of `public`, which is an alias of the default namespace unless a namespace has that name.
     #[must_use]
-    pub fn default_is_public(&self) -> bool {
-        Namespace::new(kalam_sql::PUBLIC_SCHEMA).is_ok_and(|name| self.namespace(&name).is_none())
-    }
-
-    /// Replaces that alias in SQL text. Returns `None` if the text stays as it is.
-    #[must_use]
-    pub fn replace_public_schema(&self, sql: &str) -> Option<String> {
-        kalam_sql::replace_public_schema(sql).filter(|_| self.default_is_public())
+    pub fn public_schema(&self) -> PublicSchema {
+        static NAME: LazyLock<Namespace> =
+            LazyLock::new(|| Namespace::new(PUBLIC_SCHEMA).expect("the name is valid"));
+        match self.namespace(&NAME) {
+            Some(_) => PublicSchema::Literal,
+            None => PublicSchema::Alias,
+        }
     }
 
     /// Returns a number that increases with each catalog change. It is not preserved across restarts.

@@ -68,17 +68,6 @@ pub fn shared_by_default(sql: &str) -> String {
     })
 }
 
-/// Applies the alias `public` to CREATE SCHEMA. Migration tools would otherwise create a second, empty default schema.
-pub fn existing_public_schema(sql: &str) -> String {
-    replace(sql, |cursor| {
-        let is_name = matches!(cursor.at, 2 | 5)
-            && is_any(cursor.code[0], &["CREATE"])
-            && is_any(cursor.code[1], &["SCHEMA"]);
-        (is_name && (cursor.is(0, &["public"]) || cursor.code[cursor.at] == "\"public\""))
-            .then(|| (1, "\"default\"".to_owned()))
-    })
-}
-
 /// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time. Defaults and policies keep their
 /// text, which migration tools compare.
 fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {

@@ -23,9 +23,9 @@ use kalam_engine::cluster::{BoxFuture, UserRows};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp, UserId};
+use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::{ImpersonatedUser, Statement};
-use kalam_sql::{ExpandedSql, PUBLIC_SCHEMA};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -288,25 +288,18 @@ impl Executor {
         Ok(())
     }
 
-    /// Checks the size of the SQL text, resolves the schema `public`, and expands array parameters into lists of scalar
-    /// parameters.
+    /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
     fn normalize<'a>(
         &self,
         request: &'a SqlRequest,
     ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
         self.check_sql_size(request)?;
-        let mut request = Cow::Borrowed(request);
-        if let Some(sql) = kalam_sql::replace_public_schema(&request.sql)
-            && self.state.engine.catalog().default_is_public()
-        {
-            request.to_mut().sql = sql;
-        }
         let Some(mut expanded) = kalam_sql::expand_array_params(
             &request.sql,
             request.params.as_deref().unwrap_or_default(),
         )?
         else {
-            return Ok((request, None));
+            return Ok((Cow::Borrowed(request), None));
         };
         let request = SqlRequest {
             sql: take(&mut expanded.sql),
@@ -324,18 +317,14 @@ impl Executor {
         request: &'a SqlRequest,
         meta: RequestMeta<'a>,
     ) -> Result<(Arc<Script>, StatementEnv<'a>), Error> {
+        let public = self.state.engine.catalog().public_schema();
         let namespace = match &request.namespace_id {
-            Some(name)
-                if name == PUBLIC_SCHEMA && self.state.engine.catalog().default_is_public() =>
-            {
-                Namespace::default_namespace()
-            }
-            Some(name) => Namespace::new(name)?,
+            Some(name) => Namespace::new(public.resolve(name))?,
             None => Namespace::default_namespace(),
         };
         let params = request.params.as_deref().unwrap_or_default();
         let script = long_polls::parse(&request.sql, || {
-            self.cache.script(&namespace, &request.sql, params)
+            self.cache.script(&namespace, public, &request.sql, params)
         })?;
         let env = StatementEnv {
             sql: &request.sql,

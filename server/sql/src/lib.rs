@@ -19,13 +19,13 @@ mod file_placeholders;
 pub mod functions;
 mod json_operators;
 mod limit_clause;
+mod namespace_alias;
 mod params;
 pub mod parse;
 mod parser_dialect;
 pub mod plain_query;
 mod predicate;
 mod primary_key_filter;
-mod public_schema;
 mod query_allowlist;
 mod redact;
 mod rounded_params;
@@ -61,6 +61,7 @@ pub use extended_functions::{
 pub use file_placeholders::replace_file_placeholders;
 pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
 pub use limit_clause::Limit;
+pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};
 pub use params::{
     ParameterType, bind_param, decimal_param, highest_parameter, number_param, typed_param,
     untyped_param,
@@ -73,7 +74,6 @@ pub use parse::{
 pub use parser_dialect::{NESTING_MAX, balanced, call};
 pub use predicate::Predicate;
 pub use primary_key_filter::{PointFilter, primary_key_lookup};
-pub use public_schema::{PUBLIC_SCHEMA, replace_public_schema};
 pub use query_allowlist::RELATIONS_MAX;
 pub use query_allowlist::array_literal::parse_array_literal;
 pub use redact::redact_literals;

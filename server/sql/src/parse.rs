@@ -25,6 +25,7 @@ mod user;
 pub mod user_data;
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
@@ -36,6 +37,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
 use crate::expr::literal;
+use crate::namespace_alias::PublicSchema;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::check_query;
 use crate::statement::{ImpersonatedUser, Statement};
@@ -63,16 +65,32 @@ pub struct Parsed {
     pub parameters: usize,
     /// Whether the statement is a query with FOR UPDATE or FOR SHARE. Its syntax tree no longer has the clause.
     pub has_locking_clause: bool,
+    /// The statement's text with the real name in place of the alias `public`, if it uses the alias.
+    pub resolved_text: Option<Arc<str>>,
+}
+
+impl Parsed {
+    /// Returns a text that [`parse`] turns into this statement on any node and at any time, given the request's SQL.
+    #[must_use]
+    pub fn text<'a>(&'a self, request: &'a str) -> &'a str {
+        self.resolved_text
+            .as_deref()
+            .unwrap_or_else(|| &request[self.range.clone()])
+    }
 }
 
 /// Parses all statements of a request. Fails if any of them is invalid.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
-    parse_with(text, &[])
+    parse_with(text, &[], PublicSchema::Literal)
 }
 
 /// Like [`parse`], but substitutes `params` into statements about users, API keys, saved queries, connectors and messages,
-/// which have no expressions. Those statements must not be cached.
-pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
+/// which have no expressions. Those statements must not be cached. `public` is the meaning of that name in the first statement.
+pub fn parse_with(
+    text: &str,
+    params: &[Json],
+    mut public: PublicSchema,
+) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
         return Err(Error::Empty);
@@ -94,11 +112,14 @@ pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
                 pieces.len(),
             ));
         }
-        match parse_piece(piece.text, params) {
-            Ok(one) => parsed.push(Parsed {
-                range: piece.start..piece.start + piece.text.len(),
-                ..one
-            }),
+        match parse_piece(piece.text, params, public) {
+            Ok(one) => {
+                public = public.after(&one.statement);
+                parsed.push(Parsed {
+                    range: piece.start..piece.start + piece.text.len(),
+                    ..one
+                });
+            }
             Err(error) => {
                 let start = line_and_column(text, piece.start);
                 return Err(in_batch(offset_position(error, start), index, pieces.len()));
@@ -142,12 +163,12 @@ pub(crate) fn offset_position(error: Error, (start_line, start_column): (u64, u6
     }
 }
 
-fn parse_piece(text: &str, params: &[Json]) -> Result<Parsed, Error> {
+fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Parsed, Error> {
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
     text_params::bind_text_params(&mut tokens.list, params)?;
     reject_inline_user(&tokens.list)?;
-    let mut input = TokenReader::new(&dialect, tokens.list);
+    let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     let statement = statement(&mut input)?;
     input.expect_end()?;
     Ok(Parsed {
@@ -155,6 +176,7 @@ fn parse_piece(text: &str, params: &[Json]) -> Result<Parsed, Error> {
         range: 0..text.len(),
         parameters: tokens.parameters,
         has_locking_clause: input.has_locking_clause,
+        resolved_text: input.alias.resolved_text(text).map(Arc::from),
     })
 }
 
@@ -327,7 +349,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             })
         }
         "SET" if input.eat("SET NAMESPACE") => Ok(Statement::UseNamespace {
-            name: input.name("the name of a namespace")?,
+            name: input.namespace("the name of a namespace")?,
         }),
         "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
         "EXECUTE" if input.eat("EXECUTE FOR") => all_users::execute_for(input),

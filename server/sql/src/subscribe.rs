@@ -13,6 +13,7 @@ use sqlparser::keywords::ALL_KEYWORDS;
 use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
+use crate::namespace_alias::PublicSchema;
 use crate::params::highest_parameter;
 use crate::parse::{canonical, dml};
 use crate::query_allowlist;
@@ -74,7 +75,7 @@ pub struct OrderName {
 
 /// Parses the SQL of a WebSocket subscription that can be evaluated one row at a time.
 pub fn parse_subscription(text: &str) -> Result<Subscription, Error> {
-    LiveSelect::parse(text)?.row_by_row()
+    LiveSelect::parse(text, PublicSchema::Literal)?.row_by_row()
 }
 
 /// Parses SUBSCRIBE TO, starting at the keyword.

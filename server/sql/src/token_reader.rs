@@ -9,6 +9,7 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
+use crate::namespace_alias::{AliasResolver, PublicSchema};
 use crate::parser_dialect::{KalamDialect, NESTING_MAX};
 use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
@@ -22,6 +23,7 @@ pub(crate) struct TokenReader<'a> {
     shown: Quotable,
     /// Whether FOR UPDATE or FOR SHARE was removed from the statement.
     pub has_locking_clause: bool,
+    pub alias: AliasResolver,
 }
 
 /// The parts of a statement that an error message may quote.
@@ -58,6 +60,19 @@ impl<'a> TokenReader<'a> {
             end,
             shown: Quotable::Words,
             has_locking_clause: false,
+            alias: AliasResolver::new(PublicSchema::Literal),
+        }
+    }
+
+    /// Creates a reader for a client's statement, in which `public` can be an alias.
+    pub fn resolving(
+        dialect: &'a KalamDialect,
+        tokens: Vec<TokenWithSpan>,
+        public: PublicSchema,
+    ) -> Self {
+        Self {
+            alias: AliasResolver::new(public),
+            ..Self::new(dialect, tokens)
         }
     }
 
@@ -202,12 +217,16 @@ impl<'a> TokenReader<'a> {
 
     pub fn expr(&mut self) -> Result<Expr, Error> {
         let result = self.parser.parse_expr();
-        self.map_parser_error(result)
+        let mut expr = self.map_parser_error(result)?;
+        self.alias.tree(&mut expr);
+        Ok(expr)
     }
 
     pub fn query(&mut self) -> Result<Box<Query>, Error> {
         let result = self.parser.parse_query();
-        self.map_parser_error(result)
+        let mut query = self.map_parser_error(result)?;
+        self.alias.tree(&mut query);
+        Ok(query)
     }
 
     /// Allows the next query to be followed by an OPTIONS clause.
@@ -279,20 +298,22 @@ impl<'a> TokenReader<'a> {
         Ok(name)
     }
 
+    /// Parses the name of an existing namespace, and resolves its alias.
+    pub fn namespace(&mut self, what: &str) -> Result<String, Error> {
+        let span = self.parser.peek_token_ref().span;
+        let name = self.name(what)?;
+        Ok(self.alias.namespace(name, span))
+    }
+
     /// Parses `[namespace.]name`.
     pub fn table(&mut self, what: &str) -> Result<TableRef, Error> {
-        let first = self.name(what)?;
-        if !self.eat_token(&Token::Period) {
-            return Ok(TableRef {
-                namespace: None,
-                name: first,
-            });
+        let mut namespace = None;
+        if self.parser.peek_nth_token_ref(1).token == Token::Period {
+            namespace = Some(self.namespace(what)?);
+            self.parser.advance_token();
         }
         let name = self.name(what)?;
-        Ok(TableRef {
-            namespace: Some(first),
-            name,
-        })
+        Ok(TableRef { namespace, name })
     }
 
     /// Parses the optional table of a SHOW statement.

@@ -217,6 +217,7 @@ impl TopicsState {
 
     fn topic(&self, name: &str) -> Result<Arc<TopicDef>, RequestError> {
         let (namespace, topic) = name.split_once('.').unwrap_or((DEFAULT_NAMESPACE, name));
+        let namespace = self.engine.catalog().public_schema().resolve(namespace);
         let id = Namespace::new(namespace).and_then(|namespace| TableId::new(namespace, topic));
         let malformed = |_| kalam_engine::Error::NotFound {
             kind: "topic",

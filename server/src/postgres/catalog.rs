@@ -165,13 +165,9 @@ impl CatalogRunner {
             caller.role,
             (Arc::downgrade(&catalog), Arc::clone(&visible)),
         );
-        let default_is_public = catalog.default_is_public();
-        let current_namespace = match request
-            .namespace
-            .as_deref()
-            .filter(|name| !default_is_public || *name != kalam_sql::PUBLIC_SCHEMA)
-        {
-            Some(name) => Namespace::new(name).map_err(kalam_sql::Error::from)?,
+        let public = catalog.public_schema();
+        let current_namespace = match request.namespace.as_deref() {
+            Some(name) => Namespace::new(public.resolve(name)).map_err(kalam_sql::Error::from)?,
             None => Namespace::default_namespace(),
         };
         let tables = visible.tables.iter().map(|table| Table {
@@ -194,7 +190,7 @@ impl CatalogRunner {
             session_user,
             namespaces: visible.namespaces.clone(),
             current_namespace,
-            default_is_public,
+            default_is_public: public == kalam_sql::PublicSchema::Alias,
             tables: tables.collect(),
             views: views.collect(),
         })

@@ -133,7 +133,8 @@ impl Executor {
 
     /// Returns the namespace that USE would select.
     pub fn find_namespace(&self, caller: &Caller, name: &str) -> Result<Namespace, Error> {
-        namespaces::resolve(&self.state.engine.catalog(), caller, name)
+        let catalog = self.state.engine.catalog();
+        namespaces::visible(&catalog, caller, catalog.public_schema().resolve(name))
     }
 
     pub fn visible_schema<'a>(

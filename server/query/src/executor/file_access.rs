@@ -124,8 +124,9 @@ impl Executor {
             .engine
             .catch_up_with(rows, Duration::ZERO)
             .await?;
+        let public = self.state.engine.catalog().public_schema();
         let reference = TableRef {
-            namespace: Some(request.namespace.to_owned()),
+            namespace: Some(public.resolve(request.namespace).to_owned()),
             name: request.table.to_owned(),
         };
         let Some(user) = request

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kalam_engine::cluster::UserRows;
+use kalam_sql::PublicSchema;
 use tokio::runtime::Handle;
 
 use super::Executor;
@@ -43,7 +44,10 @@ impl Executor {
             .await?;
         let mut scripts = Vec::with_capacity(call.statements.len());
         for ForwardedStatement { namespace, sql, .. } in &call.statements {
-            scripts.push(self.cache.script(namespace, sql, &call.params)?);
+            scripts.push(
+                self.cache
+                    .script(namespace, PublicSchema::Literal, sql, &call.params)?,
+            );
         }
         let mut steps = Vec::with_capacity(scripts.len());
         for (forwarded, script) in call.statements.iter().zip(&scripts) {

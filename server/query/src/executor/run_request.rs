@@ -71,7 +71,7 @@ impl Executor {
             if topics::waits(&prepared.parsed.statement) {
                 meta.mark_long_poll();
             }
-            env.sql = &request.sql[prepared.parsed.range.clone()];
+            env.sql = prepared.parsed.text(&request.sql);
             let part = (statements.len() > 1).then_some(index);
             let key = env.request_key(request, part, env.sql)?;
             let next = match session.as_deref_mut() {

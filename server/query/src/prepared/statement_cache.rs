@@ -11,7 +11,7 @@ use kalam_engine::live::QuerySources;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_sql::statement::{Statement, TableRef};
-use kalam_sql::{Parsed, ast};
+use kalam_sql::{Parsed, PublicSchema, ast};
 use parking_lot::RwLock;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
@@ -112,6 +112,7 @@ impl Prepared {
             Self::new(Parsed {
                 statement: part.clone(),
                 range: self.parsed.range.clone(),
+                resolved_text: self.parsed.resolved_text.clone(),
                 ..self.parsed
             })
         };
@@ -201,10 +202,11 @@ impl Prepared {
     }
 }
 
-/// The key of a cache entry: the SQL text and the namespace of its unqualified names.
+/// The key of a cache entry: the SQL text, the namespace of its unqualified names, and the meaning of `public`.
 #[derive(PartialEq, Eq)]
 struct Key {
     namespace: Namespace,
+    public: PublicSchema,
     text: Box<str>,
 }
 
@@ -212,6 +214,7 @@ impl Hash for Key {
     fn hash<H: Hasher>(&self, state: &mut H) {
         KeyRef {
             namespace: &self.namespace,
+            public: self.public,
             text: &self.text,
         }
         .hash(state);
@@ -222,12 +225,13 @@ impl Hash for Key {
 #[derive(Hash)]
 struct KeyRef<'a> {
     namespace: &'a Namespace,
+    public: PublicSchema,
     text: &'a str,
 }
 
 impl Equivalent<Key> for KeyRef<'_> {
     fn equivalent(&self, key: &Key) -> bool {
-        *self.namespace == key.namespace && *self.text == *key.text
+        *self.namespace == key.namespace && self.public == key.public && *self.text == *key.text
     }
 }
 
@@ -263,13 +267,18 @@ impl StatementCache {
     pub fn script(
         &self,
         namespace: &Namespace,
+        public: PublicSchema,
         text: &str,
         params: &[Json],
     ) -> Result<Arc<Script>, Error> {
-        if let Some(script) = self.scripts.get(&KeyRef { namespace, text }) {
+        if let Some(script) = self.scripts.get(&KeyRef {
+            namespace,
+            public,
+            text,
+        }) {
             return Ok(script);
         }
-        let statements: Vec<_> = kalam_sql::parse_with(text, params)?
+        let statements: Vec<_> = kalam_sql::parse_with(text, params, public)?
             .into_iter()
             .map(Prepared::new)
             .collect();
@@ -282,6 +291,7 @@ impl StatementCache {
             self.scripts.insert(
                 Key {
                     namespace: namespace.clone(),
+                    public,
                     text: text.into(),
                 },
                 Arc::clone(&script),

@@ -54,6 +54,7 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         query.body.as_mut()
     {
         read_returning_after_limit(input, write)?;
+        input.alias.tree(write);
     } else if !has_cte_writes(&query) {
         input.has_locking_clause = super::transaction::take_locking_clauses(&mut query)?;
     }
@@ -84,6 +85,7 @@ fn finish(
 ) -> Result<Statement, Error> {
     let mut write = input.map_parser_error(parsed)?;
     read_returning_after_limit(input, &mut write)?;
+    input.alias.tree(&mut write);
     convert(None, write)
 }
 

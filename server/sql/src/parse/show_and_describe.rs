@@ -35,7 +35,7 @@ fn show_create(input: &mut TokenReader<'_>) -> Result<ShowCreate, Error> {
         let name = input.table("the name of a table or view")?;
         Ok(ShowCreate::Relation(name))
     } else if input.eat("NAMESPACE") || input.eat("SCHEMA") {
-        let names = input.comma_separated(|input| input.name("the name of a namespace"))?;
+        let names = input.comma_separated(|input| input.namespace("the name of a namespace"))?;
         Ok(ShowCreate::Namespaces(names))
     } else {
         Err(input.expected("TABLE, VIEW or NAMESPACE"))
@@ -47,7 +47,7 @@ pub(crate) fn namespace_name(input: &mut TokenReader<'_>) -> Result<String, Erro
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
         input.eat("NAMESPACE");
     }
-    input.name("the name of a namespace")
+    input.namespace("the name of a namespace")
 }
 
 /// Parses the rest of `DESCRIBE` or `DESC`.

@@ -11,9 +11,10 @@ use sqlparser::tokenizer::Token;
 use super::{Subscription, in_subscription, quoted, row_by_row};
 use crate::error::Error;
 use crate::expr::compile::shorten;
+use crate::namespace_alias::PublicSchema;
 use crate::params::highest_parameter;
 use crate::parse::option_list::subscribe_options;
-use crate::parse::{CODE_BYTES_MAX, offset_position, parse, parse_query, reject_inline_user};
+use crate::parse::{CODE_BYTES_MAX, offset_position, parse_query, parse_with, reject_inline_user};
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::{check_expr, check_query};
 use crate::scalar_functions::simple_call;
@@ -45,11 +46,11 @@ pub struct LiveSelect {
 impl LiveSelect {
     /// Parses the SQL of a WebSocket subscription: a SELECT, or `SUBSCRIBE TO …` as over HTTP. The subscribe message
     /// has no namespace, so `USE namespace;` may come first.
-    pub fn parse(text: &str) -> Result<Self, Error> {
+    pub fn parse(text: &str, public: PublicSchema) -> Result<Self, Error> {
         let mut pieces = split(text);
         let (mut piece, mut namespace) = (pieces.next().ok_or(Error::Empty)?, None);
         if let Some(second) = pieces.next() {
-            namespace = used_namespace(piece.text);
+            namespace = used_namespace(piece.text, public);
             if namespace.is_none() || pieces.next().is_some() {
                 return Err(Error::invalid("a subscription must be a single statement"));
             }
@@ -60,7 +61,7 @@ impl LiveSelect {
                 max: CODE_BYTES_MAX,
             });
         }
-        let select = parse_piece(piece.text).map_err(|error| {
+        let select = parse_piece(piece.text, public).map_err(|error| {
             in_subscription(offset_position(error, line_and_column(text, piece.start)))
         })?;
         Ok(Self {
@@ -143,18 +144,18 @@ fn last_name(name: &ast::ObjectName) -> String {
 }
 
 /// Returns the namespace of a USE statement, or `None` for any other text.
-fn used_namespace(text: &str) -> Option<String> {
-    match parse(text).ok()?.pop()?.statement {
+fn used_namespace(text: &str, public: PublicSchema) -> Option<String> {
+    match parse_with(text, &[], public).ok()?.pop()?.statement {
         Statement::UseNamespace { name } => Some(name),
         _ => None,
     }
 }
 
-fn parse_piece(text: &str) -> Result<LiveSelect, Error> {
+fn parse_piece(text: &str, public: PublicSchema) -> Result<LiveSelect, Error> {
     let dialect = KalamDialect::default();
     let tokens = Tokens::read(&dialect, text)?;
     reject_inline_user(&tokens.list)?;
-    let mut input = TokenReader::new(&dialect, tokens.list);
+    let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     let select = if input.is("SUBSCRIBE") {
         subscribe_to(&mut input)?
     } else if is_at_query(&input) {

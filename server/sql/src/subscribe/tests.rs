@@ -301,7 +301,10 @@ fn other_queries_are_left_to_re_execution() {
         "SELECT a FROM t LIMIT 1 + 1",
     ] {
         for text in [text.to_owned(), format!("SUBSCRIBE TO {text}")] {
-            let error = LiveSelect::parse(&text).unwrap().row_by_row().unwrap_err();
+            let error = LiveSelect::parse(&text, PublicSchema::Literal)
+                .unwrap()
+                .row_by_row()
+                .unwrap_err();
             assert!(matches!(error, Error::NotRowByRow(_)), "{text}: {error}");
         }
     }

@@ -109,9 +109,6 @@ impl Connection {
             "CREATE TABLE" if self.settings.creates_shared_tables() => {
                 rewrite::shared_by_default(&statement.sql)
             }
-            "CREATE SCHEMA" if self.context.engine.catalog().default_is_public() => {
-                rewrite::existing_public_schema(&statement.sql)
-            }
             _ => parameters::with_casts(&statement.sql, &statement.parameters, &params),
         };
         self.request(sql, params)

@@ -9,7 +9,8 @@ use kalam_pg::error::sqlstate;
 use kalam_pg::{Error, Severity};
 use kalam_pg_catalog::CatalogQuery;
 use kalam_query::IsolationLevel;
-use kalam_sql::statement::Statement::DropNamespace;
+use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
+use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 
 use super::Connection;
 use super::call_executor::Unit;
@@ -82,7 +83,7 @@ impl Connection {
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
         if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
             // Any misspelled statement arrives here, and must not commit the transaction.
-            self.check_definition(&request)?;
+            self.check_definition(&request, &statement.command.keywords)?;
         }
         self.apply_role(&mut request, effect)?;
         let unit = self.unit_for(effect, position, &statement.command.keywords)?;
@@ -116,15 +117,27 @@ impl Connection {
         })
     }
 
-    fn check_definition(&self, request: &SqlRequest) -> Result<(), Error> {
-        let parsed =
-            kalam_sql::parse_with(&request.sql, request.params.as_deref().unwrap_or_default())?;
-        let drops_public = parsed.iter().any(|one| matches!(&one.statement, DropNamespace { name, .. } if name == kalam_sql::PUBLIC_SCHEMA));
-        if drops_public && self.context.engine.catalog().default_is_public() {
-            return Err(Error::unsupported("dropping the schema `public`")
-                .with_hint("drop its tables, or keep them in another schema"));
+    /// Checks the syntax, and protects the schema `public`, which the catalog shows as an existing schema.
+    fn check_definition(&self, request: &SqlRequest, keywords: &str) -> Result<(), Error> {
+        let public = self.context.engine.catalog().public_schema();
+        let params = request.params.as_deref().unwrap_or_default();
+        let parsed = kalam_sql::parse_with(&request.sql, params, public)?.pop();
+        match parsed.map(|parsed| parsed.statement) {
+            _ if public == PublicSchema::Literal => Ok(()),
+            Some(CreateNamespace { name, .. })
+                if name == PUBLIC_SCHEMA && keywords == "CREATE SCHEMA" =>
+            {
+                Err(Error::new(
+                    sqlstate::DUPLICATE_SCHEMA,
+                    "schema `public` already exists",
+                ))
+            }
+            Some(DropNamespace { name, .. }) if name == PUBLIC_SCHEMA => {
+                Err(Error::unsupported("dropping the schema `public`")
+                    .with_hint("drop its tables, or keep them in another schema"))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     pub(super) fn unit_for(

@@ -36,8 +36,8 @@ impl JobContext<'_> {
             .map_or((&*request.sql, &request.params), |expanded| {
                 (&expanded.sql, &expanded.params)
             });
-        let replaced = self.live.catalog().replace_public_schema(sql);
-        let parsed = kalam_sql::parse_subscription(replaced.as_deref().unwrap_or(sql))?;
+        let public = self.live.catalog().public_schema();
+        let parsed = kalam_sql::LiveSelect::parse(sql, public)?.row_by_row()?;
         let options = self.options(request, parsed.options);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),

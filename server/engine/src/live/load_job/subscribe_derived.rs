@@ -34,8 +34,7 @@ impl JobContext<'_> {
             .map_or((&*request.sql, &request.params), |expanded| {
                 (&expanded.sql, &expanded.params)
             });
-        let replaced = self.live.catalog().replace_public_schema(sql);
-        let select = LiveSelect::parse(replaced.as_deref().unwrap_or(sql))?;
+        let select = LiveSelect::parse(sql, self.live.catalog().public_schema())?;
         let options = self.options(&request, select.options);
         let caller = &self.client.caller;
         let prepared = prepare(caller, select, params)

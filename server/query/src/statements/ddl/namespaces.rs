@@ -157,17 +157,9 @@ pub(crate) fn switch(
     name: &str,
 ) -> Result<(Namespace, StatementResult), Error> {
     let catalog = env.state.engine.catalog();
-    let namespace = resolve(&catalog, env.caller, name)?;
+    let namespace = visible(&catalog, env.caller, name)?;
     let result = env.message(format!("Namespace switched to '{namespace}'"));
     Ok((namespace, result))
-}
-
-/// Works like [`visible`], and also accepts the alias `public`.
-pub(crate) fn resolve(catalog: &Catalog, caller: &Caller, name: &str) -> Result<Namespace, Error> {
-    if name == kalam_sql::PUBLIC_SCHEMA && catalog.default_is_public() {
-        return Ok(Namespace::default_namespace());
-    }
-    visible(catalog, caller, name)
 }
 
 /// Returns the namespace if it is visible to the caller. Reserved namespaces are visible to everyone, but only list the

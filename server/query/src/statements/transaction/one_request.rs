@@ -58,7 +58,7 @@ pub(crate) async fn run(
         let step_env = StatementEnv {
             caller: impersonated.as_ref().unwrap_or(env.caller),
             namespace: namespace.clone(),
-            sql: &request.sql[prepared.parsed.range.clone()],
+            sql: prepared.parsed.text(&request.sql),
             ..env.clone()
         };
         let step = Step::new(step_env, prepared);

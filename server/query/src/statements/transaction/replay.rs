@@ -5,6 +5,7 @@
 
 use kalam_engine::{ConstraintChecks, InjectedBug};
 use kalam_link_core::SeqId;
+use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
 
 use super::{StepResult, Transaction};
@@ -44,7 +45,12 @@ pub(crate) async fn replay(
         env.check_time()?;
         // Key lookups never wait, so a long journal would occupy the thread.
         tokio::task::coop::consume_budget().await;
-        let script = cache.script(&entry.namespace, &entry.sql, &entry.params)?;
+        let script = cache.script(
+            &entry.namespace,
+            PublicSchema::Literal,
+            &entry.sql,
+            &entry.params,
+        )?;
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::internal("a journal entry is not one statement"));
         };

@@ -13,7 +13,7 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("COMMENT ON")?;
     if input.eat("SCHEMA") || input.eat("NAMESPACE") {
         return Ok(Statement::AlterNamespace {
-            name: input.name("the name of a namespace")?,
+            name: input.namespace("the name of a namespace")?,
             description: text(input)?,
         });
     }
@@ -37,18 +37,18 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 /// Parses `[namespace.]table.column`.
 fn qualified_column(input: &mut TokenReader<'_>) -> Result<(TableRef, String), Error> {
-    let first = input.table("the name of a table")?;
-    if input.eat_token(&Token::Period) {
-        return Ok((first, input.name("the name of a column")?));
-    }
-    let Some(name) = first.namespace else {
+    let table = if input.parser.peek_nth_token_ref(3).token == Token::Period {
+        input.table("the name of a table")?
+    } else {
+        TableRef {
+            namespace: None,
+            name: input.name("the name of a table")?,
+        }
+    };
+    if !input.eat_token(&Token::Period) {
         return Err(input.expected("`.` and the name of a column"));
-    };
-    let table = TableRef {
-        namespace: None,
-        name,
-    };
-    Ok((table, first.name))
+    }
+    Ok((table, input.name("the name of a column")?))
 }
 
 /// Parses `IS 'text'` or `IS NULL`. As in PostgreSQL, an empty string removes the comment too.

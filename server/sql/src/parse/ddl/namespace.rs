@@ -3,13 +3,17 @@
 use kalam_model::Namespace;
 
 use crate::error::Error;
-use crate::statement::Statement;
+use crate::statement::{IfExists, Statement};
 use crate::token_reader::TokenReader;
 
 /// Parses the rest of `CREATE NAMESPACE`.
 pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_not_exists();
-    let name = input.name("the name of a namespace")?;
+    // Migration tools make sure that `public` exists. An empty namespace with that name would hide their tables.
+    let name = match if_exists {
+        IfExists::Ignore => input.namespace("the name of a namespace")?,
+        IfExists::Fail => input.name("the name of a namespace")?,
+    };
     Namespace::new_for_user(&name)?;
     if input.is("AUTHORIZATION") {
         return Err(Error::UnsupportedClause {
@@ -22,7 +26,7 @@ pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement,
 
 /// Parses the rest of `ALTER NAMESPACE`.
 pub(crate) fn alter_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let name = input.name("the name of a namespace")?;
+    let name = input.namespace("the name of a namespace")?;
     input.expect("SET")?;
     if input.is("OPTIONS") {
         return Err(Error::Replaced {
