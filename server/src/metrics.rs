@@ -3,6 +3,7 @@
 //!
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
+mod clock;
 mod connectors;
 mod disk;
 mod engine_state;
@@ -150,6 +151,7 @@ impl Metrics {
             .build_recorder();
         let counters = with_local_recorder(&recorder, || {
             describe();
+            clock::describe();
             disk::describe();
             Counters::new()
         });
@@ -265,6 +267,7 @@ impl Metrics {
 
     /// Updates the gauges that are read at scrape time.
     fn measure(&self, engine: &Engine) {
+        clock::measure(engine);
         disk::measure(engine);
         let store = engine.store().statistics();
         let set = |name: &'static str, value: u64| gauge!(name).set(value as f64);

@@ -321,6 +321,12 @@ impl Engine {
         self.retention.run_now()
     }
 
+    /// Returns whether the expiry of data ignores a recent forward jump of the clock.
+    #[must_use]
+    pub fn are_purges_postponed(&self) -> bool {
+        self.state.expiry_clock.is_postponed()
+    }
+
     /// Returns the number of rows inserted, updated and deleted since startup.
     #[must_use]
     pub fn rows_written(&self) -> u64 {

@@ -29,6 +29,7 @@
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `supervised_task` | Restarts an async background task after a panic. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
+//! | `clock_jumps` | Decides when the server's clock and the expiry of data follow a jump of the system clock. |
 //! | `concurrency` | Limits concurrent work per key, and moves blocking work off the async threads. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
@@ -36,6 +37,7 @@
 
 mod apply;
 mod catalog;
+pub mod clock_jumps;
 pub mod cluster;
 mod cluster_sockets;
 mod concurrency;

@@ -21,6 +21,7 @@ pub use connector_activity::{Activities, Activity};
 
 use crate::apply::Effects;
 use crate::catalog::Catalog;
+use crate::clock_jumps::ExpiryClock;
 use crate::consumers::ConsumerRegistry;
 use crate::disk_reserve::DiskReserve;
 use crate::injected_bugs::InjectedBugs;
@@ -40,6 +41,7 @@ pub(crate) struct NodeState {
     pub(crate) cold_tier_inbox: ColdTierInbox,
     pub(crate) consumers: ConsumerRegistry,
     pub(crate) disk: DiskReserve,
+    pub(crate) expiry_clock: ExpiryClock,
     pub(crate) usage: Arc<UsageCache>,
     /// The signal of the index thread.
     pub(crate) indexer: Signal,
@@ -69,6 +71,7 @@ impl NodeState {
             cold_tier_inbox: ColdTierInbox::default(),
             consumers: ConsumerRegistry::default(),
             disk: DiskReserve::default(),
+            expiry_clock: ExpiryClock::default(),
             usage: Arc::default(),
             indexer: Signal::default(),
             retention: OnceLock::new(),

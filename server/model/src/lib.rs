@@ -5,6 +5,7 @@ pub mod api_key;
 pub mod audit_log;
 pub mod backup_location;
 pub mod caller;
+pub mod clock;
 mod column_privileges;
 pub mod column_restriction;
 pub mod command;

@@ -10,19 +10,22 @@ use serde::{Deserialize, Serialize};
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// Reads the system clock. All times in stored data come from this function.
+    /// Reads the [server's clock](crate::clock). All times in stored data come from this function.
     #[must_use]
     pub fn now() -> Self {
-        let since = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or_default();
-        Self(i64::try_from(since.as_micros()).unwrap_or(i64::MAX))
+        crate::clock::server_time()
     }
 
     /// Returns the milliseconds since the Unix epoch, or 0 for earlier times.
     #[must_use]
     pub fn unix_ms(self) -> u64 {
         u64::try_from(self.0 / 1_000).unwrap_or(0)
+    }
+
+    /// Returns the milliseconds since `other`, which are negative if `other` is later.
+    #[must_use]
+    pub const fn ms_since(self, other: Self) -> i64 {
+        self.0.saturating_sub(other.0) / 1_000
     }
 
     /// Adds milliseconds, saturating on overflow.

@@ -35,8 +35,14 @@ pub trait Environment: Send + Sync + Sized + 'static {
 
     fn connect(&self, address: &str) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// Returns the wall-clock time.
+    /// Returns the time of the [server's clock](kalam_model::clock).
     fn now(&self) -> Timestamp;
+
+    /// Returns the operating system's time, which [`set_time`](Self::set_time) does not change.
+    fn system_time(&self) -> Timestamp;
+
+    /// Sets the server's clock.
+    fn set_time(&self, time: Timestamp);
 
     fn random(&self) -> io::Result<u64>;
 

@@ -3,6 +3,7 @@
 mod ask_group_leader;
 mod call;
 mod change_membership;
+mod compare_clocks;
 mod contacts;
 mod engine_traits;
 mod fast_failover;
@@ -11,6 +12,7 @@ mod idle_groups;
 mod large_writes;
 mod leadership;
 mod log_retention;
+mod majority_time;
 mod membership_plan;
 mod pings;
 mod placement_plan;
@@ -44,6 +46,7 @@ use openraft::{Raft, RaftMetrics};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use self::compare_clocks::Clocks;
 use self::contacts::Contacts;
 use self::remote_source::RemoteReplicas;
 use self::serving::Serving;
@@ -70,6 +73,7 @@ pub(crate) struct ReplicaState<E: Environment> {
     pub id: NodeId,
     user_groups: UserGroups<E>,
     contacts: Arc<Contacts>,
+    clocks: Arc<Clocks>,
     serving: Watched<Serving>,
     is_stopped: Arc<Watched<bool>>,
     /// The last term whose leadership this node has tried to hand over. It cannot lead in that term again.
@@ -193,6 +197,7 @@ impl<E: Environment> ReplicaState<E> {
             contacts: main
                 .map(|main| Arc::clone(&main.contacts))
                 .unwrap_or_default(),
+            clocks: main.map_or_else(Arc::default, |main| Arc::clone(&main.clocks)),
             serving: Watched::default(),
             is_stopped: outputs.is_stopped,
             handed_over: Mutex::default(),
@@ -239,6 +244,7 @@ impl<E: Environment> ReplicaState<E> {
         if self.group.is_main() {
             self.spawn(Self::elect_when_leader_exits);
             self.spawn(Self::retain_log);
+            self.spawn(Self::follow_majority_time);
         }
     }
 

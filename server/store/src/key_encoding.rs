@@ -150,7 +150,12 @@ pub(crate) fn slot_and_table(key: &[u8]) -> Result<(Slot, TableNumber), Error> {
 
 /// Parses the scope from a key in `rows`, `keys` or `tombstones`.
 pub(crate) fn scope_of(key: &[u8]) -> Result<Scope, Error> {
-    let mut rest = KeyParser(key.get(TABLE_BYTES..).ok_or(SHORT)?);
+    scope_at(key, TABLE_BYTES)
+}
+
+/// Returns the scope that starts at this position of a key.
+pub(crate) fn scope_at(key: &[u8], position: usize) -> Result<Scope, Error> {
+    let mut rest = KeyParser(key.get(position..).ok_or(SHORT)?);
     match rest.array()? {
         [SCOPE_SHARED] => Ok(Scope::Shared),
         [SCOPE_USER] => UserId::new(rest.string()?)

@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::key_encoding::{self, KeyParser};
 use crate::snapshot::Snapshot;
 use crate::system_records::{
-    AT_RISK, COUNTERS, ERASURE_COUNTER, EmptyKey, FILE_TASKS, FORMAT, LEASES, REPLACED,
-    STORAGE_OWNERS,
+    AT_RISK, COUNTERS, ERASURE_COUNTER, EXPIRY_CLOCK_COUNTER, EmptyKey, FILE_TASKS, FORMAT, LEASES,
+    REPLACED, STORAGE_OWNERS,
 };
 use crate::write_batch::Batch;
 use crate::{Reader, raft_groups};
@@ -32,6 +32,7 @@ fn node_prefixes() -> Vec<Vec<u8>> {
     vec![
         FORMAT.key(&EmptyKey),
         COUNTERS.key(ERASURE_COUNTER),
+        COUNTERS.key(EXPIRY_CLOCK_COUNTER),
         AT_RISK.key(&EmptyKey),
         FILE_TASKS.key(&EmptyKey),
         REPLACED.key(&EmptyKey),

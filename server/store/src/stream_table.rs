@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::SeqId;
 use kalam_link_core::ids::{SEQ_COUNTER_BITS, SEQ_EPOCH_MS};
-use kalam_model::{Slot, TableNumber, TableOptions, Timestamp};
+use kalam_model::{Scope, Slot, TableNumber, TableOptions, Timestamp};
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
@@ -117,6 +117,34 @@ pub fn expire(
         }
     }
     Ok(())
+}
+
+/// Returns the scopes and sequence numbers of up to `count_max` rows in these slots and this range.
+pub fn list(
+    reader: &impl Reader,
+    table: TableNumber,
+    slots: &Range<u16>,
+    seqs: Range<SeqId>,
+    count_max: usize,
+) -> Result<Vec<(Scope, SeqId)>, Error> {
+    let (mut slots, mut rows) = (Slots::new(Family::Stream, table).within(slots), Vec::new());
+    while let Some(slot) = slots.next(reader)? {
+        let keys = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
+        reader.scan(Family::Stream, &keys.start..&keys.end, &mut |key, _| {
+            if rows.len() == count_max {
+                return Ok(ControlFlow::Break(()));
+            }
+            let seq = key_encoding::seq_of(key)?;
+            if seqs.contains(&seq) {
+                rows.push((
+                    key_encoding::scope_at(key, key_encoding::BUCKET_BYTES)?,
+                    seq,
+                ));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(rows)
 }
 
 /// Removes every row of a slice.

@@ -114,6 +114,8 @@ pub const AUDIT_COUNTER: &str = "audit";
 pub const SNOWFLAKE_COUNTER: &str = "snowflake_ms";
 /// The entry in [`COUNTERS`] for the time up to which purged accounts are erased from the files, in Unix milliseconds.
 pub const ERASURE_COUNTER: &str = "erased_ms";
+/// The entry in [`COUNTERS`] for a recent time by which a single node has expired data, in Unix milliseconds.
+pub const EXPIRY_CLOCK_COUNTER: &str = "expiry_clock_ms";
 
 /// The commits that a run acknowledges before they are synced, and that a machine crash can therefore lose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

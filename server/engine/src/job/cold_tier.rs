@@ -41,7 +41,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::{
-    FileRecordChange, FileTask, RaftGroup, Scope, SeqId, TableNumber, Timestamp, UploadPlace,
+    FileRecordChange, FileTask, RaftGroup, Scope, SeqId, TableNumber, UploadPlace, clock,
 };
 use kalam_segment::{Probe, Storage, file_names, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
@@ -142,7 +142,7 @@ impl ColdTier {
     /// Returns whether this node holds the write lease of each storage for which it has requested one.
     #[must_use]
     pub fn leases(&self) -> BTreeMap<String, bool> {
-        self.leases.states.held(Timestamp::now())
+        self.leases.states.held(clock::system_time())
     }
 
     /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.

@@ -6,6 +6,7 @@
 //! from its own files.
 
 mod erasure;
+mod future_rows;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, hot_tier, idempotent_requests, stream_table, uploads};
 use parking_lot::Mutex;
 
+use crate::clock_jumps::JumpFilter;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
@@ -65,8 +67,13 @@ impl Retention {
         let erased_ms =
             system_records::COUNTERS.get(&store.snapshot(), system_records::ERASURE_COUNTER)?;
         let erased_until = Timestamp::from_unix_ms(erased_ms.unwrap_or_default());
+        let mut jumps = JumpFilter::default();
+        if proposer.cluster().is_none() {
+            jumps.follow_system_clock();
+            state.expiry_clock.load(&store)?;
+        }
         let mut schedule =
-            RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until);
+            RetentionSchedule::new(options, state.expiry_clock.now().unix_ms(), erased_until);
         if proposer.cluster().is_some() {
             state.retention.get_or_init(|| signal.clone()).wake();
             schedule.is_member = true;
@@ -77,12 +84,13 @@ impl Retention {
             state,
             signal: signal.clone(),
             schedule,
+            jumps,
         }));
         let thread_job = Arc::clone(&job);
         let thread = workers
             .spawn("retention", signal, move |signal| {
                 while signal.wait(Duration::from_millis(TICK_MS)) {
-                    if let Err(error) = thread_job.lock().run(Timestamp::now().unix_ms()) {
+                    if let Err(error) = thread_job.lock().tick() {
                         tracing::warn!(%error, "the retention job failed and will be retried");
                     }
                 }
@@ -94,7 +102,7 @@ impl Retention {
     pub(crate) fn run_now(&self) -> Result<(), Error> {
         let mut job = self.job.lock();
         job.schedule.slow_due_ms = 0;
-        job.run(Timestamp::now().unix_ms())
+        job.tick()
     }
 
     pub(crate) fn close(&self) {
@@ -110,14 +118,30 @@ struct RetentionWorker {
     /// On a cluster member, a purge, a snapshot or a change of leadership wakes it.
     signal: Signal,
     schedule: RetentionSchedule,
+    jumps: JumpFilter,
 }
 
 impl RetentionWorker {
+    /// Runs the job at the current time. On a single node, the job also keeps the clocks.
+    fn tick(&mut self) -> Result<(), Error> {
+        if self.schedule.is_member {
+            return self.run(self.state.expiry_clock.now().unix_ms());
+        }
+        self.jumps.follow_system_clock();
+        self.run(self.state.expiry_clock.now().unix_ms())?;
+        Ok(self.state.expiry_clock.save(&self.store)?)
+    }
+
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
         self.schedule.erasure.may_be_incomplete |= self.signal.take_wake_up();
         self.schedule.adopt_terms(self.proposer.adopt_terms());
         if !self.schedule.terms.is_empty() {
-            for command in self.schedule.due(&self.state, &self.store, now_ms)? {
+            let mut commands = self.schedule.due(&self.state, &self.store, now_ms)?;
+            let RetentionSchedule {
+                future_rows, terms, ..
+            } = &mut self.schedule;
+            commands.extend(future_rows.due(&self.state.catalog(), &self.store, terms)?);
+            for command in commands {
                 if self.signal.is_stopped() {
                     return Ok(());
                 }
@@ -162,9 +186,11 @@ struct RetentionSchedule {
     request_ms: u64,
     audit_ms: u64,
     user_ms: u64,
+    last_run_ms: u64,
     slow_due_ms: u64,
     streams: BTreeMap<TableNumber, StreamState>,
     topics: topics::Expiry,
+    future_rows: future_rows::FutureRows,
     erasure: erasure::Erasure,
     /// The time up to which all purged accounts are either erased or queued in `erasure`.
     purges_known_until: Timestamp,
@@ -186,9 +212,11 @@ impl RetentionSchedule {
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
             audit_ms: u64::from(options.audit_retention_days) * DAY_MS,
             user_ms: u64::from(options.user_retention_days) * DAY_MS,
+            last_run_ms: now_ms,
             slow_due_ms: now_ms + SLOW_FIRST_MS,
             streams: BTreeMap::new(),
             topics: topics::Expiry::default(),
+            future_rows: future_rows::FutureRows::default(),
             erasure: erasure::Erasure::default(),
             purges_known_until: erased_until,
         }
@@ -203,10 +231,14 @@ impl RetentionSchedule {
                 .iter()
                 .any(|(group, term)| previous.get(group) != Some(term))
         {
-            self.slow_due_ms = 0;
-            self.streams.clear();
-            self.topics = topics::Expiry::default();
+            self.make_all_due();
         }
+    }
+
+    fn make_all_due(&mut self) {
+        self.slow_due_ms = 0;
+        self.streams.clear();
+        self.topics = topics::Expiry::default();
     }
 
     fn due(
@@ -215,6 +247,10 @@ impl RetentionSchedule {
         store: &Store,
         now_ms: u64,
     ) -> Result<Vec<Command>, Error> {
+        // After the clock was set back, the planned times are too far away.
+        if now_ms + TICK_MS < std::mem::replace(&mut self.last_run_ms, now_ms) {
+            self.make_all_due();
+        }
         let catalog = state.catalog();
         let mut commands = self.topics.due(&catalog, store, before(now_ms, 0))?;
         self.streams

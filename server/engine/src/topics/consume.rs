@@ -185,7 +185,7 @@ impl Engine {
             consume,
             access: ConsumerPermissions::of(self, caller)?,
             snapshot: self.snapshot(),
-            retention_cutoff: current.retention_cutoff(Timestamp::now()),
+            retention_cutoff: current.retention_cutoff(self.state.expiry_clock.now()),
             now: Instant::now(),
             consumed: ConsumeResult::default(),
             bytes: 0,

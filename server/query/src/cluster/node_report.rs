@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, ReplicaStatus};
-use kalam_model::{RaftGroup, Timestamp};
+use kalam_model::{RaftGroup, Timestamp, clock};
 use serde::{Deserialize, Serialize};
 
 use crate::context::server_facts::ServerFacts;
@@ -26,7 +26,7 @@ pub struct NodeReport {
     pub replica: Option<ReplicaStatus>,
     #[serde(default)]
     pub user_groups: BTreeMap<RaftGroup, ReplicaStatus>,
-    /// The time on the node's clock.
+    /// The time on the node's system clock.
     pub now: Timestamp,
     pub hostname: Option<String>,
     pub version: String,
@@ -49,7 +49,7 @@ impl NodeReport {
                 .cluster()
                 .map(|cluster| cluster.user_group_statuses())
                 .unwrap_or_default(),
-            now,
+            now: clock::system_time(),
             hostname: facts.hostname.clone(),
             version: facts.version.clone(),
             uptime_seconds: now.unix_ms().saturating_sub(facts.started_at.unix_ms()) / 1_000,

@@ -7,7 +7,9 @@ use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Cluster, RaftRole, ReplicaStatus};
 use kalam_model::member::FAULT_TOLERANT_VOTERS;
-use kalam_model::{GroupLayout, Member, MemberId, MemberState, Placement, RaftGroup, Timestamp};
+use kalam_model::{
+    GroupLayout, Member, MemberId, MemberState, Placement, RaftGroup, Timestamp, clock,
+};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::raft_groups;
 use kalam_store::system_records::EmptyKey;
@@ -392,9 +394,9 @@ fn is_heard(status: &ReplicaStatus, node: MemberId) -> bool {
 }
 
 async fn report_of(cluster: &dyn Cluster, node: MemberId) -> Option<(MemberId, (NodeReport, i64))> {
-    let sent = Timestamp::now();
+    let sent = clock::system_time();
     let report = ask(cluster, node, &DescribeNode {}).await?;
-    let offset_ms = clock_offset_ms(sent, report.now, Timestamp::now());
+    let offset_ms = clock_offset_ms(sent, report.now, clock::system_time());
     Some((node, (report, offset_ms)))
 }
 

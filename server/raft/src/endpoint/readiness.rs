@@ -56,6 +56,11 @@ impl<E: Environment> Endpoint<E> {
                 "the new cluster does not have its {voters} voters yet"
             )));
         }
+        if !replica.has_compared_clocks().await {
+            return Ok(Some(
+                "this node has not read the clocks of a majority yet".to_owned(),
+            ));
+        }
         if let Err(error) = replica.catch_up_with(UserRows::All, Duration::ZERO).await {
             return Ok(Some(format!("a user group is not available yet: {error}")));
         }

@@ -93,6 +93,14 @@ impl Environment for ProcessEnvironment {
         Timestamp::now()
     }
 
+    fn system_time(&self) -> Timestamp {
+        kalam_model::clock::system_time()
+    }
+
+    fn set_time(&self, time: Timestamp) {
+        kalam_model::clock::set(time);
+    }
+
     fn random(&self) -> io::Result<u64> {
         getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
     }

@@ -174,7 +174,8 @@ impl<E: Environment> ReplicaState<E> {
         let mut ready = &self.ready_nodes() & &placement.target;
         ready.retain(|member| !self.contacts.is_stopping(*member));
         let is_ready = |id: &NodeId| ready.contains(&member_id(*id));
-        let successors = Vec::from_iter(voters.iter().copied().filter(is_ready).map(member_id));
+        let mut successors = Vec::from_iter(voters.iter().copied().filter(is_ready).map(member_id));
+        successors.retain(|member| !self.clocks.is_wrong(*member));
         let preferred = placement
             .preferred_leader
             .filter(|leader| successors.contains(leader));

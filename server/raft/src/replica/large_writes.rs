@@ -131,6 +131,7 @@ impl<E: Environment> ReplicaState<E> {
 
     /// Waits until no other reservation is valid, and reserves a time.
     async fn reserve(&self, member: MemberId, rows: u64, bytes: usize) -> Response<DraftSlot> {
+        self.clocks.wait_until_set().await;
         while self.is_leader() {
             let last_seq = LAST_SEQ.get(&self.store.snapshot(), &self.group.data());
             let last_seq = last_seq.map_err(Refusal::failed)?.unwrap_or_default();

@@ -82,6 +82,7 @@ impl<E: Environment> ReplicaState<E> {
                 applied.is_some_and(|applied| (applied.term, applied.leader) >= own)
             })
             .await;
+        self.clocks.wait_until_set().await;
         self.leading_term.set(Some(term));
         self.live.leadership_changed();
         if self.group.is_main() {
@@ -111,6 +112,12 @@ impl<E: Environment> ReplicaState<E> {
                 || "there is no other voter".to_owned(),
                 |to| format!("node {to} is not a voter"),
             )));
+        }
+        candidates.retain(|voter| !self.clocks.is_wrong(*voter));
+        if candidates.is_empty() {
+            return Err(failed(
+                "a node whose clock disagrees with the majority cannot lead".to_owned(),
+            ));
         }
         let choosing = async {
             loop {

@@ -152,6 +152,7 @@ impl<E: Environment> ReplicaState<E> {
         id: ProposalId,
         commands: Commands,
     ) -> io::Result<()> {
+        self.clocks.wait_until_set().await;
         // openraft also drops proposals until a majority has acknowledged a new leader. The resend would take a second.
         let leader = self.leader.get();
         if self.is_leader() {

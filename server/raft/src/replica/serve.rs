@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::ReplicaState;
+use super::compare_clocks::READ_CLOCK;
 use crate::environment::Environment;
 use crate::transport::Connection;
 use crate::transport::messages::{
@@ -112,6 +113,9 @@ impl<E: Environment> ReplicaState<E> {
             }
             Request::Draft(request) => {
                 respond::<E, _>(connection, self.serve_draft(member, request)).await
+            }
+            Request::Call { name, .. } if name == READ_CLOCK => {
+                connection.send(&Response::Ok(self.read_clock())).await
             }
             Request::Call {
                 name,

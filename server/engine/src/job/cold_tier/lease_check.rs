@@ -1,6 +1,6 @@
 //! Checks the write lease of a storage from outside the cold tier thread.
 
-use kalam_model::{TableOptions, Timestamp};
+use kalam_model::{TableOptions, clock};
 use kalam_segment::storage_lease;
 use kalam_store::{Store, cold_tier};
 
@@ -24,7 +24,7 @@ impl LeaseCheck {
         }
         let storage = cold_tier::storage(&self.store.snapshot(), id)?;
         // An unmounted disk lacks the lease's file.
-        if self.states.held(Timestamp::now()).get(id) == Some(&true)
+        if self.states.held(clock::system_time()).get(id) == Some(&true)
             && (storage.is_bucket() || storage.get(storage_lease::FILE).await?.is_some())
         {
             return Ok(());

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::{FileRecordChange, LeaseTokens, RaftGroup, TableOptions, Timestamp};
+use kalam_model::{FileRecordChange, LeaseTokens, RaftGroup, TableOptions, Timestamp, clock};
 use kalam_segment::storage_lease::{self, Claim, Renewal};
 use kalam_segment::{Storage, block_on};
 use kalam_store::cluster_records::Identity;
@@ -99,7 +99,7 @@ impl ColdTierHandles {
     /// Returns the storage if this server holds its lease. For `local`, the lock on the data directory serves as the
     /// lease.
     pub fn writable(&mut self, id: &str) -> Result<Arc<Storage>, Error> {
-        let (storage, now) = (self.storage(id)?, Timestamp::now());
+        let (storage, now) = (self.storage(id)?, clock::system_time());
         storage.check_ready()?;
         let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
         // The disk may have been unmounted since, and files would then be written to the mount point.
@@ -217,7 +217,7 @@ impl ColdTierHandles {
     }
 
     fn renew(&mut self, id: &str, claim: Claim, duration_ms: u64) -> Result<(), Error> {
-        let (storage, now) = (self.storage(id)?, Timestamp::now());
+        let (storage, now) = (self.storage(id)?, clock::system_time());
         let maintainer = self.require_maintainer(id)?;
         let holder = match maintainer {
             Maintainer::SingleNode | Maintainer::Member => self.leases.node_holder,

@@ -183,6 +183,7 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
         state: Arc::new(node_state()),
         signal: Signal::default(),
         schedule: new_schedule(),
+        jumps: JumpFilter::default(),
     };
     for is_closing in [true, false] {
         job.signal = Signal::default();

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::ready;
 
 use kalam_model::{RaftGroup, Timestamp};
@@ -26,6 +27,8 @@ openraft::declare_raft_types!(
 pub struct SimulatedEnvironment {
     pub world: Arc<World>,
     pub process: Process,
+    /// The server's time minus the host's. A jump shows until the clock is set, so that the other code meets jumps too.
+    pub correction_micros: AtomicI64,
 }
 
 impl SimulatedEnvironment {
@@ -86,7 +89,16 @@ impl Environment for SimulatedEnvironment {
     }
 
     fn now(&self) -> Timestamp {
+        Timestamp(self.system_time().0 + self.correction_micros.load(Ordering::Relaxed))
+    }
+
+    fn system_time(&self) -> Timestamp {
         self.host().clock()
+    }
+
+    fn set_time(&self, time: Timestamp) {
+        self.correction_micros
+            .store(time.0 - self.system_time().0, Ordering::Relaxed);
     }
 
     fn random(&self) -> io::Result<u64> {

@@ -223,6 +223,10 @@ async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
     wait_until(SETTLE_WAIT_MAX, || world.is_settled())
         .await
         .ok_or("the members have not settled")?;
+    // A preferred leader gets its groups back only once its clock agrees with the majority.
+    for host in 0..HOSTS {
+        world.hosts[host].state.lock().clock_offset_ms = 0;
+    }
     let are_equal = || {
         let nodes = world.nodes();
         let applied = |group| {

@@ -233,6 +233,7 @@ impl World {
         tracing::info!("starting host{host}");
         state.process = Some(process.clone());
         let environment = Arc::new(SimulatedEnvironment {
+            correction_micros: 0.into(),
             world: Arc::clone(self),
             process: process.clone(),
         });
