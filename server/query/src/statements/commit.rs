@@ -152,10 +152,16 @@ pub(crate) async fn run(
             // The next attempt finds the conflicting row. ON CONFLICT then handles it, or a statement that looked for
             // the row returns another result.
             ApplyResult::Rejected(Rejection::DuplicateValues { index, .. })
-                if (arbiters.contains(&index) || unit.retries_duplicates(retries.duplicates))
+                if (arbiters.contains(&index) || unit.retries_duplicates(retries.violations))
                     && number + 1 < attempts_max =>
             {
-                retries.duplicates += 1
+                retries.violations += 1
+            }
+            // Each statement has satisfied the foreign keys before, so the replay finds a conflict.
+            ApplyResult::Rejected(Rejection::ForeignKey { .. })
+                if matches!(unit, CommitUnit::Session { .. }) && retries.violations == 0 =>
+            {
+                retries.violations += 1
             }
             ApplyResult::Rejected(rejection) => {
                 check_retryable(rejection, env, key, is_conditional || unit.is_transaction())?;
@@ -185,8 +191,8 @@ struct Retries {
     old_rows: OldRows,
     /// The number of attempts that `apply` has rejected.
     rejections: u32,
-    /// The number of those that violated a unique index.
-    duplicates: u32,
+    /// The number of those that violated a unique index or a foreign key.
+    violations: u32,
     may_forward: bool,
     /// The group that has rejected the last attempt.
     group: RaftGroup,
@@ -200,7 +206,7 @@ impl Retries {
             locks: Locks::default(),
             old_rows: OldRows::Cold,
             rejections: 0,
-            duplicates: 0,
+            violations: 0,
             may_forward: !env.is_forwarded,
             group: RaftGroup::MAIN,
             changed_scan: None,

@@ -111,7 +111,7 @@ async fn an_interactive_transaction_checks_each_statement_and_again_at_commit() 
     let left = socket.rows("SELECT room, linked FROM messages").await;
     assert_eq!(left, json!([[2, null]]));
     node.sql_ok("root", "DELETE FROM rooms WHERE id = 2").await;
-    assert_eq!(socket.code("COMMIT").await, "CONSTRAINT_VIOLATION");
+    assert_eq!(socket.code("COMMIT").await, "CONFLICT");
 
     // A child that another client adds before the commit is deleted too.
     socket.ok("BEGIN ISOLATION LEVEL REPEATABLE READ").await;

@@ -55,7 +55,7 @@ async fn a_replay_fails_if_the_client_saw_another_result() {
 }
 
 #[tokio::test]
-async fn a_statement_that_fails_in_a_replay_gives_its_own_error() {
+async fn a_commit_that_loses_an_insert_race_is_a_conflict() {
     let node = start(SETUP).await;
     let (mut a, insert) = (
         begin(&node, "root").await,
@@ -63,7 +63,7 @@ async fn a_statement_that_fails_in_a_replay_gives_its_own_error() {
     );
     a.ok(insert).await;
     node.sql_ok("root", insert).await;
-    assert_eq!(a.code("COMMIT").await, "CONSTRAINT_VIOLATION");
+    assert_eq!(a.code("COMMIT").await, "CONFLICT");
     node.stop().await;
 }
 

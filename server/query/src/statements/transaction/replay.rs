@@ -5,6 +5,7 @@
 
 use kalam_engine::{ConstraintChecks, InjectedBug};
 use kalam_link_core::SeqId;
+use kalam_model::ErrorCode;
 use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
 
@@ -76,8 +77,18 @@ pub(crate) async fn replay(
             && matches!(step.statement, Statement::Select(_));
         let result = run_interactive(&mut transaction, step).await;
         if StatementOutcome::of(&result) != Some(entry.outcome) && !is_ignored {
-            return Err(result.err().unwrap_or(Error::ResultChanged));
+            // An error that a concurrent write has caused, such as a duplicate key, is a conflict: the client may choose
+            // other statements when it sees the new rows.
+            let own_error = result.err().filter(|error| !is_caused_by_rows(error));
+            return Err(own_error.unwrap_or(Error::ResultChanged));
         }
     }
     Ok(transaction)
+}
+
+fn is_caused_by_rows(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::ConstraintViolation | ErrorCode::SqlExecutionError
+    ) && !matches!(error, Error::Killed)
 }
