@@ -10,6 +10,8 @@ use std::process::ExitCode;
 use clap::{Subcommand, ValueEnum};
 use kalam_link::{Client, Json, json};
 
+use crate::shell::describe_queries::real_namespace;
+
 /// An error from `kalam gen`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -87,7 +89,9 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
 async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
     let sql = "SELECT table_name, column_name, data_type, is_nullable FROM information_schema.columns \
         WHERE table_schema = $1 ORDER BY table_name, ordinal_position";
-    let response = client.query(sql, &[json!(namespace)]).await?;
+    let response = client
+        .query(sql, &[json!(real_namespace(client, namespace).await?)])
+        .await?;
     let result = response
         .results
         .into_iter()

@@ -2,7 +2,7 @@
 //! prompt and scripts both use it.
 
 mod ctrl_c;
-mod describe_queries;
+pub mod describe_queries;
 mod describe_tables;
 pub mod live;
 pub mod meta_command;

@@ -8,6 +8,7 @@ use kalam_link::{Client, Field, Json, json};
 
 use super::error::Error;
 use super::row_source::Params;
+use crate::shell::describe_queries::real_namespace;
 use crate::shell::name_pattern::NamePattern;
 
 /// The target table, as described by the server.
@@ -66,12 +67,11 @@ impl TargetTable {
     /// Looks up the foreign keys with which the table references itself.
     pub async fn self_references(&self, client: &Client) -> Result<SelfReferences, Error> {
         let NamePattern { namespace, name } = NamePattern::parse(&self.name);
-        // `public` can be an alias of `default`.
         let sql = "SELECT column_names, referenced_column_names FROM system.constraints
-            WHERE (namespace_id = $1 OR (namespace_id = 'default' AND $1 = 'public')) AND table_name = $2
+            WHERE namespace_id = $1 AND table_name = $2
               AND referenced_namespace_id = namespace_id AND referenced_table_name = table_name";
         let params = [
-            json!(namespace.as_deref().unwrap_or("default")),
+            json!(real_namespace(client, namespace.as_deref().unwrap_or("default")).await?),
             json!(name),
         ];
         let names = |list: &Json| {

@@ -1,6 +1,6 @@
 //! The SQL behind the meta-commands that list database objects.
 
-use kalam_link::SqlResponse;
+use kalam_link::{Client, SqlResponse};
 
 pub const USERS: &str = "SELECT user_id, username, role, email, created_at, locked_until FROM system.users \
     WHERE deleted_at IS NULL ORDER BY username";
@@ -31,4 +31,13 @@ pub fn quoted(name: &str) -> String {
         return name.to_owned();
     }
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Returns the name that system tables have for a namespace. `public` can be an alias, which only the server can resolve.
+pub async fn real_namespace(client: &Client, name: &str) -> Result<String, kalam_link::Error> {
+    let mut real = None;
+    if name == "public" {
+        real = names(&client.query("SHOW TABLES IN public", &[]).await?, 0).pop();
+    }
+    Ok(real.unwrap_or_else(|| name.to_owned()))
 }

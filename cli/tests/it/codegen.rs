@@ -51,3 +51,16 @@ async fn generated_code_is_deterministic() {
         "{none:?}"
     );
 }
+
+#[tokio::test]
+async fn generated_code_and_dumps_accept_the_alias_public() {
+    let node = Node::start();
+    node.rows("CREATE TABLE notes (id INT PRIMARY KEY)").await;
+    let code = node
+        .run(&["gen", "ts", "--namespace", "public"])
+        .ok()
+        .stdout;
+    assert!(code.contains("export interface Notes"), "{code}");
+    let dump = |name| node.run(&["dump", "--schema", "-n", name]).ok().stdout;
+    assert_eq!(dump("public"), dump("default"));
+}
