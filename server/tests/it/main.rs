@@ -26,6 +26,7 @@ mod many_users;
 mod monitoring;
 mod postgres;
 mod postgres_policies;
+mod public_alias;
 mod quotas;
 mod schema_change_warnings;
 mod serial_and_rename;

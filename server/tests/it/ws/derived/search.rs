@@ -47,3 +47,26 @@ async fn i6_every_kind_of_search_is_live() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriptions_accept_the_alias_public() {
+    let node = chat().await;
+    let setup = "CREATE TABLE t (id INT PRIMARY KEY, body TEXT); CREATE INDEX ON t USING fulltext (body); INSERT INTO t VALUES (1, 'cat')";
+    node.sql_ok("root", setup).await;
+    let mut client = Client::open(&node, "root").await;
+    for (id, sql) in [
+        ("short", "SUBSCRIBE TO public . t"),
+        ("use", "USE public; SELECT id FROM t"),
+        (
+            "search",
+            "SELECT id FROM text_search('public.t', 'body', 'cat')",
+        ),
+    ] {
+        assert_eq!(
+            client.subscribe(id, sql).await.column("id").len(),
+            1,
+            "{sql}"
+        );
+    }
+    node.stop().await;
+}
