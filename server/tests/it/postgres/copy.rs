@@ -169,3 +169,21 @@ async fn dates_and_times_are_read_in_unambiguous_forms() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_and_an_update_can_have_any_number_of_full_text_entries() {
+    let (node, mut client) = start("CREATE TABLE notes (id INT PRIMARY KEY, seen BOOLEAN, body TEXT); CREATE INDEX ON notes USING fulltext (body)").await;
+    let words = String::from_iter((0..500).map(|number| format!("w{number} ")));
+    let data = String::from_iter((0..1_000).map(|id| format!("{id}\tf\t{words} note{id}\n")));
+    let search = "SELECT id, seen FROM text_search('notes', 'body', 'note999')";
+    client.ok("BEGIN").await;
+    let response = client
+        .copy_in("COPY notes FROM STDIN", &data, 1 << 16)
+        .await;
+    assert_eq!(response["results"][0]["tag"], "COPY 1000", "{response}");
+    assert_eq!(client.ok(search).await, json!([[999, false]]));
+    client.ok("COMMIT").await;
+    client.ok("UPDATE notes SET seen = true").await;
+    assert_eq!(client.ok(search).await, json!([[999, true]]));
+    node.stop().await;
+}

@@ -1,10 +1,8 @@
 //! Tests that a stored expression with a function that older servers lack needs a higher cluster level and storage format.
 
 use kalam_link_core::ErrorCode;
-use kalam_model::{ClusterDef, ClusterId, versioned_msgpack};
-use kalam_store::cluster_records::CLUSTER;
-use kalam_store::system_records::EmptyKey;
-use kalam_store::{Family, Reader as _, Sync};
+use kalam_model::versioned_msgpack;
+use kalam_store::{Family, Reader as _};
 
 use crate::support::database::Db;
 use crate::support::requests::{outcome_of, root};
@@ -54,14 +52,7 @@ async fn i11_only_an_extended_function_raises_the_format() {
 async fn at_level(level: u32) -> Db {
     let db = Db::open();
     db.run(&root(), SETUP).await;
-    let mut batch = db.engine.store().batch();
-    let cluster = ClusterDef {
-        id: ClusterId(1),
-        level,
-        awaited_voters: None,
-    };
-    CLUSTER.put(&mut batch, &EmptyKey, &cluster);
-    batch.commit(Sync::Yes).unwrap();
+    db.set_cluster_level(level);
     db
 }
 
@@ -83,7 +74,6 @@ async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
         "CREATE TABLE u (s TEXT PRIMARY KEY CHECK (NOT TEXT_MATCH(s, 'spam')))",
         "ALTER TABLE t ALTER COLUMN j SET DEFAULT text_highlights('a', 'a')",
         "CREATE POLICY p ON t USING (id = 1 OR text_match(s, 'public'))",
-        "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE text_match(s, 'urgent')",
     ] {
         assert_eq!(
             outcome_of(&at_level(4).await, &root(), sql).await,
@@ -91,8 +81,23 @@ async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
             "{sql}"
         );
         let db = with_basic_expressions().await;
+        db.set_cluster_level(5);
         db.run(&root(), sql).await;
         assert_eq!(format_version(&db), 10, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn i11_analyzer_version_2_needs_level_9_and_format_14() {
+    let source = "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE text_match(s, 'urgent')";
+    assert_eq!(
+        outcome_of(&at_level(8).await, &root(), source).await,
+        Err(ErrorCode::Unsupported)
+    );
+    for sql in [source, "CREATE INDEX ON t USING fulltext (s)"] {
+        let db = with_basic_expressions().await;
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 14, "{sql}");
     }
 }
 

@@ -10,8 +10,22 @@ use crate::support::database::Db;
 use crate::support::random::Random;
 use crate::support::requests::{alice, root, send_with_id};
 
-const WORDS: [&str; 12] = [
-    "a", "a", "a", "run", "Running", "runner", "café", "cats", "cat", "東京", "京都", "rare",
+const WORDS: [&str; 15] = [
+    "🇪🇸",
+    "résumés",
+    "resume",
+    "a",
+    "a",
+    "a",
+    "run",
+    "Running",
+    "runner",
+    "café",
+    "cats",
+    "cat",
+    "東京",
+    "京都",
+    "rare",
 ];
 
 async fn create(db: &Db, table: &str) {
@@ -215,6 +229,39 @@ async fn i16_hidden_rows_change_neither_rows_nor_scores() {
             }
         }
         assert!(results.len() > 30);
+    }
+}
+
+#[tokio::test]
+async fn i15_an_outdated_index_changes_neither_rows_nor_scores() {
+    for policy in POLICIES {
+        let (outdated, current, mut random) = (open(), open(), Random::new(4));
+        outdated[0].set_cluster_level(8);
+        let (cold, hot) = (writes(&mut random), writes(&mut random));
+        let fill =
+            format!("{cold} STORAGE FLUSH TABLE t; {hot} CREATE POLICY p ON t USING ({policy})");
+        for (db, status) in [(&outdated[0], "outdated"), (&current[0], "ready")] {
+            create(db, "t").await;
+            index(db, "t").await;
+            db.run(&root(), &fill.replace('@', "t")).await;
+            assert!(db.rows(&root(), "SHOW INDEXES").await.contains(status));
+        }
+        let mut results = BTreeSet::new();
+        for _ in 0..40 {
+            let query = [json!(search_query(&mut random))];
+            let sql = random.pick(&[
+                "SELECT * FROM text_search('t', 'body', $1) ORDER BY _score DESC LIMIT 9",
+                "SELECT * FROM t WHERE text_match(body, $1, 'english') ORDER BY room, id",
+            ]);
+            let expected = rows(&current, &alice(), sql, &query).await;
+            assert_eq!(
+                rows(&outdated, &alice(), sql, &query).await,
+                expected,
+                "{sql} {query:?}"
+            );
+            results.insert(expected.to_string());
+        }
+        assert!(results.len() > 10);
     }
 }
 

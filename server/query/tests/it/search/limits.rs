@@ -9,16 +9,73 @@ use crate::support::requests::{code, root};
 const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY, body TEXT)";
 const INDEX: &str = "CREATE INDEX ON t USING fulltext (body)";
 
-#[tokio::test]
-async fn i15_a_large_insert_is_rejected_and_a_large_delete_is_swept() {
-    let db = Db::open();
-    db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
+/// Returns a statement that inserts rows of 1,000 words.
+fn insert(ids: &str) -> String {
     let words = String::from_iter((0..1_000).map(|number| format!("w{number} ")));
-    let insert = |ids| format!("INSERT INTO t SELECT value, '{words}' FROM generate_series({ids})");
+    format!("INSERT INTO t SELECT value, '{words}' FROM generate_series({ids})")
+}
+
+#[tokio::test]
+async fn i15_a_large_write_is_searchable_before_and_after_its_entries_are_added() {
+    let db = Db::on_disk();
+    db.run(
+        &root(),
+        &format!("{}; {INDEX}", TABLE.replace("INT", "TEXT")),
+    )
+    .await;
+    // With such a long key, each posting counts 63 times, so a command adds those of four rows.
+    let words = String::from_iter((0..1_000).map(|number| format!("w{number} ")));
+    let insert = format!(
+        "INSERT INTO t SELECT repeat('k', 4000) || value, '{words} zebra' FROM generate_series(1, 6); STORAGE FLUSH TABLE t"
+    );
+    let counts = "SELECT count(*)::INT, (SELECT count(*)::INT FROM t WHERE text_match(body, $1)) FROM text_search('t', 'body', $1)";
+    for (write, found, missing) in [
+        (insert.as_str(), "zebra", "zoo"),
+        (
+            "UPDATE t SET body = replace(body, 'zebra', 'zoo')",
+            "zoo",
+            "zebra",
+        ),
+    ] {
+        db.run(&root(), write).await;
+        let mut is_done = false;
+        while !is_done {
+            is_done = SWEEPS.all(&db.engine.snapshot()).unwrap().is_empty();
+            assert_eq!(
+                db.rows_with(&root(), counts, &[found.into()]).await,
+                "[[6,6]]"
+            );
+            assert_eq!(
+                db.rows_with(&root(), counts, &[missing.into()]).await,
+                "[[0,0]]"
+            );
+        }
+    }
+    let too_long = format!(
+        "INSERT INTO t VALUES (repeat('k', 4000), '{}'), ('last', repeat('a ', 524289))",
+        String::from_iter(["a", "b", "c", "d"].map(|letter| words.replace('w', letter)))
+    );
+    assert_eq!(
+        code(&db, &root(), &too_long).await,
+        ErrorCode::ConstraintViolation
+    );
+}
+
+#[tokio::test]
+async fn i15_below_level_9_a_large_insert_is_rejected() {
+    let db = Db::open();
+    db.set_cluster_level(8);
+    db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
     assert_eq!(
         code(&db, &root(), &insert("1, 251")).await,
         ErrorCode::StatementTooLarge
     );
+}
+
+#[tokio::test]
+async fn i15_a_large_delete_is_swept() {
+    let db = Db::open();
+    db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
     db.run(
         &root(),
         &format!(
@@ -81,6 +138,7 @@ async fn a_text_of_more_than_a_mebibyte_cannot_be_indexed() {
 #[tokio::test]
 async fn a_long_primary_key_counts_towards_the_limit() {
     let db = Db::open();
+    db.set_cluster_level(8);
     db.run(
         &root(),
         &format!("CREATE TABLE t (id TEXT PRIMARY KEY, body TEXT); {INDEX}"),

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use kalam_engine::{Engine, EngineOptions};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Role, ServerError, UserId};
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, ClusterDef, ClusterId, Timestamp};
 use kalam_query::{Executor, Limits, RequestMeta, ServerFacts, SettingRow};
 use kalam_segment::FileOptions;
+use kalam_store::cluster_records::CLUSTER;
+use kalam_store::system_records::EmptyKey;
 use kalam_store::{Store, StoreOptions};
 use serde_json::Value as Json;
 use tempfile::TempDir;
@@ -26,6 +28,18 @@ pub fn caller(name: &str, role: Role) -> Caller {
 impl Db {
     pub fn open() -> Self {
         Self::with_limits(Limits::default())
+    }
+
+    /// Makes the database behave as in a cluster that still has members of an older release.
+    pub fn set_cluster_level(&self, level: u32) {
+        let mut batch = self.engine.store().batch();
+        let cluster = ClusterDef {
+            id: ClusterId(1),
+            level,
+            awaited_voters: None,
+        };
+        CLUSTER.put(&mut batch, &EmptyKey, &cluster);
+        batch.commit(kalam_store::Sync::Yes).unwrap();
     }
 
     pub fn with_limits(limits: Limits) -> Self {

@@ -1,5 +1,6 @@
 //! Opens the data directories of cluster members in `tests/fixtures`. `content-6.sql` and `content-12.sql` describe them.
 
+use std::fmt::Display;
 use std::process::Command;
 
 use kalam_store::cluster_records::{Identity, MEMBERS};
@@ -10,7 +11,7 @@ use super::{assert_start_fails, open_database, recover_single, set, single_node}
 use crate::harness::{CLUSTER_SECRET, ClusterProcess, eventually, unused_address};
 use crate::package_dir;
 
-fn unpack(node: &ClusterProcess, format: u32) {
+fn unpack(node: &ClusterProcess, format: impl Display) {
     std::fs::create_dir(node.data()).unwrap();
     let status = Command::new("tar")
         .arg("-xzf")
@@ -43,7 +44,11 @@ async fn start_and_check_content(node: &mut ClusterProcess) {
 }
 
 /// Prepares the member of a fixture, which must have these members and records in these spaces.
-async fn member_of(format: u32, expected_members: &[(u32, bool)], spaces: &[u8]) -> ClusterProcess {
+async fn member_of(
+    format: impl Display,
+    expected_members: &[(u32, bool)],
+    spaces: &[u8],
+) -> ClusterProcess {
     let address = "127.0.0.1:9181".to_owned();
     let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), &[]);
     set(&mut node, "KALAMDB_CLUSTER_LISTEN", &unused_address());
@@ -125,4 +130,36 @@ async fn i11_a_backup_of_format_6_is_recovered() {
     unpack(&node, 6);
     recover_single(&mut node).await;
     start_and_check_content(&mut node).await;
+}
+
+#[tokio::test]
+async fn i11_full_text_indexes_of_analyzer_version_1_are_rebuilt() {
+    let mut recovered = single_node();
+    unpack(&recovered, "12-search");
+    recover_single(&mut recovered).await;
+    for mut node in [member_of("12-search", &[(1, true)], &[]).await, recovered] {
+        node.start().await;
+        eventually("the rebuild", async || {
+            let states = node
+                .rows("SELECT DISTINCT status FROM system.indexes")
+                .await;
+            for table in ["notes", "posts"] {
+                let query = "'notificaciones OR 🇪🇸'";
+                for source in [
+                    format!("text_search('{table}', 'body', {query})"),
+                    format!("{table} WHERE text_match(body, {query}, 'spanish')"),
+                ] {
+                    let sql = format!("SELECT id FROM {source} ORDER BY id");
+                    assert_eq!(node.rows(&sql).await, json!([[1], [2]]), "{sql} {states}");
+                }
+            }
+            (states == json!([["ready"]])).then_some(())
+        })
+        .await;
+        // A topic source keeps its version (I2).
+        node.sql_ok("INSERT INTO posts VALUES (4, 'notificación'), (5, 'notificaciones')")
+            .await;
+        let consumed = node.sql_ok("CONSUME FROM news FROM 0").await;
+        assert_eq!(consumed["results"][0]["row_count"], 1, "{consumed}");
+    }
 }
