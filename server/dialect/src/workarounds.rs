@@ -17,3 +17,4 @@ pub(crate) mod qualify_wildcards;
 pub(crate) mod strip_comparison_metadata;
 pub(crate) mod strip_values_metadata;
 pub(crate) mod subqueries;
+pub(crate) mod values_with_subqueries;

@@ -33,7 +33,9 @@ use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kalam_dialect::{ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows};
+use kalam_dialect::{
+    ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, short_circuit_plan,
+};
 use kalam_engine::Engine;
 use kalam_link_core::Field;
 use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
@@ -519,7 +521,7 @@ impl PlanningTask {
         plan: &LogicalPlan,
         state: &SessionState,
     ) -> PlanResult<(Arc<dyn ExecutionPlan>, TaskContext)> {
-        let plan = state.optimize(plan)?;
+        let plan = short_circuit_plan(state.optimize(plan)?, state.execution_props())?;
         let planned = |state: &SessionState| {
             let planner = state.query_planner();
             self.engine

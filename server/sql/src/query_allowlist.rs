@@ -1,7 +1,8 @@
 //! Checks a query against an allow-list of clauses, and rejects any other clause by name.
 //!
 //! This guarantees that the planner ignores no part of a query, and that a query reaches only the tables that the
-//! caller can see.
+//! caller can see. Every accepted node is destructured without `..`, so a field that a parser upgrade adds is a compile
+//! error. A field that is bound to `_` is known to work.
 
 pub(crate) mod array_literal;
 mod expr;
@@ -12,16 +13,17 @@ use std::ops::ControlFlow;
 use kalam_model::check_identifier;
 use sqlparser::ast::{
     Cte, Expr, Fetch, Function, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator,
-    LimitClause, ObjectName, ObjectNamePart, OrderBy, OrderByExpr, OrderByKind, Query, Select,
-    SelectFlavor, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor,
-    TableWithJoins, Value, ValueWithSpan, Visit, VisitMut, Visitor, WildcardAdditionalOptions,
-    With,
+    LimitClause, NamedWindowDefinition, NamedWindowExpr, ObjectName, ObjectNamePart, OrderBy,
+    OrderByExpr, OrderByKind, OrderByOptions, Query, Select, SelectFlavor, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins, Value,
+    ValueWithSpan, Values, Visit, VisitMut, Visitor, WildcardAdditionalOptions, With,
 };
 
 use crate::error::Error;
 use crate::parse::all_users;
 use crate::text_search_call::{self, TextSearchCall};
 use crate::token_reader::fold;
+use crate::tokenize::standard_syntax::volatile_function;
 use crate::walk;
 pub(crate) use expr::check_column;
 use rewrite::rewrite;
@@ -185,9 +187,13 @@ impl Visitor for ConstantCheck {
 struct Frame {
     /// The names of the CTEs that have not been visited yet, in the order in which their queries are visited.
     pending: std::collections::VecDeque<String>,
-    /// The number of relations that each CTE reads.
-    ctes: Vec<(String, usize)>,
+    /// The final state of each CTE that has been visited.
+    ctes: Vec<(String, Frame)>,
     relations: usize,
+    /// A volatile function that the query calls, directly or through a CTE.
+    volatile: Option<&'static str>,
+    /// For a CTE, whether a query reads it.
+    is_referenced: bool,
 }
 
 /// A visitor that applies the allow-list and counts relations.
@@ -217,8 +223,11 @@ impl Visitor for AllowlistCheck {
             return ControlFlow::Continue(());
         };
         match parent.pending.pop_front() {
-            Some(name) => parent.ctes.push((name, done.relations)),
-            None => parent.relations = parent.relations.saturating_add(done.relations),
+            Some(name) => parent.ctes.push((name, done)),
+            None => {
+                parent.relations = parent.relations.saturating_add(done.relations);
+                parent.volatile = parent.volatile.or(done.volatile);
+            }
         }
         flow(check_relations(parent.relations))
     }
@@ -232,7 +241,7 @@ impl Visitor for AllowlistCheck {
             return ControlFlow::Break(error);
         }
         let relations = match factor {
-            TableFactor::Table { name, .. } => self.relations_behind(name),
+            TableFactor::Table { name, .. } => self.add_reference(name)?,
             TableFactor::Function { .. } | TableFactor::UNNEST { .. } => 1,
             _ => 0,
         };
@@ -244,6 +253,11 @@ impl Visitor for AllowlistCheck {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Error> {
+        if let (Expr::Function(function), Some(frame)) = (expr, self.frames.last_mut())
+            && let Some(name) = single_part(&function.name)
+        {
+            frame.volatile = frame.volatile.or(volatile_function(&name.value));
+        }
         flow(expr::check_node(expr))
     }
 
@@ -259,21 +273,30 @@ impl Visitor for AllowlistCheck {
 }
 
 impl AllowlistCheck {
-    fn relations_behind(&self, name: &ObjectName) -> usize {
-        let [ObjectNamePart::Identifier(name)] = name.0.as_slice() else {
-            return 1;
+    /// Records a name in FROM, and returns the number of relations behind it. The planner evaluates a CTE once for each
+    /// reference, so a second reference to a volatile CTE would see other values.
+    fn add_reference(&mut self, name: &ObjectName) -> ControlFlow<Error, usize> {
+        let name = single_part(name).map(fold);
+        let mut known = self.frames.iter_mut().flat_map(|frame| &mut frame.ctes);
+        let Some((name, cte)) = known.rfind(|(cte, _)| Some(cte) == name.as_ref()) else {
+            return ControlFlow::Continue(1);
         };
-        let name = fold(name);
-        let known = self
-            .frames
-            .iter()
-            .rev()
-            .flat_map(|frame| frame.ctes.iter().rev());
-        known
-            .filter(|(cte, _)| *cte == name)
-            .map(|(_, relations)| (*relations).max(1))
-            .next()
-            .unwrap_or(1)
+        let (relations, volatile) = (cte.relations.max(1), cte.volatile);
+        if let (Some(function), true) = (volatile, cte.is_referenced) {
+            return ControlFlow::Break(Error::UnsupportedClause {
+                clause: format!(
+                    "a second reference to the CTE `{name}`, which calls `{function}`,"
+                ),
+                hint: Some(
+                    "pass the value as a parameter, or generate it in an INSERT and read it from RETURNING",
+                ),
+            });
+        }
+        cte.is_referenced = true;
+        if let Some(frame) = self.frames.last_mut() {
+            frame.volatile = frame.volatile.or(volatile);
+        }
+        ControlFlow::Continue(relations)
     }
 }
 
@@ -366,9 +389,13 @@ fn check_body(body: &SetExpr) -> Result<(), Error> {
             check_body(left)?;
             check_body(right)
         }
-        SetExpr::Values(values) => {
-            reject_if(values.explicit_row, "VALUES ROW (…)")?;
-            reject_if(values.value_keyword, "VALUE (…)")
+        SetExpr::Values(Values {
+            explicit_row,
+            value_keyword,
+            rows: _,
+        }) => {
+            reject_if(*explicit_row, "VALUES ROW (…)")?;
+            reject_if(*value_keyword, "VALUE (…)")
         }
         SetExpr::Insert(_) => Err(Error::unsupported("INSERT inside a query")),
         SetExpr::Update(_) => Err(Error::unsupported("UPDATE inside a query")),
@@ -398,7 +425,11 @@ fn check_order_list(list: &[OrderByExpr]) -> Result<(), Error> {
     list.iter().try_for_each(
         |OrderByExpr {
              expr: _,
-             options: _,
+             options:
+                 OrderByOptions {
+                     asc: _,
+                     nulls_first: _,
+                 },
              with_fill,
          }| reject_if(with_fill.is_some(), "WITH FILL"),
     )
@@ -425,7 +456,7 @@ fn check_select(select: &Select) -> Result<(), Error> {
         distribute_by,
         sort_by,
         having: _,
-        named_window: _,
+        named_window,
         qualify: _,
         window_before_qualify: _,
         value_table_mode,
@@ -452,6 +483,11 @@ fn check_select(select: &Select) -> Result<(), Error> {
     let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = group_by;
     if let Some(modifier) = modifiers.first() {
         return Err(Error::unsupported(format!("GROUP BY … {modifier}")));
+    }
+    for NamedWindowDefinition(_, definition) in named_window {
+        if let NamedWindowExpr::WindowSpec(window) = definition {
+            expr::check_window(window)?;
+        }
     }
     projection.iter().try_for_each(check_select_item)?;
     from.iter().try_for_each(check_joins)

@@ -181,6 +181,34 @@ impl SliceReader {
         Ok((rows <= rows_max && self.stream_floor.is_none()).then_some(rows))
     }
 
+    /// Estimates the size of a row from the first hot rows, or else from the segments. Returns a constant for a reader
+    /// with a policy filter, because plans must not depend on hidden rows (I16).
+    pub fn typical_row_bytes(&self) -> Result<usize, Error> {
+        const SAMPLE_ROWS: u64 = 32;
+        const ASSUMED_BYTES: u64 = 128;
+        if self.policy_check.is_some() {
+            return Ok(ASSUMED_BYTES as usize);
+        }
+        let is_enough = |hot: &crate::cold_tier::HotRun| hot.rows >= SAMPLE_ROWS;
+        let bytes = match crate::cold_tier::hot_rows(
+            &self.snapshot,
+            &self.slice,
+            SeqRange::ALL,
+            is_enough,
+        )? {
+            Some(hot) => hot.bytes / hot.rows,
+            // Segments are compressed, so their size is only a lower bound.
+            None => {
+                let segments = self.segments(SeqRange::ALL)?;
+                let sizes = segments
+                    .iter()
+                    .map(|segment| segment.bytes / segment.rows.max(1));
+                sizes.min().unwrap_or(0).max(ASSUMED_BYTES)
+            }
+        };
+        Ok(bytes as usize)
+    }
+
     /// Returns the segments that overlap the range.
     pub fn segments(&self, seqs: SeqRange) -> Result<Vec<Segment>, Error> {
         crate::cold_tier::segments(&self.snapshot, &self.slice, seqs)

@@ -165,15 +165,11 @@ impl AggregateUDFImpl for TrackedAggregate {
         Ok(self.tracked(inner))
     }
 
+    /// Keeps DataFusion from evaluating `array_agg` and `string_agg` over rows in the opposite order, which reverses their
+    /// results: `SELECT array_agg(id) OVER (ORDER BY id), rank() OVER (ORDER BY id DESC) FROM t`.
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(inner) => {
-                ReversedUDAF::Reversed(Arc::new(AggregateUDF::new_from_impl(Self {
-                    inner,
-                    signature: self.signature.clone(),
-                    ..*self
-                })))
-            }
+            ReversedUDAF::Reversed(_) => ReversedUDAF::NotSupported,
             other => other,
         }
     }

@@ -87,6 +87,7 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
 pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.insert(0, Arc::new(super::implicit_casts::ImplicitCasts));
+    planners.push(Arc::new(super::scope_operators::ScopeOperators));
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(shared::SharedOperators));
     planners.push(Arc::new(vectors::CosineOperator));

@@ -7,6 +7,7 @@
 //!   selects `_seq` by name exposes it like any other column.
 //! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
 //! - GROUP BY a primary key includes the other columns of that table.
+//! - The names of windows, whole rows, table functions and sort keys resolve as in PostgreSQL.
 //!
 //! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
@@ -14,15 +15,17 @@ mod cte_scopes;
 mod expression_builders;
 pub(crate) mod from_clause;
 mod from_sources;
+mod function_aliases;
 pub(crate) mod function_calls;
 pub(crate) mod generated_names;
 mod group_by_key;
 pub(crate) mod ignored_clauses;
 mod json_aggregates;
+mod named_windows;
 pub(crate) mod operators;
+mod order_by_names;
 mod row_comparisons;
 mod series_in_select;
-mod subquery_order;
 pub(crate) mod table_references;
 mod using_columns;
 mod whole_rows;
@@ -40,6 +43,7 @@ use crate::common::identifiers::folded_name;
 use crate::error::Error;
 use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
+use crate::workarounds::values_with_subqueries::values_to_union;
 use cte_scopes::CteScopes;
 use from_clause::{FromReader, joins_by_name};
 use generated_names::name_subqueries;
@@ -109,8 +113,18 @@ impl<R: RelationLookup> VisitorMut for SelectRewriter<'_, R> {
         ControlFlow::Continue(())
     }
 
+    // The column name of a scalar subquery is not visible, and restoring it would prevent decorrelation.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<R::Error> {
+        if let Expr::Subquery(query) = expr {
+            query.pipe_operators.clear();
+        }
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
-        let rewritten = self.rewrite_all(&mut query.body, query.order_by.as_mut());
+        let rewritten = self
+            .rewrite_all(&mut query.body, &mut query.order_by)
+            .and_then(|()| Ok(order_by_names::prefer_input_columns(query, self.relations)?));
         self.scopes.leave();
         match rewritten {
             Ok(()) => ControlFlow::Continue(()),
@@ -123,28 +137,45 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
     fn rewrite_all(
         &self,
         body: &mut SetExpr,
-        order_by: Option<&mut OrderBy>,
+        order_by: &mut Option<OrderBy>,
     ) -> Result<(), R::Error> {
         match body {
             SetExpr::Select(select) => self.rewrite(select, order_by),
+            SetExpr::Values(values) if generated_names::contains_subquery(values) => {
+                *body = SetExpr::Query(values_to_union(values)?);
+                Ok(())
+            }
             SetExpr::Values(values) => {
                 strip_values_metadata(values);
                 Ok(())
             }
             SetExpr::SetOperation { left, right, .. } => {
-                self.rewrite_all(left, None)?;
-                self.rewrite_all(right, None)
+                self.rewrite_all(left, &mut None)?;
+                self.rewrite_all(right, &mut None)
             }
             _ => Ok(()),
         }
     }
 
-    fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
+    fn rewrite(&self, select: &mut Select, order_by: &mut Option<OrderBy>) -> Result<(), R::Error> {
+        named_windows::inline_windows(select, order_by)?;
+        order_by_names::resolve_distinct_positions(select)?;
+        function_aliases::name_function_columns(select, order_by, self.relations, &self.scopes)?;
+        self.resolve_columns(select, order_by)?;
+        whole_rows::mark_whole_rows(select, order_by);
+        Ok(())
+    }
+
+    fn resolve_columns(
+        &self,
+        select: &mut Select,
+        order_by: &mut Option<OrderBy>,
+    ) -> Result<(), R::Error> {
         qualify_wildcards(select);
         let by_name = select.from.iter_mut().any(joins_by_name);
         // A name that USING has merged belongs to no single table.
         if !by_name {
-            let (order_by, scopes) = (order_by.as_deref(), &self.scopes);
+            let (order_by, scopes) = (order_by.as_ref(), &self.scopes);
             group_by_key::add_dependent_columns(select, order_by, self.relations, scopes)?;
         }
         if !by_name && !self.exposes_seq {
@@ -156,6 +187,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
             exposes_seq: self.exposes_seq,
             by_name,
             has_outer: false,
+            has_right_outer: false,
         };
         let mut parts = Vec::new();
         for tables in &mut select.from {

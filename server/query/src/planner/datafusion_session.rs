@@ -31,6 +31,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use super::parallelize_scans::ParallelScans;
 use super::table_provider::ReadContext;
 use super::table_scan::index_join_rule::IndexJoins;
+use super::table_scan::join_sides::JoinSides;
 use super::table_scan::nearest_neighbors::NearestNeighbors;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
@@ -198,6 +199,11 @@ fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
     config.options_mut().sql_parser.map_string_types_to_utf8view = false;
     config.options_mut().sql_parser.support_varchar_with_length = true;
     config.options_mut().sql_parser.parse_float_as_decimal = true;
+    // `inherit_subquery_order` removes the sorts that have no effect.
+    config
+        .options_mut()
+        .sql_parser
+        .enable_subquery_sort_elimination = false;
     // This check compares the logical schema with the physical one. It would fail because the physical planner treats
     // every cast as nullable.
     let execution = &mut config.options_mut().execution;
@@ -224,7 +230,11 @@ fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
         .with_optimizer_rules(optimizer_rules())
         .with_physical_optimizer_rules(
             [
-                vec![Arc::new(IndexJoins) as _, Arc::new(NearestNeighbors) as _],
+                vec![
+                    Arc::new(IndexJoins) as _,
+                    Arc::new(NearestNeighbors) as _,
+                    Arc::new(JoinSides) as _,
+                ],
                 physical_optimizer_rules(),
             ]
             .concat(),

@@ -26,8 +26,8 @@ use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
     CastTypePlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
-    align_recursive_cte_metadata, check_clauses, normalize_literals, number_duplicates,
-    resolve_types, rewrite_names, rewrite_operators, table_function,
+    align_recursive_cte_metadata, check_clauses, inherit_subquery_order, normalize_literals,
+    number_duplicates, resolve_types, rewrite_names, rewrite_operators, table_function,
 };
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
@@ -163,6 +163,7 @@ impl<'a> NameScope<'a> {
         self.functions
             .bind_plan(plan)
             .and_then(|plan| resolve_types(plan, consumer))
+            .and_then(inherit_subquery_order)
             .and_then(align_recursive_cte_metadata)
             .map_err(|error| self.convert_error(error))
     }

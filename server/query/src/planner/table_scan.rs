@@ -10,6 +10,7 @@ mod clear_null_slots;
 mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
+pub(crate) mod join_sides;
 pub(crate) mod nearest_neighbors;
 mod read_ahead;
 mod row_filter;

@@ -2,9 +2,9 @@
 
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::{
-    AccessExpr, CastKind, CeilFloorKind, CharacterLength, DataType, Expr, Function, FunctionArg,
-    FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident,
-    Interval, Value, WindowType,
+    AccessExpr, Array, CastKind, CeilFloorKind, CharacterLength, DataType, Expr, Function,
+    FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
+    Ident, Interval, TypedString, Value, WindowFrame, WindowSpec, WindowType,
 };
 
 use super::{check_order_list, reject_if, single_part};
@@ -39,18 +39,38 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             clause: "OVERLAPS".to_owned(),
             hint: Some("compare the bounds: start1 < end2 AND start2 < end1"),
         }),
-        Expr::Like { any, .. } | Expr::ILike { any, .. } => reject_if(*any, "LIKE ANY"),
-        Expr::Ceil { field, .. } | Expr::Floor { field, .. } => match field {
+        Expr::Like {
+            any,
+            negated: _,
+            expr: _,
+            pattern: _,
+            escape_char: _,
+        }
+        | Expr::ILike {
+            any,
+            negated: _,
+            expr: _,
+            pattern: _,
+            escape_char: _,
+        } => reject_if(*any, "LIKE ANY"),
+        Expr::Ceil { field, expr: _ } | Expr::Floor { field, expr: _ } => match field {
             CeilFloorKind::DateTimeField(sqlparser::ast::DateTimeField::NoDateTime) => Ok(()),
             _ => Err(Error::unsupported("a second argument to CEIL or FLOOR")),
         },
         Expr::Trim {
-            trim_characters, ..
+            trim_characters,
+            trim_where: _,
+            trim_what: _,
+            expr: _,
         } => reject_if(
             trim_characters.as_ref().is_some_and(|list| list.len() > 1),
             "a third argument to TRIM",
         ),
-        Expr::TypedString(typed) => reject_if(typed.uses_odbc_syntax, "an ODBC literal"),
+        Expr::TypedString(TypedString {
+            data_type: _,
+            value: _,
+            uses_odbc_syntax,
+        }) => reject_if(*uses_odbc_syntax, "an ODBC literal"),
         Expr::Interval(interval) => check_interval(interval),
         Expr::CompoundFieldAccess {
             root: _,
@@ -61,6 +81,16 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
                 .any(|access| matches!(access, AccessExpr::Dot(_))),
             "field access on an expression",
         ),
+        other if is_fully_supported(other) => Ok(()),
+        other => Err(unsupported_expr(other)),
+    }
+}
+
+/// Returns whether the planner implements or rejects every field of the node.
+#[rustfmt::skip]
+fn is_fully_supported(expr: &Expr) -> bool {
+    matches!(
+        expr,
         Expr::IsFalse(_)
         | Expr::IsNotFalse(_)
         | Expr::IsTrue(_)
@@ -69,35 +99,50 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
         | Expr::IsNotNull(_)
         | Expr::IsUnknown(_)
         | Expr::IsNotUnknown(_)
-        | Expr::IsDistinctFrom(..)
-        | Expr::IsNotDistinctFrom(..)
-        | Expr::InList { .. }
-        | Expr::InSubquery { .. }
-        | Expr::Between { .. }
-        | Expr::BinaryOp { .. }
-        | Expr::SimilarTo { .. }
-        | Expr::AnyOp { .. }
-        | Expr::AllOp { .. }
-        | Expr::UnaryOp { .. }
-        | Expr::AtTimeZone { .. }
-        | Expr::Extract { .. }
-        | Expr::Position { .. }
-        | Expr::Substring { .. }
-        | Expr::Overlay { .. }
         | Expr::Nested(_)
         | Expr::Value(_)
-        | Expr::Case { .. }
-        | Expr::Exists { .. }
         | Expr::Subquery(_)
         | Expr::GroupingSets(_)
         | Expr::Cube(_)
         | Expr::Rollup(_)
         | Expr::Tuple(_)
-        | Expr::Array(_)
         | Expr::Wildcard(_)
-        | Expr::QualifiedWildcard(..) => Ok(()),
-        other => Err(unsupported_expr(other)),
-    }
+        | Expr::IsDistinctFrom(_, _)
+        | Expr::IsNotDistinctFrom(_, _)
+        | Expr::QualifiedWildcard(_, _)
+        | Expr::Array(Array { elem: _, named: _ })
+        | Expr::InList { expr: _, list: _, negated: _ }
+        | Expr::InSubquery { expr: _, subquery: _, negated: _ }
+        | Expr::Between { expr: _, negated: _, low: _, high: _ }
+        | Expr::BinaryOp { left: _, op: _, right: _ }
+        | Expr::SimilarTo { negated: _, expr: _, pattern: _, escape_char: _ }
+        | Expr::AnyOp { left: _, compare_op: _, right: _, is_some: _ }
+        | Expr::AllOp { left: _, compare_op: _, right: _ }
+        | Expr::UnaryOp { op: _, expr: _ }
+        | Expr::AtTimeZone { timestamp: _, time_zone: _ }
+        | Expr::Extract { field: _, syntax: _, expr: _ }
+        | Expr::Position { expr: _, r#in: _ }
+        | Expr::Substring { expr: _, substring_from: _, substring_for: _, special: _, shorthand: _ }
+        | Expr::Overlay { expr: _, overlay_what: _, overlay_from: _, overlay_for: _ }
+        | Expr::Case { case_token: _, end_token: _, operand: _, conditions: _, else_result: _ }
+        | Expr::Exists { subquery: _, negated: _ }
+    )
+}
+
+pub(super) fn check_window(window: &WindowSpec) -> Result<(), Error> {
+    let WindowSpec {
+        window_name: _,
+        partition_by: _,
+        order_by,
+        window_frame,
+    } = window;
+    let (None
+    | Some(WindowFrame {
+        units: _,
+        start_bound: _,
+        end_bound: _,
+    })) = window_frame;
+    check_order_list(order_by)
 }
 
 /// Returns the error for an expression from another SQL dialect.
@@ -191,7 +236,7 @@ fn check_function(function: &Function) -> Result<(), Error> {
     }
     check_order_list(within_group)?;
     if let Some(WindowType::WindowSpec(window)) = over {
-        check_order_list(&window.order_by)?;
+        check_window(window)?;
     }
     match args {
         FunctionArguments::None => Ok(()),

@@ -101,8 +101,12 @@ fn call_to_unnest(factor: &mut TableFactor) {
         alias,
         args: Some(args),
         with_ordinality,
+        sample: None,
+        with_hints,
         ..
     } = factor
+        && with_hints.is_empty()
+        && args.settings.is_none()
         && single_part(name).is_some_and(|name| fold(name) == "unnest")
     {
         let arrays = args.args.iter().map(|argument| match argument {

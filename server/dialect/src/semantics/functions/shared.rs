@@ -27,7 +27,7 @@ use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
 use crate::limits::{cancellation, function_result_size, memory};
 use columns::{Column, type_of};
-pub(crate) use operators::{SORT_KEY_PREFIX, SharedOperators, WHOLE_ROW};
+pub(crate) use operators::SharedOperators;
 use results::ResultBuilder;
 
 /// The number of bytes that are processed between two checks for cancellation. Each row counts as [`ROW_BYTES`] more.
@@ -112,7 +112,7 @@ fn described<'a>(field: &Field, literal: Option<&'a ScalarValue>) -> Option<Argu
     })
 }
 
-fn call_by_name(name: &str, arguments: Vec<Expr>) -> Expr {
+pub(crate) fn call_by_name(name: &str, arguments: Vec<Expr>) -> Expr {
     let function = functions::find(name).expect("the caller names a shared function");
     scalar_function(function).call(arguments)
 }

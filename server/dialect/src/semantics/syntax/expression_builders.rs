@@ -1,11 +1,15 @@
-//! Helpers that build and destructure expressions of the syntax tree.
+//! Helpers that build, destructure and visit expressions of the syntax tree.
+
+use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, Value,
+    FunctionArguments, Ident, Query, Value, VisitMut, VisitorMut,
 };
+use kalam_sql::walk;
 
 use crate::common::identifiers::folded_name;
+use crate::error::Error;
 
 /// Returns the name and the arguments of a function call.
 pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
@@ -55,5 +59,52 @@ pub(super) fn collect(function: &mut Function, item: Expr) {
     function.name = Ident::new("array_agg").into();
     if let FunctionArguments::List(list) = &mut function.args {
         list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(item))];
+    }
+}
+
+/// Builds one of the [`scope_operators`](crate::semantics::scope_operators).
+pub(super) fn scope_operator(operator: &str, name: &str, right: Value) -> Expr {
+    let name = Expr::value(Value::SingleQuotedString(name.to_owned()));
+    binary(
+        name,
+        BinaryOperator::Custom(operator.to_owned()),
+        Expr::value(right),
+    )
+}
+
+/// Visits each expression after its operands. Skips subqueries, in which names may refer to something else.
+pub(super) fn visit_own_expressions(
+    node: &mut impl VisitMut,
+    visit: impl FnMut(&mut Expr) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let flow = walk::visit_mut(node, &mut OwnExpressions { visit, depth: 0 });
+    flow.break_value().map_or(Ok(()), Err)
+}
+
+/// The visitor of [`visit_own_expressions`].
+struct OwnExpressions<F> {
+    visit: F,
+    /// The number of subqueries around the current expression.
+    depth: usize,
+}
+
+impl<F: FnMut(&mut Expr) -> Result<(), Error>> VisitorMut for OwnExpressions<F> {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<Error> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Error> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        if self.depth > 0 {
+            return ControlFlow::Continue(());
+        }
+        (self.visit)(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }

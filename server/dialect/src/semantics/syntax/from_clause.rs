@@ -1,8 +1,8 @@
 //! Analyzes a FROM clause: collects the columns that it provides, and resolves the conditions of its joins.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias, TableAliasColumnDef, TableFactor,
-    TableWithJoins, Value,
+    BinaryOperator, Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias,
+    TableAliasColumnDef, TableFactor, TableWithJoins, Value,
 };
 use kalam_store::arrow_types::SEQ_COLUMN;
 
@@ -37,6 +37,49 @@ pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) 
         })
 }
 
+/// Returns the tables, subqueries and functions of a FROM clause, each with whether an outer join can omit its row.
+pub(super) fn factors(from: &mut [TableWithJoins]) -> Vec<(&mut TableFactor, bool)> {
+    fn leaves(factor: &mut TableFactor) -> Vec<(&mut TableFactor, bool)> {
+        match factor {
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => joined(table_with_joins),
+            _ => vec![(factor, false)],
+        }
+    }
+    fn joined(from: &mut TableWithJoins) -> Vec<(&mut TableFactor, bool)> {
+        let mut all = leaves(&mut from.relation);
+        for join in &mut from.joins {
+            let left = all.len();
+            all.extend(leaves(&mut join.relation));
+            let optional = match OutputSides::of(&join.join_operator) {
+                OutputSides::Both(JoinKind::Left) => left..all.len(),
+                OutputSides::Both(JoinKind::Right) => 0..left,
+                OutputSides::Both(JoinKind::Full) => 0..all.len(),
+                _ => 0..0,
+            };
+            all[optional]
+                .iter_mut()
+                .for_each(|(_, is_optional)| *is_optional = true);
+        }
+        all
+    }
+    from.iter_mut().flat_map(joined).collect()
+}
+
+/// Returns the name that qualifies the columns of `factor`.
+pub(super) fn qualifier(factor: &TableFactor) -> Option<String> {
+    match factor {
+        TableFactor::Table {
+            name, alias: None, ..
+        } => name.0.last()?.as_ident().map(folded_name),
+        TableFactor::Table { alias, .. }
+        | TableFactor::Derived { alias, .. }
+        | TableFactor::UNNEST { alias, .. } => Some(folded_name(&alias.as_ref()?.name)),
+        _ => None,
+    }
+}
+
 /// The state for analyzing the comma-separated items of one FROM clause.
 pub(super) struct FromReader<'a, R> {
     pub relations: &'a R,
@@ -47,6 +90,8 @@ pub(super) struct FromReader<'a, R> {
     pub by_name: bool,
     /// Whether a USING or NATURAL outer join was found.
     pub has_outer: bool,
+    /// Whether such a join was RIGHT or FULL. DataFusion would compare only its left column in a later USING.
+    pub has_right_outer: bool,
 }
 
 impl<R: RelationLookup> FromReader<'_, R> {
@@ -78,7 +123,22 @@ impl<R: RelationLookup> FromReader<'_, R> {
                 OutputSides::Right => right,
                 OutputSides::Both(join_kind) => {
                     self.has_outer |= join_kind != JoinKind::Inner;
-                    from_sources::merge(left, right, &names, join_kind)
+                    let (parts, equalities) = from_sources::merge(left, right, &names, join_kind);
+                    if let Some(constraint) = constraint.filter(|_| self.has_right_outer) {
+                        let equalities = equalities.ok_or_else(|| Error::Unsupported {
+                            what: "this USING after a RIGHT or FULL JOIN of subqueries with `*`"
+                                .to_owned(),
+                            hint: Some(
+                                "list the columns of the subqueries, or join with ON".to_owned(),
+                            ),
+                        })?;
+                        *constraint = JoinConstraint::On(kalam_sql::balanced(
+                            equalities,
+                            &BinaryOperator::And,
+                        ));
+                    }
+                    self.has_right_outer |= matches!(join_kind, JoinKind::Right | JoinKind::Full);
+                    parts
                 }
             });
         }

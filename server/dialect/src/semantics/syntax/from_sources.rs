@@ -1,9 +1,10 @@
 //! The sources of a FROM clause in the order in which `*` expands them, and the columns that USING has merged.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, ObjectName, Query, SelectItem, SetExpr, TableAlias,
+    BinaryOperator, Expr, Ident, ObjectName, PipeOperator, Query, SelectItem, SetExpr, TableAlias,
 };
 
+use super::expression_builders::binary;
 use crate::common::identifiers::folded_name;
 
 /// One element of the expansion of `*`.
@@ -57,15 +58,19 @@ pub(super) enum JoinKind {
 }
 
 /// Combines both sides of a join `USING (names)`. The merged columns come first, as the SQL standard requires.
+/// Also returns the equalities that the join stands for, if the columns are known on both sides.
 pub(super) fn merge(
     mut left: Vec<FromPart>,
     mut right: Vec<FromPart>,
     names: &[String],
     join_kind: JoinKind,
-) -> Vec<FromPart> {
+) -> (Vec<FromPart>, Option<Vec<Expr>>) {
+    let mut equalities = Vec::new();
     let merged = names.iter().map(|name| {
         let (left, right) = (take(&mut left, name), take(&mut right, name));
         let is_resolved = left.is_some() && right.is_some();
+        let sides = left.clone().zip(right.clone());
+        equalities.push(sides.map(|(left, right)| binary(left, BinaryOperator::Eq, right)));
         let value = match join_kind {
             JoinKind::Inner => left.or(right),
             JoinKind::Left => left,
@@ -83,7 +88,7 @@ pub(super) fn merge(
     let mut parts = merged.collect::<Vec<_>>();
     parts.append(&mut left);
     parts.append(&mut right);
-    parts
+    (parts, equalities.into_iter().collect())
 }
 
 /// Removes a column from the expansion of `parts` and returns its expression. Returns `None` if its source is not
@@ -187,7 +192,10 @@ pub(super) fn columns_of(query: &Query, alias: Option<&TableAlias>) -> Option<Ve
             let names = alias.columns.iter().map(|column| folded_name(&column.name));
             Some(names.collect())
         }
-        _ => columns_of_body(&query.body),
+        _ => match query.pipe_operators.last() {
+            Some(PipeOperator::Select { exprs }) => exprs.iter().map(name_of).collect(),
+            _ => columns_of_body(&query.body),
+        },
     }
 }
 
@@ -195,7 +203,7 @@ fn columns_of_body(body: &SetExpr) -> Option<Vec<String>> {
     match body {
         SetExpr::Select(select) => select.projection.iter().map(name_of).collect(),
         SetExpr::SetOperation { left, .. } => columns_of_body(left),
-        SetExpr::Query(query) => columns_of_body(&query.body),
+        SetExpr::Query(query) => columns_of(query, None),
         _ => None,
     }
 }

@@ -5,11 +5,16 @@ use std::fmt::{self, Write};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Query, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visitor, VisitorMut,
+    Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
+    TableFactor, Visit, Visitor, VisitorMut,
 };
 use kalam_sql::plain_query::NAME_CHARS_MAX;
 use kalam_sql::walk;
+use kalam_store::arrow_types::SEQ_COLUMN;
 
+use super::from_clause::{factors, joins_by_name, qualifier};
+use super::group_by_key::reference;
+use super::order_by_names::resolve_unnamed_columns;
 use crate::common::identifiers::folded_name;
 
 /// Gives an alias to every subquery in FROM that has none.
@@ -45,20 +50,28 @@ pub fn name_subqueries(query: &mut Query) {
 /// Names the result columns that would otherwise get duplicate names, which DataFusion rejects. It also does so in
 /// subqueries.
 ///
-/// These are columns that repeat an earlier one, and columns that contain a subquery, because DataFusion leaves the
-/// text of a subquery out of the names that it generates.
+/// These are columns that repeat an earlier one or one of a wildcard, and columns that contain a subquery, because
+/// DataFusion leaves the text of a subquery out of the names that it generates.
 pub(super) fn disambiguate_columns(query: &mut Query) {
     struct Numbers;
     impl VisitorMut for Numbers {
         type Break = ();
+        fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+            resolve_unnamed_columns(query);
+            ControlFlow::Continue(())
+        }
+
         // This runs before nested queries are rewritten, because their original text is part of the name.
         fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+            let is_in_wildcard = wildcard_columns(select);
             let mut uses = BTreeMap::new();
             for item in &mut select.projection {
                 let Some((expr, name)) = unnamed(item) else {
                     continue;
                 };
-                let uses = uses.entry(name.clone()).or_insert(0);
+                let uses = uses
+                    .entry(name.clone())
+                    .or_insert(usize::from(is_in_wildcard(expr)));
                 if *uses > 0 {
                     *item = named(expr.clone(), format!("{name}:{uses}"));
                 } else if contains_subquery(expr) {
@@ -70,6 +83,46 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
         }
     }
     let _ = walk::visit_mut(query, &mut Numbers);
+}
+
+/// Returns a test for the columns that a wildcard of `select` already includes.
+fn wildcard_columns(select: &mut Select) -> impl Fn(&Expr) -> bool + use<> {
+    let joins_by_name = select.from.iter_mut().any(joins_by_name);
+    let tables = Vec::from_iter(
+        factors(&mut select.from)
+            .iter()
+            .map(|(factor, _)| qualifier(factor)),
+    );
+    let mut included = Vec::new();
+    for item in &select.projection {
+        let (names, options) = match item {
+            // `*` has the merged column of USING, which may differ from both qualified columns.
+            SelectItem::Wildcard(options) if joins_by_name => (vec![None], options),
+            SelectItem::Wildcard(options) => (tables.clone(), options),
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                options,
+            ) => (
+                vec![
+                    name.0
+                        .last()
+                        .and_then(|part| part.as_ident())
+                        .map(folded_name),
+                ],
+                options,
+            ),
+            _ => continue,
+        };
+        if options.opt_exclude.is_none() {
+            included.extend(names);
+        }
+    }
+    if !included.is_empty() && tables.iter().all(|table| included.contains(table)) {
+        included.push(None);
+    }
+    move |expr| {
+        reference(expr).is_some_and(|(table, name)| name != SEQ_COLUMN && included.contains(&table))
+    }
 }
 
 /// Names each unnamed result column after its SQL text.
@@ -130,7 +183,7 @@ impl Write for TruncatedName {
     }
 }
 
-fn contains_subquery(expr: &Expr) -> bool {
+pub(super) fn contains_subquery(expr: &impl Visit) -> bool {
     struct Queries;
     impl Visitor for Queries {
         type Break = ();

@@ -17,7 +17,7 @@ use super::ignored_clauses::FunctionKind;
 use crate::common::identifiers::folded_name;
 
 /// A column as a query names it: an optional table, and the column's name.
-type Reference = (Option<String>, String);
+pub(super) type Reference = (Option<String>, String);
 
 /// Adds to GROUP BY the columns that a grouped primary key determines and that `select` uses outside of aggregates.
 pub(super) fn add_dependent_columns<R: RelationLookup>(
@@ -86,7 +86,7 @@ fn grouped_columns(select: &Select) -> Option<BTreeSet<Reference>> {
     Some(BTreeSet::from_iter(grouped)).filter(|grouped| !grouped.is_empty())
 }
 
-fn expression_of(item: &SelectItem) -> Option<&Expr> {
+pub(super) fn expression_of(item: &SelectItem) -> Option<&Expr> {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
         _ => None,
@@ -103,7 +103,7 @@ fn aliases(select: &Select) -> BTreeSet<String> {
     select.projection.iter().filter_map(alias_of).collect()
 }
 
-fn reference(expr: &Expr) -> Option<Reference> {
+pub(super) fn reference(expr: &Expr) -> Option<Reference> {
     match expr {
         Expr::Identifier(name) => Some((None, folded_name(name))),
         Expr::CompoundIdentifier(parts) => match parts.as_slice() {
@@ -167,7 +167,6 @@ impl<'a, R: RelationLookup> UsedColumns<'a, R> {
             depth: 0,
         };
         let _ = walk::visit(&select.projection, &mut used);
-        let _ = walk::visit(&select.named_window, &mut used);
         used.aliases = aliases(select);
         let _ = walk::visit(&select.having, &mut used);
         if let Some(order_by) = order_by {
@@ -175,16 +174,15 @@ impl<'a, R: RelationLookup> UsedColumns<'a, R> {
         }
         used
     }
+}
 
-    fn is_aggregate(&self, expr: &Expr) -> bool {
-        let Expr::Function(function) = expr else {
-            return false;
-        };
-        function.over.is_none()
-            && last_part(&function.name).is_some_and(|name| {
-                self.relations.function_kind(&folded_name(name)) != FunctionKind::Scalar
-            })
-    }
+pub(super) fn is_aggregate(expr: &Expr, relations: &impl RelationLookup) -> bool {
+    let Expr::Function(function) = expr else {
+        return false;
+    };
+    function.over.is_none()
+        && last_part(&function.name)
+            .is_some_and(|name| relations.function_kind(&folded_name(name)) != FunctionKind::Scalar)
 }
 
 impl<R: RelationLookup> Visitor for UsedColumns<'_, R> {
@@ -201,7 +199,7 @@ impl<R: RelationLookup> Visitor for UsedColumns<'_, R> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        self.depth += usize::from(self.is_aggregate(expr));
+        self.depth += usize::from(is_aggregate(expr, self.relations));
         if self.depth == 0
             && let Some((table, name)) = reference(expr)
             && (table.is_some() || !self.aliases.contains(&name))
@@ -212,7 +210,7 @@ impl<R: RelationLookup> Visitor for UsedColumns<'_, R> {
     }
 
     fn post_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        self.depth -= usize::from(self.is_aggregate(expr));
+        self.depth -= usize::from(is_aggregate(expr, self.relations));
         ControlFlow::Continue(())
     }
 }

@@ -17,7 +17,7 @@ use kalam_sql::{metric_of_function, metric_of_operator};
 
 use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
-use super::{function_calls, series_in_select, subquery_order, whole_rows};
+use super::{function_calls, series_in_select};
 use crate::error::Error;
 use crate::semantics::functions::date_time::ArrowText;
 
@@ -39,10 +39,12 @@ impl VisitorMut for OperatorRewriter {
     type Break = Error;
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
-        subquery_order::keep_in_json_aggregates(select);
-        whole_rows::mark_whole_rows(select);
         series_in_select::expand_to_rows(select);
-        ControlFlow::Continue(())
+        let expanded = select
+            .selection
+            .iter_mut()
+            .try_for_each(|filter| self.rows.expand_filter(filter));
+        expanded.map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     // This runs before the children are visited, so that a number is seen together with its sign.

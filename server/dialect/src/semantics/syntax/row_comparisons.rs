@@ -2,8 +2,10 @@
 //!
 //! DataFusion treats a row as a struct, in which NULL compares like an ordinary value.
 
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator as Op, Expr, UnaryOperator};
-use kalam_sql::balanced;
+use datafusion::sql::sqlparser::ast::{
+    self, BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
+};
+use kalam_sql::{balanced, parse_query};
 
 use super::expression_builders::{binary, call_parts, take};
 use crate::error::Error;
@@ -40,7 +42,7 @@ impl RowComparisons {
                 low,
                 high,
             } if is_row(row) => {
-                let copy = self.repeat(row)?;
+                let copy = self.repeat(&**row)?;
                 let above = self.compare(copy, &Op::GtEq, take(low))?;
                 (
                     binary(
@@ -56,6 +58,19 @@ impl RowComparisons {
                 list,
                 negated,
             } if is_row(row) => (self.one_of(row, std::mem::take(list))?, *negated),
+            Expr::InSubquery {
+                expr: row,
+                subquery,
+                negated,
+            } if is_row(row) => {
+                let found = self.exists(row, subquery, Expr::Nested)?;
+                let unknown = binary(
+                    self.exists(row, subquery, Expr::IsNull)?,
+                    Op::And,
+                    Expr::value(Value::Null),
+                );
+                (binary(found, Op::Or, unknown), *negated)
+            }
             Expr::IsNull(row) if is_row(row) => (each(take(row), Expr::IsNull), false),
             Expr::IsNotNull(row) if is_row(row) => (each(take(row), Expr::IsNotNull), false),
             _ => return Ok(()),
@@ -69,6 +84,59 @@ impl RowComparisons {
             plain
         };
         Ok(())
+    }
+
+    /// Expands each `(a, b) IN (SELECT …)` of a WHERE clause for which NULL and false are equivalent. It needs only one join.
+    pub fn expand_filter(&mut self, filter: &mut Expr) -> Result<(), Error> {
+        match filter {
+            Expr::Nested(inner) => self.expand_filter(inner)?,
+            Expr::BinaryOp {
+                left,
+                op: Op::And | Op::Or,
+                right,
+            } => {
+                self.expand_filter(left)?;
+                self.expand_filter(right)?;
+            }
+            Expr::InSubquery {
+                expr: row,
+                subquery,
+                negated: false,
+            } if is_row(row) => {
+                *filter = self.exists(row, subquery, Expr::Nested)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Builds the condition that `test` holds for the comparison of `row` with some row of a subquery.
+    fn exists(
+        &mut self,
+        row: &Expr,
+        rows: &Query,
+        test: fn(Box<Expr>) -> Expr,
+    ) -> Result<Expr, Error> {
+        let row = values(self.repeat(row)?);
+        let names = Vec::from_iter((1..=row.len()).map(|at| format!("_value_{at}")));
+        let mut query = parse_query(&format!(
+            "SELECT 1 FROM (SELECT 1) AS _rows ({})",
+            names.join(", ")
+        ))?;
+        let columns = names
+            .into_iter()
+            .map(|name| Expr::Identifier(Ident::new(name)));
+        let equal = self.compare(Expr::Tuple(row), &Op::Eq, Expr::Tuple(columns.collect()))?;
+        if let SetExpr::Select(select) = &mut *query.body
+            && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
+        {
+            **subquery = self.repeat(rows)?;
+            select.selection = Some(test(Box::new(equal)));
+        }
+        Ok(Expr::Exists {
+            subquery: query,
+            negated: false,
+        })
     }
 
     fn compare(&mut self, left: Expr, op: &Op, right: Expr) -> Result<Expr, Error> {
@@ -121,7 +189,7 @@ impl RowComparisons {
     }
 
     /// Clones an expression and counts it against [`REPEATED_BYTES_MAX`].
-    fn repeat(&mut self, expr: &Expr) -> Result<Expr, Error> {
+    fn repeat<T: Clone + ToString>(&mut self, expr: &T) -> Result<T, Error> {
         self.repeated_bytes += expr.to_string().len();
         if self.repeated_bytes > REPEATED_BYTES_MAX {
             return Err(too_many(

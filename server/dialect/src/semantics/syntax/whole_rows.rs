@@ -1,57 +1,54 @@
-//! Finds the table names that stand for a whole row in a JSON function. An expression planner expands them, because only
-//! it knows the columns of a subquery with `*`.
+//! Finds the table names that stand for a whole row in `count` or a JSON function. An expression planner expands them,
+//! because only it knows the columns of a subquery with `*`. DataFusion would treat `count(t.*)` as `count(*)`.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Select,
-    TableFactor, Value,
+    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, OrderBy,
+    Select, Value,
 };
 use kalam_sql::functions;
 use kalam_sql::walk;
 
-use super::expression_builders::binary;
+use super::expression_builders::scope_operator;
+use super::from_clause::{factors, qualifier};
 use super::json_aggregates::JSON_AGGREGATES;
 use crate::common::identifiers::folded_name;
-use crate::semantics::functions::shared::WHOLE_ROW;
+use crate::semantics::scope_operators::{COUNTED_ROW, WHOLE_ROW};
 
-/// Marks the table names that are arguments of JSON functions, as in `row_to_json(t)` and `json_agg(t.*)`.
-pub(super) fn mark_whole_rows(select: &mut Select) {
-    let factors = select.from.iter().flat_map(|from| {
-        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
-    });
-    let tables: HashSet<String> = factors.filter_map(qualifier).map(folded_name).collect();
-    let _ = walk::expressions_mut(&mut select.projection, |expr| {
+/// Marks the table names that are arguments, as in `row_to_json(t)`, `json_agg(t.*)` and `count(t.*)`.
+pub(super) fn mark_whole_rows(select: &mut Select, order_by: &mut Option<OrderBy>) {
+    let tables = factors(&mut select.from).into_iter();
+    let tables = HashMap::from_iter(
+        tables.filter_map(|(factor, is_optional)| Some((qualifier(factor)?, is_optional))),
+    );
+    let mark = |expr: &mut Expr| {
         if let Expr::Function(Function {
             name,
             args: FunctionArguments::List(list),
             ..
         }) = expr
-            && name
+            && let Some(name) = name
                 .0
                 .last()
                 .and_then(|name| name.as_ident())
-                .is_some_and(|name| takes_rows(&folded_name(name)))
+                .map(folded_name)
+            && (name == "count" || takes_rows(&name))
         {
-            list.args
-                .iter_mut()
-                .for_each(|argument| mark_whole_row(argument, &tables));
+            let needs_values =
+                name != "count" || list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
+            let operator = if needs_values { WHOLE_ROW } else { COUNTED_ROW };
+            for argument in &mut list.args {
+                mark_whole_row(argument, operator, &tables);
+            }
         }
         ControlFlow::<()>::Continue(())
-    });
-}
-
-fn qualifier(factor: &TableFactor) -> Option<&Ident> {
-    match factor {
-        TableFactor::Table {
-            name, alias: None, ..
-        } => name.0.last()?.as_ident(),
-        TableFactor::Table { alias, .. } | TableFactor::Derived { alias, .. } => {
-            Some(&alias.as_ref()?.name)
-        }
-        _ => None,
-    }
+    };
+    let _ = walk::expressions_mut(&mut select.projection, mark);
+    let _ = walk::expressions_mut(&mut select.having, mark);
+    let _ = walk::expressions_mut(&mut select.qualify, mark);
+    let _ = walk::expressions_mut(order_by, mark);
 }
 
 /// Returns whether a function converts arguments of any type to JSON.
@@ -60,20 +57,18 @@ pub(super) fn takes_rows(name: &str) -> bool {
         || functions::find(name).is_some_and(functions::Function::takes_rows)
 }
 
-fn mark_whole_row(argument: &mut FunctionArg, tables: &HashSet<String>) {
-    let name = match &*argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(name))) => Some(name),
+fn mark_whole_row(argument: &mut FunctionArg, operator: &str, tables: &HashMap<String, bool>) {
+    let (name, suffix) = match &*argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(name))) => (Some(name), ""),
         FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => {
-            name.0.last().and_then(|name| name.as_ident())
+            (name.0.last().and_then(|name| name.as_ident()), ".*")
         }
-        _ => None,
+        _ => return,
     };
-    if let Some(table) = name.map(folded_name).filter(|name| tables.contains(name)) {
-        let (table, operator) = (
-            Value::SingleQuotedString(table),
-            BinaryOperator::Custom(WHOLE_ROW.to_owned()),
-        );
-        let row = binary(Expr::value(table), operator, Expr::value(Value::Null));
+    if let Some(table) = name.map(folded_name)
+        && let Some(&is_optional) = tables.get(&table)
+    {
+        let row = scope_operator(operator, &(table + suffix), Value::Boolean(is_optional));
         *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
     }
 }

@@ -80,7 +80,7 @@ impl Scan {
         }))
     }
 
-    fn row_count_up_to(&self, rows_max: usize) -> Result<Option<usize>> {
+    pub(super) fn row_count_up_to(&self, rows_max: usize) -> Result<Option<usize>> {
         let rows = match (&self.join_lookup, &self.candidates) {
             (Some(lookup), _) => Some(lookup.rows),
             (None, Some(listed)) => Some(listed.seqs.len()),

@@ -15,6 +15,7 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder};
+use kalam_dialect::short_circuit;
 use kalam_segment::{ColumnBounds, NullPresence};
 use kalam_store::{ColumnBatch, PruningBounds, ScanFilter};
 
@@ -37,6 +38,7 @@ pub(super) fn compile(
     columns.dedup();
     let schema = Arc::new(whole.project(&columns)?);
     let names = DFSchema::try_from(Arc::clone(&schema))?;
+    let protected = short_circuit(condition.clone(), &names, state.execution_props())?;
     let condition = state.create_physical_expr(condition, &names)?;
 
     let for_bounds: Vec<_> = filters
@@ -56,6 +58,10 @@ pub(super) fn compile(
         predicate: OnceLock::new(),
     });
     let shown = Arc::clone(&condition);
+    let condition = match protected.transformed {
+        true => state.create_physical_expr(protected.data, &names)?,
+        false => condition,
+    };
     let filter = ScanFilter {
         columns,
         passes: Arc::new(move |columns| Ok(passes(&*condition, &batch(&schema, columns)?)?)),

@@ -251,3 +251,51 @@ async fn conditions_without_columns_filter_the_row_of_an_aggregate() {
     ])
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_keeps_its_smaller_input_in_memory() {
+    let db = Db::with_limits(kalam_query::Limits {
+        query_memory_bytes: 32 << 20,
+        ..kalam_query::Limits::default()
+    });
+    let (root, alice) = (caller("root", Role::System), caller("alice", Role::User));
+    db.run(
+        &root,
+        "CREATE SHARED TABLE posts (id INT PRIMARY KEY, author INT, body TEXT);
+         CREATE POLICY published ON posts FOR SELECT USING (author >= 0);
+         CREATE SHARED TABLE authors (id INT PRIMARY KEY, name TEXT) WITH (ACCESS_LEVEL = 'PUBLIC');
+         INSERT INTO authors SELECT n, 'a' || n FROM generate_series(1, 10) n",
+    )
+    .await;
+    for part in 0..10 {
+        let rows = format!(
+            "SELECT n * 10 + {part}, n % 10, repeat('x', 1000) FROM generate_series(1, 5000) n"
+        );
+        db.run(&root, &format!("INSERT INTO posts {rows}")).await;
+    }
+    for (from, rows) in [
+        ("posts p JOIN authors a ON a.id = p.author", 45_000),
+        ("authors a JOIN posts p ON a.id = p.author", 45_000),
+        ("posts p LEFT JOIN authors a ON a.id = p.author", 50_000),
+        ("posts p FULL JOIN authors a ON a.id = p.author", 50_001),
+        ("posts p JOIN authors a ON a.id + 7 < p.author", 5_000),
+        ("posts p WHERE author IN (SELECT id FROM authors)", 45_000),
+        (
+            "posts p WHERE id < 0 OR author IN (SELECT id FROM authors)",
+            45_000,
+        ),
+        (
+            "posts p WHERE NOT EXISTS (SELECT 1 FROM authors a WHERE a.id = p.author)",
+            5_000,
+        ),
+    ] {
+        let sql = format!("SELECT count(*), length(max(p.body)) FROM {from}");
+        for reader in [&root, &alice] {
+            assert_eq!(
+                db.rows(reader, &sql).await,
+                format!("[[{rows},1000]]"),
+                "{sql}"
+            );
+        }
+    }
+}

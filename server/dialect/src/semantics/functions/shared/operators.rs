@@ -1,23 +1,15 @@
 //! Plans the operators that DataFusion lacks as calls of shared functions: those on JSON, and the multiplication and
 //! division of intervals.
 
-use datafusion::common::{Column, DFSchema, Result, plan_err};
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable as _, Operator, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable as _, Operator};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_link_core::DataType;
 use kalam_sql::functions::{Type, operators};
-use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::columns::type_of;
-use super::{call_by_name, holds_json, scalar_function};
-
-/// The name of the operator that stands for the whole row of the table that its left operand names. Only an operator
-/// gives an expression planner access to the columns in scope.
-pub(crate) const WHOLE_ROW: &str = "whole row";
-
-/// The start of the name of a column that is added to a subquery only to sort by it. It is not part of the whole row.
-pub(crate) const SORT_KEY_PREFIX: &str = "hidden sort key ";
+use super::{holds_json, scalar_function};
 
 /// The expression planner for these operators.
 #[derive(Debug)]
@@ -42,9 +34,6 @@ impl ExprPlanner for SharedOperators {
                 .unwrap_or(Type::Unknown)
         };
         let (left, right) = match &expr.op {
-            Op::Custom(name) if name == WHOLE_ROW => {
-                return whole_row(&expr.left, schema).map(PlannerResult::Planned);
-            }
             Op::Multiply | Op::Divide => (ty(&expr.left), ty(&expr.right)),
             Op::Minus if holds_json(&expr.left, schema) => {
                 (Type::Of(DataType::Json), Type::Unknown)
@@ -66,29 +55,4 @@ impl ExprPlanner for SharedOperators {
             None => PlannerResult::Original(expr),
         })
     }
-}
-
-/// Returns the row of a table as a JSON object. A column with the table's name takes precedence, as in PostgreSQL.
-fn whole_row(table: &Expr, schema: &DFSchema) -> Result<Expr> {
-    let table = table
-        .as_literal()
-        .and_then(|name| name.try_as_str()?)
-        .unwrap_or_default();
-    if let Some(column) = schema.columns_with_unqualified_name(table).pop() {
-        return Ok(Expr::Column(column));
-    }
-    let mut arguments = Vec::new();
-    for (qualifier, field) in schema.iter() {
-        let is_hidden = field.name() == SEQ_COLUMN || field.name().starts_with(SORT_KEY_PREFIX);
-        if qualifier.is_some_and(|own| own.table() == table) && !is_hidden {
-            let column = Column::new(qualifier.cloned(), field.name());
-            arguments.extend([lit(field.name().as_str()), Expr::Column(column)]);
-        }
-    }
-    if arguments.is_empty() {
-        return plan_err!(
-            "the row of `{table}` cannot be used in a subquery: list its columns in json_build_object"
-        );
-    }
-    Ok(call_by_name("json_build_row", arguments))
 }

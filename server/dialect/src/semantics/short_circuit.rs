@@ -1,0 +1,240 @@
+//! Lets one condition protect another from errors, as in `views > 0 AND clicks / views > 2`.
+//!
+//! DataFusion evaluates each operand of AND and OR for a whole batch, and its optimizer reorders the operands. This pass
+//! runs after the optimizer. An operand then fails only on a row whose result the other operands leave open.
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
+use arrow::compute::{and_kleene, or_kleene};
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Schema};
+use datafusion::common::cast::as_boolean_array;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, Result};
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::utils::{merge_schema, split_binary_owned};
+use datafusion::logical_expr::{
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, LogicalPlan, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit, when,
+};
+use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+
+use crate::common::preserve_column_names::rewrite_expressions;
+use crate::limits::cancellation;
+
+/// Applies [`short_circuit`] to an optimized plan. Table scans do so themselves, after they have chosen an index.
+pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|node| {
+        let search = node.apply_expressions(|expr| {
+            Ok(match expr.exists(|part| Ok(needs_protection(part)))? {
+                true => TreeNodeRecursion::Stop,
+                false => TreeNodeRecursion::Continue,
+            })
+        })?;
+        if search != TreeNodeRecursion::Stop || matches!(node, LogicalPlan::TableScan(_)) {
+            return Ok(Transformed::no(node));
+        }
+        let schema = merge_schema(&node.inputs());
+        rewrite_expressions(node, |expr| short_circuit(expr, &schema, props))
+    });
+    Ok(plan?.data)
+}
+
+/// Rewrites each AND, OR and aggregate FILTER in `expr` whose operands can fail.
+pub fn short_circuit(
+    expr: Expr,
+    schema: &DFSchema,
+    props: &ExecutionProps,
+) -> Result<Transformed<Expr>> {
+    expr.transform_down(|mut part| {
+        if !needs_protection(&part) {
+            return Ok(Transformed::no(part));
+        }
+        match &mut part {
+            &mut Expr::BinaryExpr(BinaryExpr { op, .. }) => {
+                part = Junction::call(part, op, schema, props)?
+            }
+            Expr::AggregateFunction(call) => {
+                let (filter, value) = (call.params.filter.clone(), &mut call.params.args[0]);
+                *value = when(*filter.unwrap_or_default(), std::mem::take(value)).end()?;
+            }
+            _ => {}
+        }
+        Ok(Transformed::yes(part))
+    })
+}
+
+fn needs_protection(expr: &Expr) -> bool {
+    match expr {
+        Expr::BinaryExpr(binary) => {
+            matches!(binary.op, Operator::And | Operator::Or) && can_fail(expr)
+        }
+        Expr::AggregateFunction(call) => {
+            let call = &call.params;
+            // With DISTINCT, the sort key must remain equal to the argument.
+            call.filter
+                .as_ref()
+                .is_some_and(|filter| !filter.is_volatile())
+                && (!call.distinct || call.order_by.is_empty())
+                && call.args.first().is_some_and(can_fail)
+        }
+        _ => false,
+    }
+}
+
+fn can_fail(expr: &Expr) -> bool {
+    let found = expr.exists(|part| {
+        Ok(match part {
+            Expr::BinaryExpr(binary) => binary.op.is_numerical_operators(),
+            _ => matches!(part, Expr::Cast(_) | Expr::ScalarFunction(_)),
+        })
+    });
+    found.unwrap_or(true)
+}
+
+/// The function that replaces a chain of ANDs or of ORs. Its arguments are the columns and subqueries of the chain.
+#[derive(Debug, PartialEq, Eq)]
+struct Junction {
+    /// The text of the chain, for EXPLAIN.
+    name: String,
+    /// The value of an operand that decides the result: false for AND, true for OR.
+    decisive: bool,
+    is_nullable: bool,
+    operands: Vec<Arc<dyn PhysicalExpr>>,
+    inputs: Arc<Schema>,
+    signature: Signature,
+}
+
+impl Hash for Junction {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name.hash(state);
+    }
+}
+
+impl Junction {
+    fn call(chain: Expr, op: Operator, schema: &DFSchema, props: &ExecutionProps) -> Result<Expr> {
+        let (name, is_nullable) = (format!("({chain})"), chain.nullable(schema)?);
+        let volatility = if chain.is_volatile() {
+            Volatility::Volatile
+        } else {
+            Volatility::Immutable
+        };
+        let (mut arguments, mut fields) = (Vec::new(), Vec::new());
+        let (mut largest_constant, mut largest_bytes) = (lit(true), 0);
+        let chain = chain.transform_up(|part| match &part {
+            Expr::Column(_) | Expr::ScalarSubquery(_) => {
+                let known = arguments.iter().position(|known| *known == part);
+                let name = known.unwrap_or(arguments.len()).to_string();
+                if known.is_none() {
+                    fields.push(
+                        Field::clone(&part.to_field(schema)?.1)
+                            .with_name(&name)
+                            .with_nullable(true),
+                    );
+                    arguments.push(part);
+                }
+                Ok(Transformed::yes(Expr::Column(Column::from_name(name))))
+            }
+            Expr::Literal(value, _) if value.size() > largest_bytes => {
+                (largest_constant, largest_bytes) = (part.clone(), value.size());
+                Ok(Transformed::no(part))
+            }
+            _ => Ok(Transformed::no(part)),
+        })?;
+        // The limits on batch sizes look for large constants, and cannot see into the operands.
+        arguments.push(largest_constant);
+        let inputs = Arc::new(Schema::new(fields));
+        let names = DFSchema::try_from(Arc::clone(&inputs))?;
+        let operands = split_binary_owned(chain.data, op)
+            .into_iter()
+            .map(|operand| {
+                let operand = short_circuit(operand, &names, props)?.data;
+                create_physical_expr(&operand, &names, props, &PhysicalPlanningContext::default())
+            });
+        let junction = Self {
+            name,
+            decisive: op == Operator::Or,
+            is_nullable,
+            operands: operands.collect::<Result<_>>()?,
+            inputs,
+            signature: Signature::variadic_any(volatility),
+        };
+        Ok(ScalarUDF::new_from_impl(junction).call(arguments))
+    }
+
+    /// Evaluates each operand for the rows that are still open. An operand that fails runs again if a later operand
+    /// decides more rows.
+    fn evaluate(&self, batch: &RecordBatch) -> Result<BooleanArray> {
+        let combine = if self.decisive { or_kleene } else { and_kleene };
+        let mut result = BooleanArray::from(vec![!self.decisive; batch.num_rows()]);
+        let mut pending = Vec::from_iter(&self.operands);
+        loop {
+            let mut first_failure = None;
+            for operand in std::mem::take(&mut pending) {
+                cancellation::check()?;
+                let open = self.open_rows(&result);
+                match operand.evaluate_selection(batch, &open) {
+                    Ok(values) => {
+                        result =
+                            combine(&result, as_boolean_array(&values.into_array(open.len())?)?)?
+                    }
+                    Err(error) => {
+                        first_failure.get_or_insert((error, open));
+                        pending.push(operand);
+                    }
+                }
+            }
+            match first_failure {
+                None => return Ok(result),
+                Some((error, open)) if open == self.open_rows(&result) => return Err(error),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn open_rows(&self, result: &BooleanArray) -> BooleanArray {
+        let (values, nulls) = result.clone().into_parts();
+        let decided = if self.decisive { values } else { !&values };
+        BooleanArray::new(
+            nulls.map_or_else(|| !&decided, |valid| !&(&decided & valid.inner())),
+            None,
+        )
+    }
+}
+
+impl ScalarUDFImpl for Junction {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Boolean)
+    }
+
+    fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(Arc::new(Field::new(
+            "",
+            ArrowType::Boolean,
+            self.is_nullable,
+        )))
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let rows = call.number_rows;
+        let inputs = call.args.into_iter().take(self.inputs.fields().len());
+        let columns = inputs
+            .map(|input| input.into_array(rows))
+            .collect::<Result<_>>()?;
+        let options = RecordBatchOptions::new()
+            .with_row_count(Some(rows))
+            .with_match_field_names(false);
+        let batch = RecordBatch::try_new_with_options(Arc::clone(&self.inputs), columns, &options)?;
+        Ok(ColumnarValue::Array(Arc::new(self.evaluate(&batch)?)))
+    }
+}
