@@ -33,6 +33,7 @@ pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
 pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
 pub use semantics::cast_types::CastTypePlanner;
 pub use semantics::checked_arithmetic::CheckedArithmetic;
+pub use semantics::function_names::function_names;
 pub use semantics::functions::vector_distance::VectorDistance;
 pub use semantics::functions::{aggregate_functions, expr_planners, scalar_functions};
 pub use semantics::short_circuit::{short_circuit, short_circuit_plan};

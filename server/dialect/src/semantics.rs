@@ -8,6 +8,7 @@
 mod canonical_floats;
 pub(crate) mod cast_types;
 pub(crate) mod checked_arithmetic;
+pub(crate) mod function_names;
 pub(crate) mod functions;
 mod implicit_casts;
 mod interval_comparison;

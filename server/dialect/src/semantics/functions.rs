@@ -2,6 +2,9 @@
 //!
 //! Functions that depend on the caller or the clock, such as `NOW()`, are defined in `kalam-query`.
 
+pub(crate) mod aggregates;
+mod array_operators;
+mod arrays;
 mod checked_sum;
 pub(crate) mod date_time;
 pub(crate) mod decimal_arithmetic;
@@ -59,6 +62,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     });
     let mut functions: Vec<_> = built_in
         .into_iter()
+        .map(arrays::corrected)
         .map(function_result_size::with_size_limit)
         .chain(own.map(Arc::new))
         .collect();
@@ -80,14 +84,16 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     SessionStateDefaults::default_aggregate_functions()
         .into_iter()
         .map(checked_sum::checked)
+        .map(aggregates::corrected)
         .collect()
 }
 
-/// Returns DataFusion's expression planners, with ours for implicit casts and for the JSON, interval, vector and decimal operators.
+/// Returns DataFusion's expression planners, with ours for implicit casts and for the array, JSON, interval, vector and decimal operators.
 pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.insert(0, Arc::new(super::implicit_casts::ImplicitCasts));
     planners.push(Arc::new(super::scope_operators::ScopeOperators));
+    planners.insert(0, Arc::new(array_operators::ArrayOperators));
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(shared::SharedOperators));
     planners.push(Arc::new(vectors::CosineOperator));

@@ -27,6 +27,15 @@ pub fn is_rewritten_scalar(name: &str) -> bool {
     matches!(name, "mod" | "ceiling") || ROW_FUNCTIONS.contains(&name)
 }
 
+/// Returns the names of all functions that are rewritten instead of being registered.
+pub(crate) fn rewritten_names() -> impl Iterator<Item = &'static str> {
+    let others = ["mod", "ceiling", "variance", "every", "mode"];
+    others
+        .into_iter()
+        .chain(ROW_FUNCTIONS)
+        .chain(JSON_AGGREGATES)
+}
+
 /// Rewrites one expression whose children have already been rewritten.
 pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
     if let Some((name, arguments)) = syntax::rewritten_call(expr) {

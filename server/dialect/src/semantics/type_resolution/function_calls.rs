@@ -17,6 +17,7 @@ use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale};
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
+use crate::semantics::functions::aggregates::correct_in_window;
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
@@ -147,13 +148,32 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Resul
             if call.params.null_treatment == Some(NullTreatment::IgnoreNulls) {
                 *function = over_whole_partitions(function);
             }
+            // DataFusion reads a NULL offset as 0.
+            if let [value, offset, ..] = &mut args[..]
+                && is_null(offset.expr)
+            {
+                value.replace(ScalarValue::try_from(value.data_type())?);
+            }
             // The first and third arguments are the value and its default. The offset between them is skipped.
             let mut results: Vec<_> = args.into_iter().step_by(2).collect();
             unify(&mut results, CoercionContext::Choice)?;
         }
+        WindowFunctionDefinition::AggregateUDF(function) => {
+            aggregate(function.name(), &mut args);
+            if let Some(first) = args.first() {
+                correct_in_window(function, first.data_type());
+            }
+        }
         other => aggregate(other.name(), &mut args),
     }
     Ok(())
+}
+
+fn is_null(expr: &Expr) -> bool {
+    match expr {
+        Expr::Cast(cast) => is_null(&cast.expr),
+        other => other.as_literal().is_some_and(ScalarValue::is_null),
+    }
 }
 
 /// Prepares the operand of an explicit cast.

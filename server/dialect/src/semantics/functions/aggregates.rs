@@ -1,0 +1,151 @@
+//! Corrects the aggregates whose results in DataFusion differ from PostgreSQL's.
+//!
+//! A corrected aggregate has one accumulator per group. That alone corrects `corr`, whose formula for GROUP BY loses all
+//! precision on large values that are close together, such as timestamps.
+
+mod percentile;
+mod sliding_frame;
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::{Result, ScalarValue, not_impl_err};
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
+
+use percentile::Percentile;
+use sliding_frame::SlidingFrame;
+
+/// Wraps `function` if every call of it needs a correction, and returns any other function unchanged.
+pub(super) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    if function.name() == "percentile_cont" || takes_pairs(function.name()) {
+        return wrapped(function);
+    }
+    function
+}
+
+/// Wraps the aggregate of a window call if DataFusion cannot remove a row from its frame exactly.
+pub(crate) fn correct_in_window(function: &mut Arc<AggregateUDF>, argument: &ArrowType) {
+    let is_inexact = match function.name() {
+        "sum" | "avg" => argument.is_floating(),
+        "var" | "var_pop" | "stddev" | "stddev_pop" | "bool_and" | "bool_or" | "bit_and"
+        | "bit_or" | "bit_xor" => true,
+        _ => false,
+    };
+    if is_inexact && !function.inner().is::<CorrectedAggregate>() {
+        *function = wrapped(Arc::clone(function));
+    }
+}
+
+fn wrapped(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate { inner }))
+}
+
+fn takes_pairs(name: &str) -> bool {
+    name == "corr" || name.starts_with("covar_") || name.starts_with("regr_")
+}
+
+/// An aggregate with DataFusion's signature and state, and our accumulators.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct CorrectedAggregate {
+    inner: Arc<AggregateUDF>,
+}
+
+impl AggregateUDFImpl for CorrectedAggregate {
+    fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.inner.aliases()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.inner.signature()
+    }
+
+    fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
+        self.inner.coerce_types(types)
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        self.inner.return_type(types)
+    }
+
+    fn default_value(&self, data_type: &ArrowType) -> Result<ScalarValue> {
+        self.inner.default_value(data_type)
+    }
+
+    fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        self.inner.state_fields(args)
+    }
+
+    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        self.inner.order_sensitivity()
+    }
+
+    fn supports_within_group_clause(&self) -> bool {
+        self.inner.supports_within_group_clause()
+    }
+
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        match self.name() {
+            // DataFusion would ignore the clause.
+            name if args.is_distinct && takes_pairs(name) => {
+                not_impl_err!("DISTINCT of `{name}` is not supported")
+            }
+            "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
+                Ok(Box::new(Percentile::new(&args)?))
+            }
+            "regr_r2" => Ok(Box::new(RSquared(self.inner.accumulator(args)?))),
+            _ => self.inner.accumulator(args),
+        }
+    }
+
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
+        match self.name() {
+            "percentile_cont" => self.accumulator(args),
+            name if args.is_distinct && !takes_pairs(name) => {
+                self.inner.create_sliding_accumulator(args)
+            }
+            _ => Ok(Box::new(SlidingFrame::new(self.clone(), &args)?)),
+        }
+    }
+}
+
+/// The accumulator of `regr_r2`. A horizontal line is a perfect fit, for which DataFusion returns NULL.
+#[derive(Debug)]
+struct RSquared(Box<dyn Accumulator>);
+
+impl Accumulator for RSquared {
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let zero = ScalarValue::from(0.0_f64);
+        match &self.0.state()?[..] {
+            [_, _, _, x_squares, y_squares, _] if *x_squares != zero && *y_squares == zero => {
+                Ok(1.0_f64.into())
+            }
+            _ => self.0.evaluate(),
+        }
+    }
+
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.0.update_batch(values)
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.0.state()
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.0.merge_batch(states)
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.0.size()
+    }
+}
