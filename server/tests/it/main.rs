@@ -25,6 +25,7 @@ mod malformed_input;
 mod many_users;
 mod monitoring;
 mod postgres;
+mod postgres_comparison;
 mod postgres_policies;
 mod public_alias;
 mod quotas;

@@ -55,6 +55,10 @@ impl PostgresServer {
         Self { child, dir }
     }
 
+    pub fn socket_path(&self) -> PathBuf {
+        self.dir.path().join(format!(".s.PGSQL.{PORT}"))
+    }
+
     /// Waits until the server accepts a connection of `user`.
     pub async fn connect(&mut self, user: &str) -> Client {
         let mut config = Config::new();

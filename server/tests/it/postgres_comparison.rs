@@ -1,0 +1,178 @@
+//! Compares the results of generated queries with those of a real PostgreSQL server. The templates, sample values and
+//! allowed differences are data files in `tests/postgres-comparison`.
+//!
+//! | Variable | Effect |
+//! |---|---|
+//! | `KALAMDB_LONG_TESTS=1` | Runs 100,000 statements instead of one per template. |
+//! | `KALAMDB_COMPARISON_STATEMENTS=5000` | Runs that many statements. |
+//! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
+//! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
+
+mod connection;
+mod coverage;
+mod differences;
+mod generator;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::str::FromStr;
+
+use regex::Regex;
+
+use crate::harness::TestNode;
+use crate::harness::postgres_server::PostgresServer;
+use crate::text_generator::SeededRng;
+use connection::{Connection, Outcome};
+use differences::{AllowedDifferences, Difference};
+use generator::Generator;
+
+const LONG_STATEMENTS: usize = 100_000;
+
+/// The number of statements that are in flight concurrently.
+const CLIENTS: usize = 2;
+
+/// The number of attempts to fill a template with arguments whose types PostgreSQL accepts.
+const ATTEMPTS_MAX: usize = 50;
+
+/// The number of differences that the report shows for each template.
+const EXAMPLES_MAX: usize = 3;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_queries_match_postgres() {
+    let (generator, allowed) = (Generator::load(), AllowedDifferences::load());
+    let mut templates = generator::templates();
+    if let Some(filter) = setting::<Regex>("TEMPLATES") {
+        templates.retain(|template| filter.is_match(template));
+    }
+    assert!(!templates.is_empty(), "no template matches");
+    let long = std::env::var_os("KALAMDB_LONG_TESTS").map(|_| LONG_STATEMENTS);
+    let count = setting("STATEMENTS").or(long).unwrap_or(templates.len());
+    let seed: u64 = setting("SEED").unwrap_or(1);
+
+    let mut servers = Servers::start(&generator, seed).await;
+    let mut runs = Vec::new();
+    for first in 0..CLIENTS {
+        let mut client = servers.connect().await;
+        let (generator, allowed, templates) = (&generator, &allowed, &templates);
+        runs.push(async move {
+            let mut unlisted = Vec::new();
+            for number in (first..count).step_by(CLIENTS) {
+                let mut rng = SeededRng::seeded((seed << 32) + number as u64);
+                let index = number % templates.len();
+                let generate = || generator.statement(&templates[index], &mut rng);
+                let found = client.compare(generate).await.into_iter();
+                let found = found.rev().find(|found| !allowed.contains(found));
+                unlisted.extend(found.map(|found| (index, found)));
+            }
+            unlisted
+        });
+    }
+    let unlisted = futures::future::join_all(runs).await.concat();
+    servers.kalamdb.stop().await;
+    assert!(
+        unlisted.is_empty(),
+        "{} of {count} statements differ with seed {seed}:\n{}",
+        unlisted.len(),
+        report(&templates, &unlisted)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_allowed_difference_exists_and_is_in_the_manual() {
+    let manual = crate::package_dir().join("../docs/reference/postgresql-differences.md");
+    let manual = std::fs::read_to_string(manual).unwrap();
+    let mut servers = Servers::start(&Generator::load(), 1).await;
+    let mut client = servers.connect().await;
+    let mut problems = Vec::new();
+    for rule in AllowedDifferences::load().difference {
+        if !manual.contains(&rule.manual) {
+            problems.push(format!("the manual lacks: {}", rule.manual));
+        }
+        let found = client.compare(|| rule.example.clone()).await;
+        if !found.iter().any(|found| rule.allows(found)) {
+            let found: String = found.iter().take(2).map(Difference::to_string).collect();
+            problems.push(format!("no such difference: {}\n{found}", rule.example));
+        }
+    }
+    servers.kalamdb.stop().await;
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// The two databases, with the same tables and rows.
+struct Servers {
+    postgres: PostgresServer,
+    kalamdb: TestNode,
+}
+
+impl Servers {
+    async fn start(generator: &Generator, seed: u64) -> Self {
+        let limit = generator.direct_rows_max.to_string();
+        let mut servers = Self {
+            postgres: PostgresServer::spawn(),
+            kalamdb: TestNode::start_with(&[("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str())])
+                .await,
+        };
+        let mut client = servers.connect().await;
+        for sql in generator.setup(&mut SeededRng::seeded(seed)) {
+            client.postgres.query(&sql).await.unwrap();
+            client.kalamdb.query(&sql).await.unwrap();
+        }
+        servers
+    }
+
+    async fn connect(&mut self) -> Client {
+        Client {
+            postgres: Connection::to_postgres(&mut self.postgres).await,
+            kalamdb: Connection::to_kalamdb(&self.kalamdb).await,
+        }
+    }
+}
+
+/// One connection to each database.
+struct Client {
+    postgres: Connection,
+    kalamdb: Connection,
+}
+
+impl Client {
+    /// Generates statements until one is valid in PostgreSQL, and returns the differences in its outcome.
+    async fn compare(&mut self, mut generate: impl FnMut() -> String) -> Vec<Difference> {
+        let mut invalid = String::new();
+        for _ in 0..ATTEMPTS_MAX {
+            let sql = generate();
+            let expected = self.postgres.query(&sql).await;
+            if is_valid(&expected) {
+                return differences::between(&sql, &expected, &self.kalamdb.query(&sql).await);
+            }
+            invalid = format!("{sql}: {expected:?}");
+        }
+        panic!("PostgreSQL rejects every statement of a template, such as {invalid}");
+    }
+}
+
+/// Returns false for errors in the syntax or the types of a statement (class 42), and for unsupported features (0A).
+fn is_valid(outcome: &Outcome) -> bool {
+    !matches!(outcome, Err(error) if error.starts_with("42") || error.starts_with("0A"))
+}
+
+fn report(templates: &[String], unlisted: &[(usize, Difference)]) -> String {
+    let mut groups = BTreeMap::<usize, Vec<String>>::new();
+    for (index, found) in unlisted {
+        groups.entry(*index).or_default().push(found.to_string());
+    }
+    let groups = groups.into_iter().map(|(index, found)| {
+        let examples = found[..found.len().min(EXAMPLES_MAX)].concat();
+        format!("{} from {}\n{examples}", found.len(), templates[index])
+    });
+    groups.collect()
+}
+
+fn setting<T: FromStr<Err: Debug>>(name: &str) -> Option<T> {
+    let value = std::env::var(format!("KALAMDB_COMPARISON_{name}")).ok()?;
+    Some(value.parse().unwrap())
+}
+
+fn data_file(name: &str) -> String {
+    let directory = crate::package_dir().join("tests/postgres-comparison");
+    std::fs::read_to_string(directory.join(name)).unwrap()
+}

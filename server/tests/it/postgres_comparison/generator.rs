@@ -1,0 +1,150 @@
+//! Generates tables and statements from the data files.
+//!
+//! A line of a template file is an expression, or a query that starts with SELECT or WITH. `${a;b}` stands for one
+//! template per alternative, so that every run covers each of them. `$name` is a random choice from `values.toml`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::data_file;
+use crate::text_generator::SeededRng;
+
+/// The number of different values in the column `slot`.
+const SLOTS: usize = 24;
+
+/// On average, one of this many values is NULL.
+const NULL_PERIOD: u64 = 8;
+
+/// The contents of `values.toml`, which describes each field.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Generator {
+    pub direct_rows_max: usize,
+    tables: BTreeMap<String, usize>,
+    setup: Vec<String>,
+    forms: Vec<String>,
+    domains: BTreeMap<String, Domain>,
+    fragments: BTreeMap<String, Vec<String>>,
+}
+
+/// A column type with its sample values.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Domain {
+    r#type: String,
+    #[serde(default)]
+    bare: bool,
+    values: Vec<String>,
+}
+
+/// Returns all templates, with their alternatives expanded.
+pub fn templates() -> Vec<String> {
+    let files = ["functions.txt", "operators.txt", "queries.txt"].map(data_file);
+    let lines = files.iter().flat_map(|file| file.lines());
+    lines
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .flat_map(alternatives)
+        .collect()
+}
+
+impl Generator {
+    pub fn load() -> Self {
+        toml::from_str(&data_file("values.toml")).unwrap()
+    }
+
+    /// Returns the statements that create and fill the tables.
+    pub fn setup(&self, rng: &mut SeededRng) -> Vec<String> {
+        let mut columns = String::from("id INT PRIMARY KEY, slot INT");
+        for (name, domain) in &self.domains {
+            columns += &format!(", {name}_a {0}, {name}_b {0}", domain.r#type);
+        }
+        let mut statements = Vec::new();
+        for (table, rows) in &self.tables {
+            let rows = Vec::from_iter((1..=*rows).map(|id| self.row(id, rng)));
+            statements.push(format!("CREATE TABLE {table} ({columns})"));
+            statements.push(format!("INSERT INTO {table} VALUES {}", rows.join(", ")));
+        }
+        [statements, self.setup.clone()].concat()
+    }
+
+    pub fn statement(&self, template: &str, rng: &mut SeededRng) -> String {
+        if template.starts_with("SELECT ") || template.starts_with("WITH ") {
+            return self.fill(template, Operands::Any, rng);
+        }
+        let form = pick(&self.forms, rng);
+        let operands = if form.contains(" FROM ") {
+            Operands::Any
+        } else {
+            Operands::Constants
+        };
+        self.fill(&form.replace("$expression", template), operands, rng)
+    }
+
+    fn row(&self, id: usize, rng: &mut SeededRng) -> String {
+        let columns = self.domains.values().flat_map(|domain| [domain, domain]);
+        let values = Vec::from_iter(columns.map(|domain| domain.value(rng)));
+        format!("({id}, {}, {})", id % SLOTS, values.join(", "))
+    }
+
+    /// Replaces the placeholders. A `$` without a name is literal text.
+    fn fill(&self, mut rest: &str, operands: Operands, rng: &mut SeededRng) -> String {
+        let mut sql = String::new();
+        while let Some((before, after)) = rest.split_once('$') {
+            rest = after.trim_start_matches(|c: char| c.is_ascii_lowercase() || c == '_');
+            sql += before;
+            sql += &match &after[..after.len() - rest.len()] {
+                "" => "$".to_owned(),
+                name => self.choice(name, operands, rng),
+            };
+        }
+        sql + rest
+    }
+
+    fn choice(&self, name: &str, operands: Operands, rng: &mut SeededRng) -> String {
+        let Some(domain) = self.domains.get(name) else {
+            let fragments = self.fragments.get(name);
+            let fragments = fragments.unwrap_or_else(|| panic!("unknown placeholder ${name}"));
+            return self.fill(pick(fragments, rng), operands, rng);
+        };
+        if operands == Operands::Any && rng.below(5) < 3 {
+            format!("{name}_{}", rng.pick(&["a", "b"]))
+        } else if domain.bare && !rng.one_in(3) {
+            domain.value(rng).to_owned()
+        } else {
+            format!("CAST({} AS {})", domain.value(rng), domain.r#type)
+        }
+    }
+}
+
+/// The operands that a statement can use. A statement without a table has no columns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operands {
+    Constants,
+    Any,
+}
+
+impl Domain {
+    fn value(&self, rng: &mut SeededRng) -> &str {
+        if rng.one_in(NULL_PERIOD) {
+            "NULL"
+        } else {
+            pick(&self.values, rng)
+        }
+    }
+}
+
+fn pick<'a>(from: &'a [String], rng: &mut SeededRng) -> &'a str {
+    &from[usize::try_from(rng.below(from.len() as u64)).unwrap()]
+}
+
+fn alternatives(line: &str) -> Vec<String> {
+    let Some((before, rest)) = line.split_once("${") else {
+        return vec![line.to_owned()];
+    };
+    let (choices, after) = rest.split_once('}').unwrap();
+    let lines = choices
+        .split(';')
+        .map(|choice| [before, choice, after].concat());
+    lines.flat_map(|line| alternatives(&line)).collect()
+}
