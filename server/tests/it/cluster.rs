@@ -1,5 +1,6 @@
 //! Tests of clusters, with real processes unless a test says otherwise.
 
+mod audit;
 pub(crate) mod cold_tier;
 mod faults;
 mod forwarding;

@@ -40,6 +40,8 @@ mod topics;
 mod transactions;
 mod user_data;
 mod user_isolation;
+#[cfg(target_os = "linux")]
+mod wrong_clocks;
 mod ws;
 
 /// Returns the directory of the server's `Cargo.toml`. It is read at run time, so that a test binary compiled in

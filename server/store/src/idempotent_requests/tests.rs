@@ -114,3 +114,35 @@ fn the_slot_of_shared_requests_is_purged_and_erased() {
         assert_eq!(purge_users(batch, slots[0], &bob).unwrap(), 1)
     });
 }
+
+#[test]
+fn an_expiring_answer_is_deleted_at_its_time_or_with_its_request() {
+    let store = Store::open_in_memory().unwrap();
+    let requests =
+        [("ann", 30, 50), ("bob", 10, 90), ("cat", 30, 90)].map(|(user, time, until)| {
+            let mut request = record(user, "r1");
+            request.expiring = Some(Box::new(ExpiringAnswer {
+                until: Timestamp(until),
+                answer: vec![1],
+            }));
+            commit(&store, |batch| {
+                put(batch, &request, Timestamp(time), WriteOutcome::default())
+            });
+            request
+        });
+    let [ann, _, cat] = requests;
+    let answer = || {
+        get(&store.snapshot(), ann.slot, &ann.user, "r1")
+            .unwrap()
+            .unwrap()
+            .into_answer(Timestamp(40))
+    };
+    assert_eq!(answer(), [1]);
+    commit(&store, |batch| {
+        assert_eq!(expire_answers(batch, Timestamp(60), ALL_SLOTS).unwrap(), 1);
+        purge(batch, Timestamp(20), ALL_SLOTS).unwrap();
+        purge_users(batch, cat.slot, &[cat.user.clone()].into()).unwrap();
+    });
+    assert_eq!(answer(), ann.answer);
+    assert!(!has_expired_answers(&store.snapshot(), Timestamp(100)).unwrap());
+}

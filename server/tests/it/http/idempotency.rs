@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::TestNode;
+use crate::harness::{TestNode, eventually};
 
 async fn prepared() -> TestNode {
     let node = TestNode::start().await;
@@ -160,4 +160,29 @@ async fn the_stored_response_does_not_count_towards_the_write_limit() {
     let request = json!({"sql": sql, "request_id": "large"});
     assert_eq!(node.sql_response("root", &request).await.status, 200);
     assert_eq!(count(&node).await, "90");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_response_has_stream_rows_only_for_their_ttl() {
+    let node = prepared().await;
+    let setup = "CREATE STREAM TABLE brief (body TEXT) WITH (TTL_SECONDS = 1); CREATE VIEW v AS SELECT body FROM brief;
+        CREATE STREAM TABLE lasting (body TEXT) WITH (TTL_SECONDS = 3600)";
+    node.sql_ok("root", setup).await;
+    let brief = json!({"request_id": "brief", "sql": "BEGIN; INSERT INTO brief VALUES ('secret') RETURNING body;
+        SELECT body FROM v; INSERT INTO app.t (body) VALUES ('kept') RETURNING body; COMMIT"});
+    let lasting = json!({"request_id": "lasting", "sql": "INSERT INTO lasting VALUES ('x') RETURNING body, _seq"});
+    let send = async |body: &Value| node.sql_response("root", body).await.text_without_took();
+    let first = send(&lasting).await;
+    assert!(send(&brief).await.contains("secret"));
+    let late = eventually("the rows to expire", async || {
+        Some(send(&brief).await).filter(|text| !text.contains("secret"))
+    })
+    .await;
+    assert!(
+        late.contains("kept") && late.contains("have expired"),
+        "{late}"
+    );
+    assert_eq!(count(&node).await, "1");
+    assert_eq!(send(&lasting).await, first);
+    node.stop().await;
 }

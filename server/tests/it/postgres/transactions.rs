@@ -149,3 +149,43 @@ async fn a_rollback_to_a_savepoint_closes_the_later_portals() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_loses_a_race_for_a_constraint_is_a_serialization_failure() {
+    let setup = "CREATE TABLE t (id INT PRIMARY KEY, name TEXT UNIQUE, n INT CHECK (n >= 0));
+        CREATE TABLE child (id INT PRIMARY KEY, parent INT REFERENCES t (id))";
+    let (node, mut client) = start(setup).await;
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        client.ok("DELETE FROM t").await;
+        for (own, other, on_retry) in [
+            (
+                "INSERT INTO t (id) VALUES (1)",
+                "INSERT INTO t (id, n) VALUES (1, 1)",
+                "23505",
+            ),
+            (
+                "INSERT INTO t (id, name) VALUES (2, 'a')",
+                "INSERT INTO t (id, name) VALUES (3, 'a')",
+                "23505",
+            ),
+            (
+                "UPDATE t SET n = n - 1 WHERE id = 1",
+                "UPDATE t SET n = 0 WHERE id = 1",
+                "23514",
+            ),
+            (
+                "INSERT INTO child VALUES (1, 3)",
+                "DELETE FROM t WHERE id = 3",
+                "23503",
+            ),
+        ] {
+            client
+                .ok(&format!("BEGIN ISOLATION LEVEL {level}; {own}"))
+                .await;
+            node.sql_ok("root", other).await;
+            assert_eq!(client.code("COMMIT").await, "40001", "{level}: {own}");
+            assert_eq!(client.code(own).await, on_retry);
+        }
+    }
+    node.stop().await;
+}

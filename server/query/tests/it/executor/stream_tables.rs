@@ -1,11 +1,14 @@
 //! Tests of STREAM tables, which are append-only and either per user or PUBLIC.
 
 use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use kalam_link_core::{ErrorCode, Role, SeqId};
-use kalam_model::{Namespace, Row, Scope, TableId, Timestamp, Value};
-use kalam_store::Slice;
+use kalam_model::{
+    Mutation, Namespace, Row, Scope, TableId, TableWrite, Timestamp, Value, WriteCommand,
+};
+use kalam_store::{Slice, idempotent_requests};
 
 use crate::support::database::{Db, caller};
 use crate::support::requests::{alice, code, root};
@@ -180,4 +183,72 @@ async fn columns_of_a_stream_table_can_be_altered() {
     );
     let error = code(&db, &root, "ALTER TABLE own ALTER COLUMN c SET NOT NULL").await;
     assert_eq!(error, ErrorCode::ConstraintViolation);
+}
+
+async fn apply_retention_until(db: &Db, is_done: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done().await {
+        assert!(Instant::now() < deadline);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::task::block_in_place(|| db.engine.apply_retention()).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_expire_although_a_clock_was_ahead() {
+    let (db, root) = (streams().await, root());
+    let id = TableId::new(Namespace::default_namespace(), "short").unwrap();
+    let table = db.engine.catalog().table(&id).cloned().unwrap();
+    let row = Row(vec![Value::Int(1), Value::Int(1)]);
+    let command = WriteCommand {
+        time: Timestamp::now().plus_ms(86_400_000),
+        writes: vec![TableWrite {
+            table: table.def.number,
+            schema_version: table.def.schema_version,
+            scope: Scope::User(root.user.clone()),
+            omits_old_rows: false,
+            mutations: vec![Mutation::Insert { row }],
+            authors: Vec::new(),
+        }],
+        ..WriteCommand::default()
+    };
+    db.engine.write(command).await.unwrap();
+    for sql in [
+        "CREATE TOPIC deletes",
+        "ALTER TOPIC deletes ADD SOURCE short ON DELETE",
+        "INSERT INTO own VALUES (1, 1)",
+        "INSERT INTO short VALUES (2, 2)",
+    ] {
+        db.run(&root, sql).await;
+    }
+    apply_retention_until(&db, async || {
+        db.rows(&root, "SELECT n FROM short").await == "[]"
+    })
+    .await;
+    assert_eq!(db.rows(&root, "SELECT n FROM own").await, "[[1]]");
+    let id = TableId::new(Namespace::default_namespace(), "deletes").unwrap();
+    let topic = db.engine.topic(&id).unwrap();
+    assert_eq!(db.engine.topic_status(&topic).unwrap().messages, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_rows_are_deleted_from_stored_responses() {
+    let (db, root) = (streams().await, root());
+    let request = kalam_link_core::http::SqlRequest {
+        sql: "INSERT INTO short VALUES (1, 7654321) RETURNING n".to_owned(),
+        request_id: Some("r".to_owned()),
+        ..Default::default()
+    };
+    let outcome = db
+        .executor
+        .execute(&root, &request, Default::default())
+        .await;
+    assert!(outcome.error.is_none());
+    let slot = kalam_model::Slot::of_user(&root.user);
+    apply_retention_until(&db, async || {
+        let stored = idempotent_requests::get(&db.engine.snapshot(), slot, &root.user, "r");
+        let answer = stored.unwrap().unwrap().into_answer(Timestamp(0));
+        !String::from_utf8_lossy(&answer).contains("7654321")
+    })
+    .await;
 }
