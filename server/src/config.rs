@@ -8,6 +8,7 @@ mod cluster_addresses;
 mod display_setting;
 mod generate_reference;
 mod load;
+mod memory_defaults;
 mod oidc_providers;
 mod scheme;
 mod trusted_proxies;
@@ -357,6 +358,13 @@ settings! {
     }
     /// Request limits. Exceeding a limit is an error; results are never truncated.
     limits: LimitsConfig {
+        /// Memory that the server can use. Default cache sizes and memory budgets are
+        /// [lowered to fit it](limits.md#memory-defaults).
+        /// If unset, it is the container's memory limit or the machine's memory, on Linux.
+        memory_bytes: Option<u64> = None,
+        /// Total [memory for requests](limits.md#request-memory): input buffers, parameters, syntax trees and prepared
+        /// statements.
+        request_memory_bytes: u64 = kalam_query::Limits::default().request_memory_bytes,
         /// Maximum size of a request body, and of a message in the PostgreSQL protocol.
         body_bytes_max: usize = 10 * 1024 * 1024,
         /// Maximum size of a request's SQL text.
@@ -474,6 +482,7 @@ impl Config {
         )?;
         self.check_cluster()?;
         self.check_backup()?;
+        self.check_memory()?;
         reject_if(
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",
@@ -522,6 +531,21 @@ impl Config {
             )?;
         }
         Ok(())
+    }
+
+    fn check_memory(&self) -> Result<(), ConfigError> {
+        reject_if(
+            self.limits
+                .memory_bytes
+                .is_some_and(|bytes| bytes < 64 << 20),
+            "limits.memory_bytes",
+            "must be at least 67108864",
+        )?;
+        reject_if(
+            self.limits.request_memory_bytes < 1 << 20,
+            "limits.request_memory_bytes",
+            "must be at least 1048576",
+        )
     }
 
     fn check_tokens(&self) -> Result<(), ConfigError> {

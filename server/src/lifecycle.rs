@@ -375,6 +375,7 @@ fn limits(config: &Config) -> Limits {
         result_rows_max: config.limits.result_rows_max,
         result_bytes_max: config.limits.result_bytes_max,
         query_memory_bytes: config.limits.query_memory_bytes,
+        request_memory_bytes: config.limits.request_memory_bytes,
         spill_dir: Some(spill_dir(config)),
         spill_bytes_max: config.limits.spill_bytes_max,
         slow_query_ms: config.log.slow_query_ms,

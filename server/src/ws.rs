@@ -20,6 +20,7 @@ mod transactions;
 pub(crate) mod upgrade;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_engine::Engine;
 use kalam_engine::live::ConnOptions;
@@ -45,6 +46,8 @@ pub(crate) struct SocketContext {
     loads: Arc<LoadLimiter>,
     options: Arc<ConnOptions>,
     message_bytes_max: usize,
+    /// The time after which an incomplete message must give its memory to waiting requests.
+    message_timeout: Duration,
     unauthenticated_bytes_max: usize,
     origins: Origins,
     exposure: Exposure,
@@ -64,7 +67,10 @@ pub(crate) struct SocketDependencies {
 impl SocketContext {
     pub(crate) fn new(parts: SocketDependencies, config: &Config) -> Self {
         Self {
-            loads: Arc::new(LoadLimiter::new(&parts.engine)),
+            loads: Arc::new(LoadLimiter::new(
+                &parts.engine,
+                parts.statements.executor.request_memory(),
+            )),
             engine: parts.engine,
             auth: parts.auth,
             statements: parts.statements,
@@ -72,6 +78,7 @@ impl SocketContext {
             lifecycle: parts.lifecycle,
             options: Arc::new(options(config, parts.exposure)),
             message_bytes_max: config.websocket.message_bytes_max,
+            message_timeout: Duration::from_millis(config.server.body_timeout_ms),
             unauthenticated_bytes_max: config.websocket.unauthenticated_bytes_max,
             origins: config.security.allowed_origins.clone(),
             exposure: parts.exposure,

@@ -63,6 +63,12 @@ impl CopyReader {
         self.pending.put_slice(data);
     }
 
+    /// Returns the size of the data that has not been returned as rows yet.
+    #[must_use]
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.len()
+    }
+
     pub const fn finish(&mut self) {
         self.has_all_data = true;
     }

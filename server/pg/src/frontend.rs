@@ -22,6 +22,12 @@ pub enum Phase {
     Ready { bytes_max: usize },
 }
 
+/// Returns the size of the first message in an authenticated client's `input`, once its header has arrived.
+#[must_use]
+pub fn message_bytes(input: &[u8]) -> Option<usize> {
+    Some(1 + u32::from_be_bytes(*input.get(1..)?.first_chunk()?) as usize)
+}
+
 /// Removes the first message from `input`, or returns `None` if it is incomplete. An invalid type or length is reported as
 /// soon as it arrives. The connection cannot continue after an error.
 pub fn decode(input: &mut BytesMut, phase: Phase) -> Result<Option<Message>, Error> {

@@ -265,6 +265,12 @@ pub enum Error {
     SpillFile { source: std::io::Error },
     #[error("more than {bytes_max} bytes of responses are waiting to be read by clients")]
     UnsentResponses { bytes_max: u64 },
+    #[error("the request needs about {bytes} bytes of memory, but the limit is {bytes_max}")]
+    RequestTooLarge { bytes: usize, bytes_max: usize },
+    #[error("timed out waiting for request memory, which other large requests are using")]
+    RequestMemory,
+    #[error("the request memory for prepared statements, portals and live queries is full")]
+    RetainedMemory,
     #[error("the statement writes more than {bytes_max} bytes")]
     StatementTooLarge { bytes_max: usize },
     #[error(
@@ -430,6 +436,8 @@ impl Error {
             | Self::Evicted
             | Self::SpillSpace { .. }
             | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
+            Self::RequestTooLarge { .. } => ErrorCode::StatementTooLarge,
+            Self::RequestMemory | Self::RetainedMemory => ErrorCode::RateLimitExceeded,
             Self::SqlTooLarge { .. } | Self::TooManyPostings | Self::StatementTooLarge { .. } => {
                 ErrorCode::StatementTooLarge
             }
@@ -516,6 +524,9 @@ impl Error {
             }
             Self::SpillSpace { .. } => Some(
                 "sort or group fewer rows or columns, or raise `limits.spill_bytes_max`".to_owned(),
+            ),
+            Self::RequestTooLarge { .. } | Self::RequestMemory | Self::RetainedMemory => Some(
+                "use smaller or fewer statements, or raise `limits.request_memory_bytes`".to_owned(),
             ),
             Self::UnsentResponses { .. } => {
                 Some("read the pending responses, then try again".to_owned())

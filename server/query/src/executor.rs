@@ -47,6 +47,8 @@ use crate::request::impersonation_audit::RecentImpersonations;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::resources::ResourceUsage;
+use crate::resources::fair_budget::RequestReservation;
+use crate::resources::request_memory::RequestMemory;
 use crate::session::{Autocommit, OpenTransactions, Session};
 use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
@@ -60,6 +62,15 @@ use slow_query_log::{SlowQueryLog, StatementTimer};
 pub struct Outcome {
     pub results: Vec<StatementResult>,
     pub error: Option<ServerError>,
+}
+
+impl Outcome {
+    fn failure(error: &Error) -> Self {
+        Self {
+            results: Vec::new(),
+            error: Some(error.to_server_error()),
+        }
+    }
 }
 
 /// The streamed result of one SELECT. Reaching a limit ends the stream with an error, and never truncates it silently.
@@ -76,6 +87,7 @@ pub struct Executor {
     cache: Arc<StatementCache>,
     slow_queries: SlowQueryLog,
     open_transactions: Arc<OpenTransactions>,
+    request_memory: Arc<RequestMemory>,
 }
 
 impl Executor {
@@ -90,6 +102,7 @@ impl Executor {
         let executor = Self {
             slow_queries: SlowQueryLog::new(limits.slow_query_ms),
             open_transactions: Arc::new(OpenTransactions::new(&limits, engine.store().workers())),
+            request_memory: Arc::new(RequestMemory::new(&limits)),
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
@@ -122,8 +135,10 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
-        if let Some(route) = self.route_of(caller, request, meta) {
-            return Box::pin(self.run_elsewhere(route, caller, request, meta)).await;
+        if self.may_route(caller)
+            && let Some(outcome) = Box::pin(self.run_elsewhere(caller, request, meta)).await
+        {
+            return outcome;
         }
         self.run_request(None, caller, request, meta).await
     }
@@ -160,6 +175,14 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Result<RowStream, ServerError> {
+        let memory = self
+            .admit(caller, request)
+            .await
+            .map_err(|error| error.to_server_error())?;
+        let meta = RequestMeta {
+            memory: memory.as_ref(),
+            ..meta
+        };
         let (request, expanded) = self
             .normalize(request)
             .map_err(|error| error.to_server_error())?;
@@ -189,6 +212,12 @@ impl Executor {
             .unsent
             .try_reserve(user, bytes)
             .map_err(|error| error.to_server_error())
+    }
+
+    /// Returns the budget from which a listener reserves the memory of its input.
+    #[must_use]
+    pub const fn request_memory(&self) -> &Arc<RequestMemory> {
+        &self.request_memory
     }
 
     #[must_use]
@@ -275,6 +304,20 @@ impl Executor {
         )
         .await;
         age.map_err(|error| error.to_server_error())
+    }
+
+    /// Waits for the memory to parse and plan a request.
+    #[inline]
+    async fn admit(
+        &self,
+        caller: &Caller,
+        request: &SqlRequest,
+    ) -> Result<Option<Arc<RequestReservation>>, Error> {
+        self.check_sql_size(request)?;
+        let params = request.params.as_deref().unwrap_or_default();
+        self.request_memory
+            .reserve_syntax(&caller.user, &request.sql, params)
+            .await
     }
 
     fn check_sql_size(&self, request: &SqlRequest) -> Result<(), Error> {

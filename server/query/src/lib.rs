@@ -69,6 +69,8 @@ pub use output::unsent_responses::ResponseReservation;
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use resources::ResourceUsage;
+pub use resources::fair_budget::RequestReservation;
+pub use resources::request_memory::RequestMemory;
 pub use resources::spill_directory::clear_spill_directory;
 pub use session::{Autocommit, Session, TransactionStatus};
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

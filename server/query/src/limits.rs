@@ -22,6 +22,8 @@ pub struct Limits {
     pub result_bytes_max: u64,
     /// The memory limit that all running queries share.
     pub query_memory_bytes: u64,
+    /// The memory limit for input buffers, parameters, syntax trees and prepared statements.
+    pub request_memory_bytes: u64,
     /// The directory for the temporary files of sorts and aggregates. Without one, a query must fit in memory.
     pub spill_dir: Option<PathBuf>,
     /// The size limit of those files.
@@ -57,6 +59,7 @@ impl Default for Limits {
             result_rows_max: 1_000_000,
             result_bytes_max: 64 << 20,
             query_memory_bytes: 256 << 20,
+            request_memory_bytes: 2 << 30,
             spill_dir: None,
             spill_bytes_max: 8 << 30,
             slow_query_ms: 1_000,

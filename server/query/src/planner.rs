@@ -327,6 +327,7 @@ impl PlannerState {
             ids: IdGenerator::new(Arc::clone(&self.engine)),
             read_view: ReadView::now(&self.engine),
             cte_results: Vec::new(),
+            memory: None,
             deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
         };
         let engine = self.query_engine()?;

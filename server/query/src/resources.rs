@@ -2,10 +2,13 @@
 //! make another's fail.
 //!
 //! Inside EXECUTE AS USER, the impersonated user is charged. The users behind one backend service are then isolated
-//! from each other too.
+//! from each other too. Request memory is reserved before a statement is parsed, so the authenticated user pays for it.
 
 mod eviction;
+pub(crate) mod fair_budget;
 pub(crate) mod memory_shares;
+pub(crate) mod request_memory;
+mod request_size;
 pub(crate) mod spill_directory;
 pub(crate) mod thread_shares;
 

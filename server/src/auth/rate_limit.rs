@@ -41,7 +41,10 @@ impl RateLimit {
                     "a request of {statements} statements exceeds the limit of {} per second: split it",
                     self.per_second
                 );
-                return Err(RequestError::new(ErrorCode::RateLimitExceeded, message));
+                return Err(RequestError {
+                    retry_after_s: None,
+                    ..RequestError::new(ErrorCode::RateLimitExceeded, message)
+                });
             }
         };
         let message = format!("more than {} statements per second", self.per_second);

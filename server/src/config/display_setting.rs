@@ -9,6 +9,8 @@ use super::value_types::Setting;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     Default,
+    /// A default that was lowered to fit the server's memory.
+    MemoryLimit,
     File,
     Environment,
     Argument,
@@ -18,6 +20,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Default => "default",
+            Self::MemoryLimit => "memory limit",
             Self::File => "file",
             Self::Environment => "environment",
             Self::Argument => "argument",

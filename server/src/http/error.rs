@@ -33,7 +33,7 @@ pub(crate) struct TopicError {
 impl From<ServerError> for RequestError {
     fn from(error: ServerError) -> Self {
         Self {
-            retry_after_s: cluster_retry_after_s(error.code),
+            retry_after_s: default_retry_after_s(error.code),
             error,
             auth_code: None,
         }
@@ -138,11 +138,13 @@ pub(crate) fn status_of(code: ErrorCode) -> StatusCode {
     StatusCode::from_u16(code.http_status()).expect("every code has a status from 400 to 503")
 }
 
-/// Returns the value of `Retry-After` for the errors that end with an election.
-pub(super) fn cluster_retry_after_s(code: ErrorCode) -> Option<u64> {
+/// Returns the value of `Retry-After` for the errors that end with an election, or when other work finishes.
+pub(super) fn default_retry_after_s(code: ErrorCode) -> Option<u64> {
     matches!(
         code,
-        ErrorCode::LeaderNotAvailable | ErrorCode::ClusterUnavailable
+        ErrorCode::LeaderNotAvailable
+            | ErrorCode::ClusterUnavailable
+            | ErrorCode::RateLimitExceeded
     )
     .then_some(1)
 }

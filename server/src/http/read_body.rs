@@ -1,4 +1,4 @@
-//! Reads request bodies, enforcing size and time limits.
+//! Reads request bodies, enforcing size, memory and time limits.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -11,6 +11,9 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use kalam_link_core::ErrorCode;
+use kalam_link_core::message::Serialization;
+use kalam_model::UserId;
+use kalam_query::{RequestMemory, RequestReservation};
 use serde::de::DeserializeOwned;
 
 use super::error::RequestError;
@@ -38,17 +41,58 @@ impl BodyLimits {
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
     ) -> Result<Bytes, RequestError> {
-        check_content_type(headers)?;
-        self.read(headers, body).await
+        self.check_headers(headers)?;
+        self.in_time(self.read_start(body, self.bytes_max)).await
     }
 
-    /// Reads the whole body. Stops as soon as the body is known to be too large.
-    async fn read(
+    /// Works like [`text`](Self::text), but waits for the memory to receive and parse a large body.
+    pub(crate) async fn counted_text(
         self,
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+        memory: &RequestMemory,
+        user: &UserId,
+    ) -> Result<(Bytes, RequestReservation), RequestError> {
+        let announced = self.check_headers(headers)?;
+        let start = self
+            .in_time(self.read_start(body, RequestMemory::UNCOUNTED_BYTES_MAX))
+            .await?;
+        if start.len() <= RequestMemory::UNCOUNTED_BYTES_MAX {
+            return Ok((start, RequestReservation::default()));
+        }
+        // Boxed, so that the future of a small request stays small.
+        Box::pin(async move {
+            let input = memory
+                .reserve_input(user, announced.unwrap_or(self.bytes_max))
+                .await?;
+            let mut text = BytesMut::with_capacity(announced.unwrap_or_default());
+            text.extend_from_slice(&start);
+            let text = self
+                .in_time(self.append(body, text, self.bytes_max))
+                .await?;
+            let reservation = memory
+                .reserve_decoding(user, input, &text, Serialization::Json)
+                .await?;
+            Ok((text, reservation))
+        })
+        .await
+    }
+
+    /// Checks the body's type and announced length, and returns that length.
+    fn check_headers(self, headers: &HeaderMap) -> Result<Option<usize>, RequestError> {
+        check_content_type(headers)?;
+        let announced = headers
+            .get(CONTENT_LENGTH)
+            .and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+        self.check_size(announced.unwrap_or_default())?;
+        Ok(announced)
+    }
+
+    async fn in_time(
+        self,
+        reading: impl Future<Output = Result<Bytes, RequestError>>,
     ) -> Result<Bytes, RequestError> {
-        let mut reading = pin!(self.collect(headers, body));
+        let mut reading = pin!(reading);
         if let Some(result) = poll_twice(reading.as_mut()).await {
             return result;
         }
@@ -65,37 +109,43 @@ impl BodyLimits {
         }
     }
 
-    async fn collect(
+    /// Reads until the body ends or more than `enough` bytes have arrived. A body of one chunk is not copied.
+    async fn read_start(
         self,
-        headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+        enough: usize,
     ) -> Result<Bytes, RequestError> {
-        let announced = headers
-            .get(CONTENT_LENGTH)
-            .and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-        if announced.is_some_and(|bytes| bytes > self.bytes_max) {
-            return Err(self.too_large());
-        }
         let Some(first) = next_data(body).await? else {
             return Ok(Bytes::new());
         };
-        if first.len() > self.bytes_max {
+        self.check_size(first.len())?;
+        if first.len() > enough || body.is_end_stream() {
+            return Ok(first);
+        }
+        self.append(body, BytesMut::from(&first[..]), enough).await
+    }
+
+    /// Appends to `text` until the body ends or `text` has more than `enough` bytes.
+    async fn append(
+        self,
+        body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+        mut text: BytesMut,
+        enough: usize,
+    ) -> Result<Bytes, RequestError> {
+        while text.len() <= enough
+            && let Some(data) = next_data(body).await?
+        {
+            self.check_size(text.len() + data.len())?;
+            text.extend_from_slice(&data);
+        }
+        Ok(text.freeze())
+    }
+
+    fn check_size(self, bytes: usize) -> Result<(), RequestError> {
+        if bytes > self.bytes_max {
             return Err(self.too_large());
         }
-        let Some(second) = next_data(body).await? else {
-            return Ok(first);
-        };
-        let mut whole = BytesMut::with_capacity(announced.unwrap_or(first.len() + second.len()));
-        whole.extend_from_slice(&first);
-        let mut next = Some(second);
-        while let Some(data) = next {
-            if whole.len() + data.len() > self.bytes_max {
-                return Err(self.too_large());
-            }
-            whole.extend_from_slice(&data);
-            next = next_data(body).await?;
-        }
-        Ok(whole.freeze())
+        Ok(())
     }
 
     pub(super) fn too_large(self) -> RequestError {

@@ -17,12 +17,13 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
 use kalam_query::{
-    Freshness, RequestMeta, ResponseReservation, RoundedParams, WsOrigin, rounded_params,
+    Freshness, RequestMeta, RequestReservation, ResponseReservation, RoundedParams, WsOrigin,
+    rounded_params,
 };
 
 use super::accept_header::bytes_encoding;
 use super::error::{
-    RequestError, cluster_retry_after_s, json_response, json_text, status_of, with_headers,
+    RequestError, default_retry_after_s, json_response, json_text, status_of, with_headers,
 };
 use super::middleware::RequestId;
 use super::read_body::{BodyLimits, parse};
@@ -63,6 +64,7 @@ struct AdmittedRequest {
     freshness: Freshness,
     /// The age of the node's read index, if the request has `max_staleness_ms`.
     staleness: Option<Duration>,
+    _memory: RequestReservation,
 }
 
 /// Runs the statements of a request in order, stopping at the first failure.
@@ -130,6 +132,7 @@ pub(super) async fn handle(
     };
     let meta = RequestMeta {
         is_committing: None,
+        memory: None,
         is_long_poll: None,
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
@@ -187,7 +190,11 @@ async fn admit(
         ));
     }
     let bytes = bytes_encoding(&parts.headers)?;
-    let text = state.body_limits.text(&parts.headers, body).await?;
+    let budget = state.statements.executor.request_memory();
+    let (text, memory) = state
+        .body_limits
+        .counted_text(&parts.headers, body, budget, &caller.user)
+        .await?;
     let (sql, staleness_max) = parse::<staleness::SqlRequest>(&text)?.split()?;
     state.statements.check_rate(&caller, &sql)?;
     let rounded = rounded_params(sql.params.as_deref().unwrap_or_default(), &text);
@@ -208,6 +215,7 @@ async fn admit(
             None => Freshness::after_catch_up(age),
         },
         staleness: staleness_max.and(age),
+        _memory: memory,
     })
 }
 
@@ -270,7 +278,7 @@ pub(super) fn encode(mut response: EncodedResponse, staleness: Option<Duration>)
         None => json_response(StatusCode::OK, body),
         Some(code) => with_headers(
             json_response(status_of(code), body),
-            cluster_retry_after_s(code),
+            default_retry_after_s(code),
         ),
     }
 }

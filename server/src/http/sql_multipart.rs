@@ -15,8 +15,13 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use kalam_engine::UploadGuard;
 use kalam_link_core::http::SqlRequest;
+use kalam_link_core::message::Serialization;
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_query::{MultipartStatement, RequestMeta, RoundedParams, rounded_params};
+use kalam_model::UserId;
+use kalam_query::{
+    MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RoundedParams,
+    rounded_params,
+};
 use multer::{Field, Multipart};
 use percent_encoding::percent_decode_str;
 use serde_json::json;
@@ -84,7 +89,7 @@ async fn run(
         authenticated.caller(),
         Form::new(headers, body, state.body_limits)?,
     );
-    let (request, rounded) = form.read_request(state.body_limits).await?;
+    let (request, rounded) = form.read_request(state, &caller.user).await?;
     statements.check_rate(&caller, &request)?;
     let meta = RequestMeta {
         x_request_id: Some(id.as_str()),
@@ -116,6 +121,8 @@ struct Form {
     /// The part that ended the text parts.
     first_file: Option<Field<'static>>,
     unparsed_bytes: Arc<AtomicUsize>,
+    /// The memory of large text parts.
+    memory: RequestReservation,
 }
 
 impl Form {
@@ -140,6 +147,7 @@ impl Form {
         Ok(Self {
             parts: Multipart::new(chunks, boundary),
             first_file: None,
+            memory: RequestReservation::default(),
             unparsed_bytes,
         })
     }
@@ -147,8 +155,14 @@ impl Form {
     /// Reads the parts before the first file.
     async fn read_request(
         &mut self,
-        limits: BodyLimits,
+        state: &SqlState,
+        user: &UserId,
     ) -> Result<(SqlRequest, Option<Box<RoundedParams>>), RequestError> {
+        let (limits, budget) = (
+            state.body_limits,
+            state.statements.executor.request_memory(),
+        );
+        let mut input = None;
         let (mut texts, mut bytes) = (BTreeMap::new(), 0);
         while let Some(part) = self.next_part().await? {
             let name = part.name().unwrap_or_default().to_owned();
@@ -165,12 +179,23 @@ impl Form {
                 if bytes > limits.bytes_max {
                     return Err(limits.too_large());
                 }
+                if bytes > RequestMemory::UNCOUNTED_BYTES_MAX && input.is_none() {
+                    input = Some(budget.reserve_input(user, limits.bytes_max).await?);
+                }
                 text.extend_from_slice(&chunk);
             }
             texts.insert(
                 name,
                 String::from_utf8(text).map_err(|_| invalid("a text part is not UTF-8"))?,
             );
+        }
+        if let Some(input) = input {
+            // The parts are charged like the same values in a JSON body.
+            let message = json!([texts.get("sql"), texts.get("namespace_id")]).to_string()
+                + texts.get("params").map_or("", String::as_str);
+            self.memory = budget
+                .reserve_decoding(user, input, message.as_bytes(), Serialization::Json)
+                .await?;
         }
         request_of(texts)
     }

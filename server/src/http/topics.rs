@@ -27,6 +27,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::error::{RequestError, TopicError, json};
+use super::read_body::parse;
 use super::serve::Peer;
 use super::sql::SqlState;
 use crate::auth::credentials::authorization;
@@ -211,8 +212,14 @@ impl TopicsState {
         if !caller.may(Action::Consume) {
             return Err(failure(kalam_engine::Error::MayNotConsume));
         }
-        let params = self.sql.body_limits.json(&parts.headers, &mut body).await?;
-        Ok((caller, params))
+        let (limits, budget) = (
+            self.sql.body_limits,
+            self.sql.statements.executor.request_memory(),
+        );
+        let (text, _memory) = limits
+            .counted_text(&parts.headers, &mut body, budget, &caller.user)
+            .await?;
+        Ok((caller, parse(&text)?))
     }
 
     fn topic(&self, name: &str) -> Result<Arc<TopicDef>, RequestError> {

@@ -57,6 +57,11 @@ impl Metrics {
                     usage.memory_bytes,
                 ),
                 (
+                    "kalamdb_request_memory_bytes",
+                    "Memory reserved for input buffers, syntax trees and prepared statements",
+                    executor.request_memory().reserved_bytes(),
+                ),
+                (
                     "kalamdb_spill_bytes",
                     "Size of the spill files of running queries",
                     usage.spill_bytes,

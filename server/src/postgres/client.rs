@@ -12,11 +12,12 @@ use kalam_model::{Timestamp, UserId};
 use kalam_pg::error::sqlstate;
 use kalam_pg::frontend::{self, Message, Phase};
 use kalam_pg::{Error, Output};
+use kalam_query::{RequestMemory, RequestReservation};
 use tokio::time::Instant;
 
-use super::Context;
 use super::cancellation::CancelKey;
 use super::transport::Transport;
+use super::{Context, query_error};
 use crate::auth::{ConnectionAuth, SocketCredentials};
 use crate::shutdown::Lifecycle;
 
@@ -31,6 +32,9 @@ pub(super) struct Client {
     pub fatal: Option<Error>,
     /// A message that was received to look ahead.
     peeked: Option<Message>,
+    budget: Arc<RequestMemory>,
+    /// The memory of the last large message. It is released before the connection waits for more input.
+    message_memory: RequestReservation,
     phase: Phase,
     message_timeout: Duration,
     lifecycle: Lifecycle,
@@ -115,6 +119,8 @@ impl Client {
             deadline: None,
             fatal: None,
             peeked: None,
+            budget: Arc::clone(context.runner.executor.request_memory()),
+            message_memory: RequestReservation::default(),
             phase: Phase::Ready {
                 bytes_max: context.limits.body_bytes_max,
             },
@@ -133,6 +139,7 @@ impl Client {
 
     /// Waits for the next request. `timeout` is the limit for an idle transaction.
     pub async fn idle(&mut self, timeout: Option<Duration>) -> Result<(), Error> {
+        self.message_memory = RequestReservation::default();
         let result = tokio::select! {
             biased;
             () = self.lifecycle.stopping() => Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "the server is shutting down")),
@@ -161,6 +168,7 @@ impl Client {
     /// Works like [`receive`](Self::receive) inside a statement, whose cancellation and timeout also end the wait.
     pub async fn receive_copy_data(&mut self) -> Result<Message, Error> {
         if !self.has_input() {
+            self.message_memory = RequestReservation::default();
             let read = tokio::select! {
                 biased;
                 error = self.cancel_key.requested() => return Err(error),
@@ -171,6 +179,21 @@ impl Client {
             self.close_on_error(read)?;
         }
         self.receive().await
+    }
+
+    /// Reserves memory that the connection keeps while it waits for its client.
+    pub fn retain(&self, bytes: usize) -> Result<RequestReservation, Error> {
+        self.budget
+            .retain(&self.access.user, bytes)
+            .map_err(query_error)
+    }
+
+    /// Works like [`retain`](Self::retain) for objects of which a connection has only a few, so small ones are free.
+    pub fn retain_if_large(&self, bytes: usize) -> Result<RequestReservation, Error> {
+        if bytes <= RequestMemory::UNCOUNTED_BYTES_MAX {
+            return Ok(RequestReservation::default());
+        }
+        self.retain(bytes)
     }
 
     /// Fails if the connection is closing or has lost its access.
@@ -187,14 +210,32 @@ impl Client {
     }
 
     async fn wait_for_message(&mut self) -> Result<Message, Error> {
+        self.message_memory = RequestReservation::default();
         let receiving = async {
-            if self.transport.input.is_empty() {
-                self.transport.read().await?;
+            let (transport, timeout) = (&mut self.transport, self.message_timeout);
+            if transport.input.is_empty() {
+                transport.read().await?;
             }
-            let received =
-                tokio::time::timeout(self.message_timeout, self.transport.receive(self.phase))
-                    .await;
-            received.map_err(|_| Error::protocol("timeout in the middle of a message"))?
+            let bytes = loop {
+                if let Some(message) = frontend::decode(&mut transport.input, self.phase)? {
+                    return Ok(message);
+                }
+                match frontend::message_bytes(&transport.input) {
+                    Some(bytes) => break bytes,
+                    None => within(timeout, transport.read()).await?,
+                }
+            };
+            if bytes <= RequestMemory::UNCOUNTED_BYTES_MAX {
+                return within(timeout, transport.receive(self.phase)).await;
+            }
+            let memory = self
+                .budget
+                .reserve_input(&self.access.user, bytes)
+                .await
+                .map_err(query_error)?;
+            let message = within(timeout, transport.receive_large(self.phase, bytes)).await?;
+            self.message_memory = memory;
+            Ok(message)
         };
         tokio::select! {
             biased;
@@ -270,6 +311,14 @@ pub(super) fn statement_timeout() -> Error {
 /// Returns the deadline of an optional timeout that starts now.
 pub(super) fn after(timeout: Option<Duration>) -> Option<Instant> {
     timeout.and_then(|timeout| Instant::now().checked_add(timeout))
+}
+
+async fn within<T>(
+    timeout: Duration,
+    receiving: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let received = tokio::time::timeout(timeout, receiving).await;
+    received.map_err(|_| Error::protocol("timeout in the middle of a message"))?
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

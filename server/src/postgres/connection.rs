@@ -165,15 +165,12 @@ impl Connection {
     }
 
     async fn simple_query(&mut self, text: &str) -> Result<(), Error> {
-        let statements = Statement::split(text, self.context.limits.sql_bytes_max)?;
-        for statement in &statements {
-            if statement.command.parameters > 0 {
-                return Err(kalam_sql::Error::MissingParameter { index: 1 }.into());
-            }
-            // A syntax error must prevent the earlier statements too, because DDL cannot be rolled back.
-            if statements.len() > 1 && statement.is_for_executor() {
-                kalam_sql::parse(&statement.sql)?;
-            }
+        let statements = self.split(text).await?;
+        if statements
+            .iter()
+            .any(|statement| statement.command.parameters > 0)
+        {
+            return Err(kalam_sql::Error::MissingParameter { index: 1 }.into());
         }
         let formats = Formats::default();
         for (index, statement) in statements.iter().enumerate() {

@@ -11,9 +11,12 @@ use kalam_pg::parameters::Parameter;
 use kalam_pg::types::Column;
 use kalam_pg::{ColumnNames, Error, Oid, rewrite};
 use kalam_pg_catalog::CatalogQuery;
+use kalam_query::RequestReservation;
 use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
+use super::client::Client;
 use super::query_error;
 
 /// The longest text that is cached.
@@ -30,6 +33,8 @@ pub(super) struct Statement {
     names: ColumnNames,
     /// The fields of the first result with their columns, which later results usually repeat.
     first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
+    /// The memory that is reserved while any connection has prepared the statement.
+    memory: Mutex<Weak<RequestReservation>>,
 }
 
 impl Statement {
@@ -79,6 +84,7 @@ impl Statement {
             parameters: Vec::new(),
             names: ColumnNames::default(),
             first_result: OnceLock::new(),
+            memory: Mutex::default(),
         })
     }
 
@@ -97,6 +103,17 @@ impl Statement {
         } else {
             convert()
         }
+    }
+
+    /// Reserves the statement's memory. The connections that share the statement share one reservation.
+    pub fn retain(&self, client: &Client) -> Result<Arc<RequestReservation>, Error> {
+        let mut shared = self.memory.lock();
+        if let Some(memory) = shared.upgrade() {
+            return Ok(memory);
+        }
+        let memory = Arc::new(client.retain(self.memory_bytes())?);
+        *shared = Arc::downgrade(&memory);
+        Ok(memory)
     }
 
     pub fn memory_bytes(&self) -> usize {

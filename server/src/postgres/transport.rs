@@ -46,6 +46,14 @@ impl Transport {
         }
     }
 
+    /// Receives a message of a known size, and does not keep its buffer for later messages.
+    pub async fn receive_large(&mut self, phase: Phase, bytes: usize) -> Result<Message, Error> {
+        self.input.reserve(bytes + READ_BYTES - self.input.len());
+        let message = self.receive(phase).await?;
+        self.input = BytesMut::from(&self.input[..]);
+        Ok(message)
+    }
+
     /// Reads at least one byte. An empty buffer is released while it waits.
     pub async fn read(&mut self) -> Result<(), Error> {
         let read = poll_fn(|context| {
@@ -96,6 +104,7 @@ impl Transport {
 
     /// Sends the reason for closing the connection, unless the client has left.
     pub async fn close(&mut self, reason: Error) {
+        self.input = BytesMut::new();
         if reason.code != sqlstate::CONNECTION_FAILURE {
             self.output.report(Severity::Fatal, reason);
         }

@@ -11,7 +11,7 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::UserRows;
 use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_model::Timestamp;
-use kalam_query::Session;
+use kalam_query::{RequestMemory, Session};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
@@ -38,16 +38,18 @@ const LOADS_PER_CPU: usize = 2;
 pub(super) struct LoadLimiter {
     started: Arc<Semaphore>,
     running: Arc<Semaphore>,
+    memory: Arc<RequestMemory>,
     /// The engine of a cluster member, which must catch up before a subscription starts.
     member: Option<Arc<Engine>>,
 }
 
 impl LoadLimiter {
-    pub(super) fn new(engine: &Arc<Engine>) -> Self {
+    pub(super) fn new(engine: &Arc<Engine>, memory: &Arc<RequestMemory>) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             started: Arc::new(Semaphore::new(LOADS_STARTED_MAX)),
             running: Arc::new(Semaphore::new(LOADS_PER_CPU * processors)),
+            memory: Arc::clone(memory),
             member: engine.cluster().map(|_| Arc::clone(engine)),
         }
     }
@@ -213,11 +215,17 @@ async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
         .member
         .clone()
         .map(|engine| (engine, job.user().clone()));
+    let (sql, params) = job.query().unwrap_or_default();
+    let reserving = limiter.memory.reserve_syntax(job.user(), sql, params);
+    let memory = match reserving.await {
+        Ok(memory) => memory,
+        Err(error) => return TaskOutcome::Loaded(job.reject(error.to_string())),
+    };
     // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
     let started_permit = permit(&limiter.started).await;
     let running_permit = permit(&limiter.running).await;
     let load = tokio::task::spawn_blocking(move || {
-        let _started_permit = started_permit;
+        let _held = (started_permit, memory);
         let running_permit = Cell::new(Some(running_permit));
         let runtime = Handle::current();
         let pause = |while_paused: &mut dyn FnMut()| {

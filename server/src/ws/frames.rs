@@ -101,6 +101,20 @@ impl Reader {
         &self.input[self.taken..]
     }
 
+    /// Returns the number of bytes that have arrived of an incomplete message.
+    pub(super) fn partial_bytes(&self) -> usize {
+        self.message
+            .as_ref()
+            .map_or(0, |message| message.bytes.len())
+    }
+
+    /// Returns the full size of the incomplete message, once the header of its last frame has arrived.
+    pub(super) fn announced_bytes(&self) -> Option<usize> {
+        let frame = self.frame.as_ref()?;
+        (frame.is_final && matches!(frame.opcode, OpCode::Data(_)))
+            .then(|| self.partial_bytes() + frame.remaining)
+    }
+
     /// Appends bytes that were read elsewhere.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);

@@ -13,8 +13,8 @@ use kalam_link_core::message::{Serialization, TransactionState};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
 use kalam_query::{
-    EncodedColumns, EncodedRows, Freshness, RequestMeta, ResponseReservation, RoundedParams,
-    Session, TransactionStatus,
+    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, ResponseReservation,
+    RoundedParams, Session, TransactionStatus,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -41,6 +41,8 @@ pub(super) struct QueryJob {
     pub request: SqlRequest,
     /// The parameters that JSON parsing rounded.
     pub rounded: Option<Box<RoundedParams>>,
+    /// The memory of the query's message.
+    pub _memory: RequestReservation,
     pub presence: Arc<Presence>,
     pub client_ip: IpAddr,
     pub serialization: Serialization,
@@ -90,6 +92,7 @@ impl QueryJob {
             bytes: self.bytes,
             freshness,
             is_committing: None,
+            memory: None,
             is_long_poll: None,
         };
         let (caller, request) = (&self.caller, &self.request);

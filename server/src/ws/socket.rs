@@ -7,6 +7,7 @@
 mod authenticate;
 mod read_messages;
 pub(super) mod relay;
+mod reserve_memory;
 mod run_queries;
 
 use std::io::{self, IoSlice};
@@ -22,7 +23,7 @@ use kalam_engine::live::{Conn, Output, Peer};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{Compression, Protocol};
 use kalam_model::{RaftGroup, Timestamp};
-use kalam_query::RoundedParams;
+use kalam_query::{RequestReservation, RoundedParams};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
@@ -82,6 +83,9 @@ struct Socket {
     rounded: Option<Box<RoundedParams>>,
     /// The `transaction` field of the last message, which is kept like `rounded`.
     transaction: Option<String>,
+    /// The memory of the last query message, which is kept like `rounded`.
+    query_memory: RequestReservation,
+    large_message: Option<Box<reserve_memory::LargeMessage>>,
     /// The socket's presence state, created at its first statement.
     presence: Option<Arc<Presence>>,
     /// Whether all buffered input has been parsed.
@@ -160,6 +164,8 @@ impl PendingSocket {
             grantor: None,
             rounded: None,
             transaction: None,
+            query_memory: RequestReservation::default(),
+            large_message: None,
             presence: None,
             needs_input: false,
             blocked: false,
@@ -376,7 +382,7 @@ impl Socket {
         let fired = sources.timer_deadline.is_some() && sources.timer.as_mut().poll(cx).is_ready();
         if fired {
             sources.timer_deadline = None;
-            if !self.may_read() {
+            if !self.may_read() || self.waits_for_memory() {
                 // The server is not reading, so the silence is not the peer's fault. If the peer is dead while data is
                 // waiting for it, TCP detects that.
                 self.conn.frame_received(Timestamp::now());
@@ -384,6 +390,7 @@ impl Socket {
             self.conn.timer(Timestamp::now());
             // Ignore congestion, because a close frame must always reach the outbox.
             self.drain(usize::MAX);
+            self.expire_large_message();
         }
         let Some(deadline) = self.conn.deadline() else {
             return fired;
@@ -482,7 +489,7 @@ impl Socket {
             Output::SendPlain(frame) => self.send(frame, Compression::None),
             Output::Authenticate(credentials) => self.authenticate(credentials),
             Output::Recheck(user) => self.recheck(&user),
-            Output::Load(job) => self.tasks.load(job, Arc::clone(&self.sockets.loads)),
+            Output::Load(job) => self.admit_load(job),
             Output::Query(query) => self.query(query),
             Output::RejectQuery { id, error } => self.reject(id, error),
             Output::Ping => self.outbox.push(FrameKind::Ping, Vec::new()),

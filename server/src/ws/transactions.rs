@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kalam_link_core::message::{Query, TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX};
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_query::{Autocommit, IsolationLevel, RoundedParams, Session};
+use kalam_query::{Autocommit, IsolationLevel, RequestReservation, RoundedParams, Session};
 
 /// Maximum requests per socket that wait for an earlier request of their transaction. At the limit, the socket reads no
 /// further messages.
@@ -16,8 +16,9 @@ pub(super) enum Request {
     Run {
         query: Query,
         rounded: Option<Box<RoundedParams>>,
+        memory: RequestReservation,
     },
-    /// A query that exceeded the message rate. It still takes its turn, and then rolls the transaction back. Otherwise
+    /// A query that was rejected on arrival. It still takes its turn, and then rolls the transaction back. Otherwise
     /// a pipelined COMMIT would commit the other statements without it.
     Reject { id: String, error: ServerError },
 }

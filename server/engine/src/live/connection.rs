@@ -319,6 +319,12 @@ impl Conn {
         }
     }
 
+    /// Rejects a subscription whose message could be decoded only in part. It replaces any with the same id.
+    pub fn reject_subscription(&mut self, id: &SubscriptionId, message: &str) {
+        self.subscriptions.remove_id(id);
+        self.error(id.as_str(), LiveErrorCode::InvalidSql, message);
+    }
+
     /// Handles a message that exceeds the size limit.
     pub fn handle_oversized(&mut self) {
         if self.auth.is_closed() {

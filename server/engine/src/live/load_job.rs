@@ -219,6 +219,25 @@ impl LoadJob {
         matches!(self.task, LoadTask::Subscribe { resync: None, .. })
     }
 
+    /// Returns the SQL text and the parameters, if the job compiles the subscription's query.
+    #[must_use]
+    pub fn query(&self) -> Option<(&str, &[serde_json::Value])> {
+        match &self.task {
+            LoadTask::Subscribe { request, .. } => Some((&*request.sql, &request.params[..])),
+            _ => None,
+        }
+    }
+
+    /// Fails the subscription without running the job.
+    #[must_use]
+    pub fn reject(&self, message: String) -> LoadResult {
+        let code = LiveErrorCode::SubscriptionLimitExceeded;
+        LoadResult {
+            slot: self.slot,
+            outcome: LoadOutcome::Failed { code, message },
+        }
+    }
+
     /// Returns the user whose rows the job may read.
     #[must_use]
     pub fn user(&self) -> &UserId {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::statement_context::StatementContext;
+use crate::resources::fair_budget::RequestReservation;
 
 /// The maximum number of characters of a statement that `system.queries` shows.
 pub(crate) const SQL_CHARS_MAX: usize = 1_024;
@@ -67,6 +68,7 @@ impl RunningQueries {
             token,
             number,
             queries: Arc::clone(self),
+            _memory: context.memory.clone(),
         }
     }
 
@@ -86,6 +88,8 @@ pub(crate) struct Registration {
     pub token: CancellationToken,
     number: i64,
     queries: Arc<RunningQueries>,
+    /// A plan outlives its request if the result is streamed, or if the client disconnects during planning.
+    _memory: Option<Arc<RequestReservation>>,
 }
 
 impl Drop for Registration {

@@ -10,6 +10,7 @@ use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 
 use super::id_generator::IdGenerator;
 use super::read_view::ReadView;
+use crate::resources::fair_budget::RequestReservation;
 
 /// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
 #[derive(Clone)]
@@ -34,6 +35,8 @@ pub(crate) struct StatementContext {
     pub read_view: ReadView,
     /// The rows that the earlier writes of the statement's WITH clause have returned.
     pub cte_results: Vec<Arc<dyn TableProvider>>,
+    /// The memory of the request's syntax trees and plans.
+    pub memory: Option<Arc<RequestReservation>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
     pub deadline: Instant,
 }

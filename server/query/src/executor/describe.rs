@@ -38,8 +38,13 @@ impl Executor {
         // Each parameter of `= ANY($n)` is then expanded to an additional parameter with the type of its elements.
         request.params = Some(vec![Json::from([Json::Null]); count]);
         Box::pin(async move {
+            let memory = self.admit(caller, &request).await?;
+            let meta = RequestMeta {
+                memory: memory.as_ref(),
+                ..RequestMeta::default()
+            };
             let (request, expanded) = self.normalize(&request)?;
-            let (script, env) = self.open(caller, &request, RequestMeta::default())?;
+            let (script, env) = self.open(caller, &request, meta)?;
             let mut types = ParameterTypes(vec![None; env.params.len()]);
             if let Some(prepared) = script.statements.first().filter(|_| count > 0) {
                 describe::parameters(&env, &prepared.parsed.statement, &mut types).await?;
@@ -65,8 +70,13 @@ impl Executor {
         request: &'a SqlRequest,
     ) -> BoxFuture<'a, Result<Vec<Field>, Error>> {
         Box::pin(async move {
+            let memory = self.admit(caller, request).await?;
+            let meta = RequestMeta {
+                memory: memory.as_ref(),
+                ..RequestMeta::default()
+            };
             let (request, _) = self.normalize(request)?;
-            let (script, env) = self.open(caller, &request, RequestMeta::default())?;
+            let (script, env) = self.open(caller, &request, meta)?;
             let prepared = script.statements.first().ok_or(kalam_sql::Error::Empty)?;
             let statement = match &prepared.parsed.statement {
                 Statement::ExecuteAs { statement, .. } => statement,
@@ -86,7 +96,7 @@ impl Executor {
         request: &SqlRequest,
     ) -> Result<SelfReferences, Error> {
         let (request, _) = self.normalize(request)?;
-        let (script, env) = self.open(caller, &request, RequestMeta::default())?;
+        let (script, env) = self.open(caller, &request, meta)?;
         let id = match script.statements.first().map(|one| &one.parsed.statement) {
             Some(Statement::Select(query)) => {
                 visibility::named_relations(query, &env.namespace).pop_first()

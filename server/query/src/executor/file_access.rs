@@ -74,7 +74,7 @@ impl Executor {
         mut request: SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Result<MultipartStatement, Error> {
-        self.check_sql_size(&request)?;
+        let _memory = self.admit(caller, &request).await?;
         self.state.engine.catch_up(Duration::ZERO).await?;
         let params = request.params.get_or_insert_default();
         let (sql, keys) = kalam_sql::replace_file_placeholders(&request.sql, params.len())?;

@@ -43,7 +43,7 @@ impl Call for RoutedRequest {
 
 /// The place at which a request runs faster.
 #[derive(Clone, Copy)]
-pub(super) struct Route {
+struct Route {
     group: RaftGroup,
     is_read_only: bool,
 }
@@ -64,36 +64,41 @@ impl Executor {
         });
     }
 
-    /// Returns `None` if the request should run here, which includes reporting that it is invalid.
-    pub(super) fn route_of(
+    /// Returns whether the caller can reach rows that this node may not have.
+    pub(super) fn may_route(&self, caller: &Caller) -> bool {
+        let engine = &self.state.engine;
+        engine.layout().is_split()
+            && (UserRows::reachable_by(caller) == UserRows::All
+                || engine.store().remote_group_of(&caller.user).is_some())
+    }
+
+    fn route_of(
         &self,
         caller: &Caller,
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Option<Route> {
-        let (engine, store) = (&self.state.engine, self.state.engine.store());
-        if !engine.layout().is_split()
-            || (UserRows::reachable_by(caller) != UserRows::All
-                && store.remote_group_of(&caller.user).is_none())
-        {
-            return None;
-        }
         let (request, _) = self.normalize(request).ok()?;
         let (script, env) = self.open(caller, &request, meta).ok()?;
         let (user, is_read_only) = only_user(&env, &script)?;
         Some(Route {
-            group: store.remote_group_of(&user)?,
+            group: self.state.engine.store().remote_group_of(&user)?,
             is_read_only,
         })
     }
 
+    /// Returns `None` if the request should run here, which includes reporting that it is invalid.
     pub(super) async fn run_elsewhere(
         &self,
-        route: Route,
         caller: &Caller,
         request: &SqlRequest,
         meta: RequestMeta<'_>,
-    ) -> Outcome {
+    ) -> Option<Outcome> {
+        // The memory is released before the call. Otherwise two nodes could wait for each other's memory.
+        let route = match self.admit(caller, request).await {
+            Ok(_memory) => self.route_of(caller, request, meta)?,
+            Err(error) => return Some(Outcome::failure(&error)),
+        };
         let routed = RoutedRequest {
             caller: caller.clone(),
             request: request.clone(),
@@ -105,9 +110,8 @@ impl Executor {
         if !route.is_read_only {
             meta.mark_committing();
         }
-        self.send(route, &routed)
-            .await
-            .unwrap_or_else(|error| failure(&error))
+        let sent = self.send(route, &routed).await;
+        Some(sent.unwrap_or_else(|error| Outcome::failure(&error)))
     }
 
     async fn send(&self, route: Route, routed: &RoutedRequest) -> Result<Outcome, Error> {
@@ -127,7 +131,7 @@ impl Executor {
     async fn run_routed(&self, routed: &RoutedRequest) -> Outcome {
         // A plain INSERT relies on the catalog being as recent as authentication needs it.
         if let Err(error) = self.state.engine.catch_up(PERMISSIONS_AGE_MAX).await {
-            return failure(&error.into());
+            return Outcome::failure(&error.into());
         }
         let meta = RequestMeta {
             x_request_id: routed.x_request_id.as_deref(),
@@ -138,13 +142,6 @@ impl Executor {
         };
         self.run_request(None, &routed.caller, &routed.request, meta)
             .await
-    }
-}
-
-fn failure(error: &Error) -> Outcome {
-    Outcome {
-        results: Vec::new(),
-        error: Some(error.to_server_error()),
     }
 }
 

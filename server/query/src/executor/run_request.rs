@@ -25,6 +25,14 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
+        let memory = match self.admit(caller, request).await {
+            Ok(memory) => memory,
+            Err(error) => return Outcome::failure(&error),
+        };
+        let meta = RequestMeta {
+            memory: memory.as_ref(),
+            ..meta
+        };
         let mut outcome = Outcome {
             results: Vec::with_capacity(1),
             error: None,

@@ -33,6 +33,7 @@ use crate::limits::{Limits, ResultBudget};
 use crate::output::result::{self, StatementResult};
 use crate::output::unsent_responses::UnsentResponses;
 use crate::planner::Planner;
+use crate::resources::fair_budget::RequestReservation;
 use crate::user_restore::UserRestores;
 
 /// The context of a request that is not part of its body.
@@ -52,6 +53,8 @@ pub struct RequestMeta<'a> {
     pub freshness: Freshness,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
+    /// The memory of the request's syntax trees and plans. The executor sets it.
+    pub memory: Option<&'a Arc<RequestReservation>>,
     /// A flag that is set before a statement waits for topic messages. The request's duration then does not reflect server
     /// latency, even if the request is cancelled.
     pub is_long_poll: Option<&'a AtomicBool>,
@@ -174,6 +177,7 @@ impl<'a> StatementEnv<'a> {
             ids: self.ids.clone(),
             read_view: self.read_view(),
             cte_results: self.cte_results.to_vec(),
+            memory: self.meta.memory.cloned(),
             deadline: self.deadline,
         }
     }

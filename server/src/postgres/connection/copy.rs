@@ -94,6 +94,9 @@ impl Connection {
         );
         let (mut batch, mut inserted, mut is_done) = (Batch::default(), 0, false);
         while !is_done {
+            let _memory = self
+                .client
+                .retain_if_large(reader.pending_bytes() + batch.bytes)?;
             match self.client.receive_copy_data().await? {
                 Message::CopyData(message) => reader.push(&message.data),
                 Message::CopyDone(_) => {

@@ -13,6 +13,7 @@ use kalam_pg::messages::extendedquery::{
 use kalam_pg::rows::check_compatible;
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Formats, parameters};
+use kalam_query::{RequestMemory, RequestReservation};
 use parking_lot::Mutex;
 
 use super::Connection;
@@ -25,18 +26,24 @@ const STATEMENTS_MAX: usize = 1_000;
 const PORTALS_MAX: usize = 16;
 /// The limit on the size of those statements, and on the size of the values that wait in those portals.
 const NAMED_BYTES_MAX: usize = 16 << 20;
+/// The memory of a prepared statement apart from its name and the shared [`Statement`].
+const ENTRY_BYTES: usize = 192;
 
 /// A statement that a connection has prepared.
 pub(super) struct PreparedStatement {
     statement: Arc<Statement>,
     /// The columns that were last described. A client decodes later results with them.
     described: Mutex<Option<Arc<[Column]>>>,
+    /// The memory of this entry and of its statement, unless the statement is small and unnamed.
+    _memory: Option<(RequestReservation, Arc<RequestReservation>)>,
 }
 
 /// A prepared statement with its parameter values.
 pub(super) struct Portal {
     prepared: Arc<PreparedStatement>,
     values: Vec<Option<String>>,
+    values_memory: RequestReservation,
+    _memory: RequestReservation,
     formats: Formats,
     /// The role at the time of Bind.
     role: Option<String>,
@@ -74,11 +81,21 @@ impl Connection {
                 STATEMENTS_MAX,
             )?;
         }
+        let memory =
+            if name.is_empty() && statement.memory_bytes() <= RequestMemory::UNCOUNTED_BYTES_MAX {
+                None
+            } else {
+                Some((
+                    self.client.retain(ENTRY_BYTES + name.len())?,
+                    statement.retain(&self.client)?,
+                ))
+            };
         self.statements.insert(
             name,
             Arc::new(PreparedStatement {
                 statement,
                 described: Mutex::default(),
+                _memory: memory,
             }),
         );
         self.client.output().send(&ParseComplete::new());
@@ -115,11 +132,20 @@ impl Connection {
             )?;
         }
         let formats = Formats(bind.result_column_format_codes);
+        let text_bytes: usize = values.iter().flatten().map(String::len).sum();
+        let values_memory = self
+            .client
+            .retain_if_large(size_of_val(&*values) + text_bytes)?;
+        let memory = self
+            .client
+            .retain_if_large(name.len() + size_of_val(&*formats.0))?;
         self.portals.insert(
             name,
             Box::new(Portal {
                 prepared,
                 values,
+                values_memory,
+                _memory: memory,
                 formats,
                 role: self.settings.role().map(str::to_owned),
                 savepoints_before: 0,
@@ -248,6 +274,7 @@ impl Connection {
                 fetch,
             )
             .await?;
+        portal.values_memory = RequestReservation::default();
         if portal.owes_description {
             self.client
                 .output()

@@ -8,6 +8,7 @@ use kalam_pg::error::sqlstate;
 use kalam_pg::parameters::{Parameter, declared_types};
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Oid};
+use kalam_query::RequestMemory;
 use kalam_sql::parse::session::SessionStatement;
 
 use super::Connection;
@@ -30,10 +31,7 @@ impl Connection {
         if let Some(statement) = self.context.statements.get(&key, &catalog) {
             return Ok(statement);
         }
-        let Ok([mut statement]) = <[Statement; 1]>::try_from(Statement::split(
-            &key.text,
-            self.context.limits.sql_bytes_max,
-        )?) else {
+        let Ok([mut statement]) = <[Statement; 1]>::try_from(self.split(&key.text).await?) else {
             return Err(Error::new(
                 sqlstate::SYNTAX_ERROR,
                 "cannot insert multiple commands into a prepared statement",
@@ -44,6 +42,26 @@ impl Connection {
         let statement = Arc::new(statement);
         self.context.statements.insert(key, &catalog, &statement);
         Ok(statement)
+    }
+
+    /// Splits and classifies the text of a message, once there is memory to parse it.
+    pub(super) async fn split(&mut self, text: &str) -> Result<Vec<Statement>, Error> {
+        let _memory = if text.len() > RequestMemory::UNCOUNTED_BYTES_MAX {
+            self.restart_timeout();
+            let budget = self.context.runner.executor.request_memory();
+            let reserving = budget.reserve_syntax(&self.caller.user, text, &[]);
+            self.client.run(reserving.map_err(query_error)).await?
+        } else {
+            None
+        };
+        let statements = Statement::split(text, self.context.limits.sql_bytes_max)?;
+        for statement in &statements {
+            // A syntax error must prevent the earlier statements too, because DDL cannot be rolled back.
+            if statements.len() > 1 && statement.is_for_executor() {
+                kalam_sql::parse(&statement.sql)?;
+            }
+        }
+        Ok(statements)
     }
 
     async fn parameters(

@@ -92,6 +92,9 @@ async fn obsolete_loads_are_removed_from_the_queue() {
     let nobody_loads = Arc::new(LoadLimiter {
         started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
+        memory: Arc::new(kalam_query::RequestMemory::new(
+            &kalam_query::Limits::default(),
+        )),
         member: None,
     });
     let mut tasks = BackgroundTasks::default();

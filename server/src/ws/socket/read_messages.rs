@@ -4,19 +4,39 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
-use kalam_link_core::codec::{Frame, decode_client_with_transaction};
+use kalam_link_core::codec::{CodecError, Frame, decode_client_with_transaction};
 use kalam_link_core::message::ClientMessage;
+use kalam_link_core::{ErrorCode, ServerError, SubscriptionId};
 use kalam_model::Timestamp;
-use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
+use kalam_query::{RequestReservation, RoundedParams, rounded_params, write_out_rounded};
+use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 
 use super::{CONGESTED_BYTES, Socket, SocketEnd};
 use crate::ws::frames::{FrameKind, Incoming, Violation, close_payload};
 use crate::ws::row_encoding::RowEncoding;
 
+/// The fields that identify a `query` or `subscribe` message. Its other fields are skipped without being decoded.
+#[derive(Deserialize)]
+struct MessageIds {
+    r#type: String,
+    id: Option<String>,
+    transaction: Option<String>,
+    subscription: Option<SubscriptionIds>,
+}
+
+/// The identifying part of the field `subscription`.
+#[derive(Deserialize)]
+struct SubscriptionIds {
+    id: SubscriptionId,
+}
+
 impl Socket {
     /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.waits_for_memory() {
+            return self.poll_memory(cx);
+        }
         if self.needs_input {
             match self.poll_read(cx) {
                 Poll::Pending => return false,
@@ -35,7 +55,7 @@ impl Socket {
                 }
             }
         }
-        while self.may_read() {
+        while self.may_read() && !self.waits_for_memory() {
             match self.reader.next(self.bytes_max()) {
                 Ok(Some(incoming)) => {
                     self.handle_incoming(incoming);
@@ -43,6 +63,7 @@ impl Socket {
                 }
                 Ok(None) => {
                     self.needs_input = true;
+                    self.admit_partial_message();
                     break;
                 }
                 Err(violation) => self.fail(violation),
@@ -67,7 +88,7 @@ impl Socket {
 
     fn handle_incoming(&mut self, incoming: Incoming) {
         match incoming {
-            Incoming::Message(frame) => self.handle_message(&frame),
+            Incoming::Message(frame) => self.admit_message(frame),
             Incoming::Ping(payload) => self.outbox.push(FrameKind::Pong, payload),
             Incoming::Pong => {}
             Incoming::Close(code) => {
@@ -78,11 +99,14 @@ impl Socket {
         }
     }
 
-    pub(super) fn handle_message(&mut self, frame: &Frame) {
+    pub(super) fn handle_message(&mut self, frame: &Frame, memory: RequestReservation) {
         self.sockets.metrics.socket_message_in();
         match decode_client_with_transaction(frame, self.conn.serialization()) {
             Ok((mut message, transaction)) => {
                 self.transaction = transaction;
+                if matches!(message, ClientMessage::Query(_)) {
+                    self.query_memory = memory;
+                }
                 self.rounded = rounded(&mut message, frame);
                 if let ClientMessage::Authenticate(authenticate) = &mut message {
                     if let Some(handshake) = &mut self.handshake {
@@ -97,7 +121,28 @@ impl Socket {
                 }
                 self.conn.handle_message(message, Timestamp::now());
             }
-            Err(error) => self.conn.handle_bad_message(&error),
+            Err(error) => self.reject_undecodable(frame, &error),
+        }
+    }
+
+    /// Fails only the query or subscription if the message is valid JSON with a value that cannot be represented, such as
+    /// an unpaired surrogate. After a close, the client would reconnect and send the same message again.
+    fn reject_undecodable(&mut self, frame: &Frame, error: &CodecError) {
+        let has_bad_value = matches!(error, CodecError::Json(cause) if cause.is_syntax());
+        let ids = serde_json::from_slice::<MessageIds>(frame.as_bytes()).ok();
+        let Some(ids) = ids.filter(|_| has_bad_value && self.conn.is_authenticated()) else {
+            return self.conn.handle_bad_message(error);
+        };
+        let message = "the SQL text or a parameter has an unpaired surrogate, a number that is out of range, or too many levels of nesting";
+        match (ids.r#type.as_str(), ids.id, ids.subscription) {
+            ("query", Some(id), _) => {
+                self.transaction = ids.transaction;
+                self.reject(id, ServerError::new(ErrorCode::InvalidInput, message));
+            }
+            ("subscribe", _, Some(SubscriptionIds { id })) if id.is_valid() => {
+                self.conn.reject_subscription(&id, message)
+            }
+            _ => self.conn.handle_bad_message(error),
         }
     }
 

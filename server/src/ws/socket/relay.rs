@@ -218,7 +218,10 @@ async fn open(
     if let Some(failure) = failure {
         socket.close(close::TRY_AGAIN, &failure.error.message);
     } else if let Some(message) = message {
-        socket.handle_message(&Frame::Text(message));
+        socket.handle_message(
+            &Frame::Text(message),
+            kalam_query::RequestReservation::default(),
+        );
     }
     socket.reader.feed(&unparsed);
     socket

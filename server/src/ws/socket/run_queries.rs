@@ -7,7 +7,7 @@ use kalam_engine::Presence;
 use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::{Query, TransactionState};
-use kalam_query::RoundedParams;
+use kalam_query::{RequestReservation, RoundedParams};
 use tokio::runtime::Handle;
 
 use super::{CONGESTED_BYTES, Socket};
@@ -19,15 +19,24 @@ use crate::ws::transactions::{Request, Turn};
 impl Socket {
     pub(super) fn query(&mut self, query: Query) {
         let rounded = self.rounded.take();
+        let memory = std::mem::take(&mut self.query_memory);
         if let Some(transaction) = self.transaction.take() {
-            self.submit(transaction, Request::Run { query, rounded });
-        } else if let Some(job) = self.job(query, rounded) {
+            self.submit(
+                transaction,
+                Request::Run {
+                    query,
+                    rounded,
+                    memory,
+                },
+            );
+        } else if let Some(job) = self.job(query, rounded, memory) {
             self.tasks.query(job.run());
         }
     }
 
-    /// Responds to a query that exceeded the message rate.
+    /// Responds to a query that exceeded the message rate or cannot be decoded.
     pub(super) fn reject(&mut self, id: String, error: ServerError) {
+        self.query_memory = RequestReservation::default();
         match self.transaction.take() {
             Some(transaction) => self.submit(transaction, Request::Reject { id, error }),
             None => self.send_rejection(id, error, None),
@@ -68,8 +77,12 @@ impl Socket {
             request,
         } = turn;
         match request {
-            Request::Run { query, rounded } => {
-                let Some(job) = self.job(query, rounded) else {
+            Request::Run {
+                query,
+                rounded,
+                memory,
+            } => {
+                let Some(job) = self.job(query, rounded, memory) else {
                     return;
                 };
                 self.tasks.turn(async move {
@@ -93,7 +106,12 @@ impl Socket {
     }
 
     /// Binds a query to the socket's current caller. Returns `None` if the socket is closing.
-    fn job(&mut self, query: Query, rounded: Option<Box<RoundedParams>>) -> Option<QueryJob> {
+    fn job(
+        &mut self,
+        query: Query,
+        rounded: Option<Box<RoundedParams>>,
+        memory: RequestReservation,
+    ) -> Option<QueryJob> {
         let identity = self.conn.identity()?;
         let auth = &self.sockets.auth;
         let credentials = auth.is_clustered().then(|| {
@@ -123,6 +141,7 @@ impl Socket {
                 request_id: query.request_id,
             },
             rounded,
+            _memory: memory,
             presence: Arc::clone(presence),
             client_ip: self.address,
             serialization: self.conn.serialization(),

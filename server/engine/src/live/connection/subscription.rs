@@ -24,7 +24,7 @@ use crate::live::encode_ack_and_window::WindowChangeEncoder;
 use crate::live::feed::{Feed, RoutedChange, Status};
 use crate::live::limit_window::{Window, WindowChange};
 use crate::live::load_job::{
-    LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
+    LoadJob, LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
 };
 use crate::live::outbound_queue::{QueueLimits, Slot};
 use crate::live::read_snapshot_or_changes::{LoadProgress, RowLoader};
@@ -43,6 +43,8 @@ struct ActiveSubscription {
     registration: Option<FeedRegistration>,
     /// Whether the client may be buffering changes, and must be told when its rows are a consistent snapshot again.
     owes_commit: bool,
+    /// The driver's reservation for the memory of a large query.
+    memory: Option<Box<dyn Send + Sync>>,
     state: State,
 }
 
@@ -169,6 +171,7 @@ impl Subscriptions {
             cancellation: None,
             registration: None,
             owes_commit: false,
+            memory: None,
             state: State::Starting {
                 buffered: ChangeBuffer::default(),
                 resync,
@@ -202,6 +205,13 @@ impl State {
 }
 
 impl Conn {
+    /// Keeps a memory reservation for as long as the subscription of `job` exists.
+    pub fn attach_memory(&mut self, job: &LoadJob, memory: Box<dyn Send + Sync>) {
+        if let Some(sub) = self.subscriptions.get(job.slot) {
+            sub.memory = Some(memory);
+        }
+    }
+
     pub(super) fn subscribe(&mut self, request: SubscriptionRequest, now: Timestamp) {
         let SubscriptionRequest {
             id,

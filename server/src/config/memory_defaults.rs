@@ -1,0 +1,153 @@
+//! Lowers the default sizes of caches and memory budgets, so that together they fit the server's memory.
+
+use std::fs::read_to_string;
+use std::path::Path;
+
+use super::{Config, Origin};
+use crate::metrics::system_info::machine_memory_bytes;
+
+impl Config {
+    /// Limits each size that is not set explicitly to its part of the memory. The parts leave a tenth for the code,
+    /// the write buffers and the connections.
+    pub(super) fn fit_defaults_to_memory(&mut self) {
+        let Some(memory) = self.limits.memory_bytes.or_else(available_bytes) else {
+            return;
+        };
+        let (storage, limits, origins) = (&mut self.storage, &mut self.limits, &mut self.origins);
+        let mut fit = |path: &'static str, bytes: u64, part: u64| {
+            if bytes <= part || origins.contains_key(path) {
+                return bytes;
+            }
+            origins.insert(path, Origin::MemoryLimit);
+            part
+        };
+        for (path, bytes, part) in [
+            (
+                "storage.block_cache_bytes",
+                &mut storage.block_cache_bytes,
+                memory / 16,
+            ),
+            (
+                "storage.row_cache_bytes",
+                &mut storage.row_cache_bytes,
+                memory / 16,
+            ),
+            (
+                "storage.vector_cache_bytes",
+                &mut storage.vector_cache_bytes,
+                memory / 16,
+            ),
+            (
+                "storage.segment_cache_bytes",
+                &mut storage.segment_cache_bytes,
+                memory / 64,
+            ),
+        ] {
+            *bytes = fit(path, *bytes as u64, part) as usize;
+        }
+        for (path, bytes, part) in [
+            (
+                "limits.request_memory_bytes",
+                &mut limits.request_memory_bytes,
+                memory / 8 * 3,
+            ),
+            (
+                "limits.query_memory_bytes",
+                &mut limits.query_memory_bytes,
+                memory / 8,
+            ),
+            (
+                "limits.unsent_answers_bytes",
+                &mut limits.unsent_answers_bytes,
+                memory / 8,
+            ),
+            (
+                "limits.transaction_memory_bytes",
+                &mut limits.transaction_memory_bytes,
+                memory / 16,
+            ),
+            (
+                "limits.transaction_memory_per_user_bytes",
+                &mut limits.transaction_memory_per_user_bytes,
+                memory / 32,
+            ),
+        ] {
+            *bytes = fit(path, *bytes, part);
+        }
+    }
+}
+
+/// Returns the container's memory limit or the machine's memory, whichever is lower. Both are known only on Linux.
+fn available_bytes() -> Option<u64> {
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limit = cgroup_limit(&groups, Path::new("/sys/fs/cgroup"));
+    limit.into_iter().chain(machine_memory_bytes()).min()
+}
+
+/// Returns the lowest limit of the process's control groups and their ancestors, in cgroup v2 or v1. A container may
+/// have its own group mounted as the root, in which case the deeper directories do not exist.
+fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
+    let limit_of = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        let file = match controllers {
+            "" => "memory.max",
+            "memory" => "memory.limit_in_bytes",
+            _ => return None,
+        };
+        let read = |group: &Path| {
+            let text = read_to_string(mount.join(controllers).join(group).join(file)).ok()?;
+            text.trim().parse::<u64>().ok()
+        };
+        Path::new(group).ancestors().filter_map(read).min()
+    };
+    groups.lines().filter_map(limit_of).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Overrides;
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_ancestors_applies() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("pod/memory.max", "1000\n"),
+            ("pod/app/memory.max", "max\n"),
+            ("memory/memory.limit_in_bytes", "2000\n"),
+        ] {
+            let path = mount.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, limit).unwrap();
+        }
+        let limit = |groups| cgroup_limit(groups, mount.path());
+        assert_eq!(limit("0::/pod/app\n"), Some(1_000));
+        assert_eq!(
+            limit("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n"),
+            Some(2_000)
+        );
+        assert_eq!(limit("0::/\n"), None);
+        assert_eq!(
+            cgroup_limit("0::/\n", &mount.path().join("pod")),
+            Some(1_000)
+        );
+    }
+
+    #[test]
+    fn only_defaults_are_lowered() {
+        let load = |memory: u64| {
+            let environment = |name: &str| match name {
+                "KALAMDB_LIMITS_MEMORY_BYTES" => Some(memory.to_string()),
+                "KALAMDB_STORAGE_ROW_CACHE_BYTES" => Some("500000000".to_owned()),
+                _ => None,
+            };
+            Config::load(None, environment, &Overrides::default()).unwrap()
+        };
+        let small = load(1 << 30);
+        assert_eq!(small.limits.request_memory_bytes, 384 << 20);
+        assert_eq!(small.storage.block_cache_bytes, 64 << 20);
+        assert_eq!(small.storage.row_cache_bytes, 500_000_000);
+        assert_eq!(small.to_toml().matches("# memory limit").count(), 8);
+        assert!(!load(8 << 30).to_toml().contains("# memory limit"));
+    }
+}
