@@ -11,7 +11,7 @@ mod built_in {
     use serde::Serialize;
     use serde::de::{DeserializeOwned, IgnoredAny};
 
-    use crate::codec::{CodecError, Frame};
+    use crate::codec::{CodecError, Frame, text_of};
     use crate::message::{ClientMessage, Params};
 
     pub type Error = rmp_serde::decode::Error;
@@ -28,8 +28,11 @@ mod built_in {
         )
     }
 
+    /// Uses JSON for parameters that cannot be converted, such as an unpaired surrogate. The server then rejects only that
+    /// query or subscription.
     pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
-        encode(message)
+        rmp_serde::to_vec_named(message)
+            .map_or_else(|_| Frame::Text(text_of(message)), Frame::Binary)
     }
 
     /// Converts MessagePack to the equivalent JSON.

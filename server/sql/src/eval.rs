@@ -343,8 +343,9 @@ fn concat(
     if left.is_null() || right.is_null() {
         return Ok(Value::Null);
     }
-    if let Some([left, right]) = json_operands(operands, [&left, &right]) {
-        return json_concat(left, right).map(Value::Json);
+    if let Some(documents) = json_operands(operands, [&left, &right]) {
+        let [left, right] = documents.map(|json| context.budget.readable_json(json));
+        return json_concat(&left, &right).map(Value::Json);
     }
     let mut text = String::new();
     join(&mut text, &left, "||")?;

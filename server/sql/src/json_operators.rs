@@ -49,6 +49,33 @@ pub fn json_text(json: &str) -> Result<Option<Cow<'_, str>>, Error> {
     Ok(Some(Cow::Owned(text)))
 }
 
+/// Replaces each escape that is half of a surrogate pair with U+FFFD. JSON allows such an escape, and JavaScript writes one
+/// for a string that was truncated inside an emoji, but it has no UTF-8 form.
+#[must_use]
+pub fn replace_unpaired_surrogates(json: &str) -> Cow<'_, str> {
+    const REPLACEMENT: &str = "\\ufffd";
+    const LENGTH: usize = REPLACEMENT.len();
+    let unit =
+        |at: usize| u16::from_str_radix(json.get(at..at + LENGTH)?.strip_prefix("\\u")?, 16).ok();
+    let (mut replaced, mut at) = (Cow::Borrowed(json), 0);
+    while let Some(skipped) = json.get(at..).and_then(|rest| rest.find('\\')) {
+        at += skipped;
+        at += match unit(at) {
+            Some(0xd800..=0xdbff) if matches!(unit(at + LENGTH), Some(0xdc00..=0xdfff)) => {
+                2 * LENGTH
+            }
+            Some(0xd800..=0xdfff) => {
+                replaced
+                    .to_mut()
+                    .replace_range(at..at + LENGTH, REPLACEMENT);
+                LENGTH
+            }
+            _ => 2,
+        };
+    }
+    replaced
+}
+
 /// Returns whether `text` is a JSON object or array.
 #[must_use]
 pub fn is_json_container(text: &str) -> bool {

@@ -59,7 +59,9 @@ pub use extended_functions::{
     table_is_extended,
 };
 pub use file_placeholders::replace_file_placeholders;
-pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
+pub use json_operators::{
+    JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,
+};
 pub use limit_clause::Limit;
 pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};
 pub use params::{

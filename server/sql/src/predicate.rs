@@ -36,7 +36,7 @@ enum Filter {
         column: usize,
         constant: Value,
     },
-    Any(Box<TypedNode>),
+    Any(Box<TypedNode>, ExpressionRules),
 }
 
 impl Predicate {
@@ -69,10 +69,15 @@ impl Predicate {
                 now,
                 ast: filter,
             },
+            ExpressionRules::Revised,
         )
     }
 
-    fn bind_compiled(compiled: Expr, binder: Binder<'_>) -> Result<Self, Error> {
+    fn bind_compiled(
+        compiled: Expr,
+        binder: Binder<'_>,
+        rules: ExpressionRules,
+    ) -> Result<Self, Error> {
         // Policies and constraints find the columns that they depend on by name.
         if compiled.reads_whole_row() {
             return Err(Error::NeedsPlanner("a whole row".to_owned()));
@@ -84,7 +89,7 @@ impl Predicate {
                 column,
                 constant: constant.clone(),
             },
-            None => Filter::Any(Box::new(root)),
+            None => Filter::Any(Box::new(root), rules),
         }))
     }
 
@@ -123,6 +128,7 @@ impl Predicate {
                 now: None,
                 ast: filter,
             },
+            rules,
         )
     }
 
@@ -147,8 +153,8 @@ impl Predicate {
                 let value = row.get(*column).unwrap_or(&Value::Null);
                 Ok(compare(value, constant)?.map(Ordering::is_eq))
             }
-            Filter::Any(root) => {
-                let budget = ScanBudget::new(ScanBudget::SMALL);
+            Filter::Any(root, rules) => {
+                let budget = ScanBudget::with_rules(ScanBudget::SMALL, *rules);
                 let context = Context::without_statement(&budget);
                 root.truth(&RowValues::new(row, seq), context)
             }
@@ -165,7 +171,7 @@ impl Predicate {
                     allowed: AllowedValues::only(value),
                 }))
             }
-            Filter::Any(root) => restrictions(root, table),
+            Filter::Any(root, _) => restrictions(root, table),
         }
     }
 
@@ -182,7 +188,7 @@ impl Predicate {
         };
         match &self.0 {
             Filter::Equal { column, constant } => value_of((*column, constant)),
-            Filter::Any(root) => match &root.node {
+            Filter::Any(root, _) => match &root.node {
                 Node::And(operands) => operands
                     .iter()
                     .filter_map(column_equality)

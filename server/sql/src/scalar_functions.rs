@@ -309,6 +309,7 @@ fn json_get(
     let Some(document) = text_of(document.eval(rows, context)?)? else {
         return Ok(Value::Null);
     };
+    let document = context.budget.readable_json(&document);
     json_value(&document, key)?.map_or(Ok(Value::Null), convert)
 }
 

@@ -67,10 +67,10 @@ impl Kernel for JsonConcat {
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
         let (left, right) = (as_strings(&columns[0])?, as_strings(&columns[1])?);
-        let merged = left
-            .iter()
-            .zip(&right)
-            .map(|(left, right)| Some(kalam_sql::json_concat(left?, right?).map_err(sql_error)));
+        let merged = left.iter().zip(&right).map(|(left, right)| {
+            let [left, right] = [left?, right?].map(kalam_sql::replace_unpaired_surrogates);
+            Some(kalam_sql::json_concat(&left, &right).map_err(sql_error))
+        });
         collect_strings(merged, self.name())
     }
 }

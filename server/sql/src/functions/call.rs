@@ -129,7 +129,7 @@ impl<'a> Call<'a> {
         match &self.arguments[index] {
             Datum::Text(text) | Datum::Json(text) => {
                 check_json(text)?;
-                Ok(Cow::Borrowed(text.trim_ascii()))
+                Ok(self.resources.budget.readable_json(text.trim_ascii()))
             }
             other => {
                 let mut json = String::new();

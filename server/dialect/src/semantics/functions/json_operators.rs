@@ -127,7 +127,8 @@ impl JsonGet {
         };
         let mut found = StringBuilder::new();
         for (row, document) in documents.iter().enumerate() {
-            let value = match (document, key(row)) {
+            let document = document.map(kalam_sql::replace_unpaired_surrogates);
+            let value = match (document.as_deref(), key(row)) {
                 (Some(document), Some(key)) => self.value(document, key)?,
                 _ => None,
             };

@@ -96,10 +96,10 @@ impl Kernel for SplitJson {
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
         let mut lists = ListBuilder::new(StringBuilder::new());
         for array in &as_strings(&columns[0])? {
-            let items: Vec<&RawValue> =
-                serde_json::from_str(array.unwrap_or("[]")).map_err(|_| {
-                    exec_datafusion_err!("cannot get the elements of JSON that is not an array")
-                })?;
+            let json = kalam_sql::replace_unpaired_surrogates(array.unwrap_or("[]"));
+            let items: Vec<&RawValue> = serde_json::from_str(&json).map_err(|_| {
+                exec_datafusion_err!("cannot get the elements of JSON that is not an array")
+            })?;
             for item in items {
                 lists.values().append_option(match self {
                     Self::Json => Some(item.get().into()),

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use kalam_link_core::Decimal;
 
-use super::document::{Level, sort_members};
+use super::document::{DEPTH_MAX, Level, sort_members};
 use crate::error::Error;
 use crate::functions::{Call, Datum};
 
@@ -42,6 +42,9 @@ fn is_container(json: &str) -> bool {
 }
 
 fn contains_at(call: &Call<'_>, outer: &str, inner: &str, depth: usize) -> Result<bool, Error> {
+    if depth == DEPTH_MAX && outer == inner && !call.resources.budget.has_original_rules() {
+        return Ok(true);
+    }
     if !is_container(outer) && !is_container(inner) {
         return Ok(scalar_key(call, outer)? == scalar_key(call, inner)?);
     }
