@@ -46,6 +46,7 @@ pub use semantics::syntax::operators::rewrite_operators;
 pub use semantics::syntax::table_references::visit_table_references;
 pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_names};
 pub use semantics::table_functions::table_function;
+pub use semantics::type_resolution::json_values::sorts_json;
 pub use semantics::type_resolution::{ResultConsumer, resolve_types};
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;

@@ -221,16 +221,17 @@ impl Planner {
         Ok(task.plan(RunMode::Parallel).await?.fields)
     }
 
-    /// Plans a query without running it, and returns the Arrow schema of its result.
+    /// Plans a query without running it, and returns the Arrow schema of its result and whether it sorts by JSON.
     pub async fn schema(
         &self,
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<SchemaRef, Error> {
+    ) -> Result<(SchemaRef, bool), Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         let task = self.task(caller, query, context, target)?;
-        Ok(task.plan(RunMode::Parallel).await?.schema)
+        let planned = task.plan(RunMode::Parallel).await?;
+        Ok((planned.schema, planned.sorts_json))
     }
 
     /// Plans a query without running it, and returns its result columns qualified by their source tables.
@@ -368,6 +369,7 @@ impl PlannerState {
 struct PlannedQuery {
     fields: Vec<Field>,
     logical: DFSchemaRef,
+    sorts_json: bool,
     schema: SchemaRef,
     /// The mode in which a second run would need less memory.
     restart_mode: Option<RunMode>,
@@ -504,6 +506,7 @@ impl PlanningTask {
         Ok(PlannedQuery {
             fields: json_encoding::fields_of(&schema),
             logical: Arc::clone(plan.schema()),
+            sorts_json: kalam_dialect::sorts_json(&plan),
             schema,
             restart_mode,
             all_users_tables,

@@ -26,6 +26,7 @@ pub(crate) mod compile;
 pub(crate) mod concat;
 mod conditions;
 mod interval;
+mod json_operands;
 pub(crate) mod literal;
 pub(crate) mod operand_types;
 mod operators;
@@ -119,6 +120,8 @@ pub struct Expr {
     uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
+    /// Whether the result is JSON, even if its type is TEXT.
+    pub(crate) holds_json: bool,
 }
 
 /// A summary of the features that occur anywhere in an expression.

@@ -65,6 +65,8 @@ struct CompiledExpr {
     root: TypedNode,
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
+    /// Whether the result is JSON, which only the planner sorts.
+    holds_json: bool,
 }
 
 /// A joined table, whose entire primary key is determined by the join condition.

@@ -14,15 +14,20 @@ use super::numeric_casts::OnCastFailure;
 use super::uuid_json_casts::validating_cast;
 use crate::common::wire_types::wire_type;
 
-/// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must have the type JSON. The
+/// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must hold JSON. The
 /// other may also be a literal or a bound parameter that holds an object or an array.
-pub(super) fn json_concat(binary: &mut BinaryExpr, schema: &DFSchema) -> Option<Expr> {
+pub(super) fn json_concat(
+    binary: &mut BinaryExpr,
+    holds_json: [bool; 2],
+    schema: &DFSchema,
+) -> Option<Expr> {
     if binary.op != Operator::StringConcat {
         return None;
     }
     let BinaryExpr { left, right, .. } = binary;
-    let left_is_json = is_json(left, schema) || is_json_column_with_default(left, schema);
-    let concatenates = match (left_is_json, is_json(right, schema)) {
+    let left_is_json =
+        holds_json[0] || is_json(left, schema) || is_json_column_with_default(left, schema);
+    let concatenates = match (left_is_json, holds_json[1] || is_json(right, schema)) {
         (true, true) => true,
         (true, false) => is_container(right),
         (false, true) => is_container(left),

@@ -12,6 +12,7 @@
 mod common_types;
 mod expressions;
 mod function_calls;
+pub(crate) mod json_values;
 mod operand;
 mod union_and_values;
 
@@ -98,10 +99,11 @@ impl TypeResolver {
             Ok(Transformed::yes(plan))
         })?;
         let (plan, scope) = self.scope_of(plan.data)?;
-        let mut computed = HashMap::new();
+        let (mut computed, mut json) = (HashMap::new(), Vec::new());
         let mut plan = rewrite_expressions(plan, |expr| {
             let name = (!is_condition(&expr)).then(|| expr.qualified_name());
             let (expr, typed) = scope.resolve(expr)?;
+            json.extend((typed.origin == Origin::Json).then(|| expr.clone().unalias()));
             computed.extend(name.map(|(table, name)| (Column::new(table, name), typed.origin)));
             Ok(Transformed::yes(expr))
         })?
@@ -117,6 +119,7 @@ impl TypeResolver {
         }
         let plan = plan.recompute_schema()?;
         let origins = origins_of(&plan, &self.inputs[outer..], &computed);
+        let plan = json_values::resolve_node_keys(plan, &json, &origins)?;
         Ok(ResolvedPlan { plan, origins })
     }
 

@@ -172,13 +172,16 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
         direct.fields().to_vec()
     } else {
         let (planner, context) = (&env.state.planner, env.context());
-        let schema = planner.schema(env.caller, &query, &context).await?;
+        let (schema, sorts_json) = planner.schema(env.caller, &query, &context).await?;
         for (column, field) in schema.fields().iter().enumerate() {
             let arrow = field.data_type();
             if arrow.is_nested() {
                 nested.insert(column);
             }
-            if arrow.is_nested() || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
+            // The type of a column that holds JSON may be TEXT.
+            if arrow.is_nested()
+                || (sorts_json && arrow.is_string())
+                || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
             {
                 unsortable.insert(column);
             }

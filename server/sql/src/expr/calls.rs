@@ -66,12 +66,12 @@ impl Compiler<'_> {
         arguments: &[&ast::Expr],
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let arguments = self.operands(arguments, Purpose::ExactResult)?;
+        let (arguments, holds_json) = self.operands_noting_json(arguments, Purpose::ExactResult)?;
         self.uses.volatile |= function.is_volatile();
         self.uses.user |= function == Function::CurrentUser;
         let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
         let (arguments, ty) = match (function.common_type(), function.result_type(&types)) {
-            (Some(common), _) => self.unify_choices(arguments, common, ast)?,
+            (Some(common), _) => self.unify_choices(arguments, &holds_json, common, ast)?,
             (None, Some(ty)) => (arguments, ty),
             (None, None) if function == Function::Concat => {
                 return self.shared(named("concat"), arguments, ast);
@@ -81,6 +81,13 @@ impl Compiler<'_> {
             }
             (None, None) => return Err(needs_planner(ast)),
         };
+        if function == Function::NullIf
+            && holds_json.contains(&true)
+            && types.iter().all(|ty| ty.may_be_text())
+            && self.use_revised_rules()
+        {
+            return self.shared(&functions::JSON_NULL_IF, arguments, ast);
+        }
         Ok(TypedNode {
             node: Node::Call {
                 function,

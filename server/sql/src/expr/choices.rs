@@ -3,12 +3,12 @@
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, constant, needs_planner};
+use super::compile::{Compiler, constant, needs_planner};
+use super::json_operands::JSON;
 use super::operand_types::{Purpose, UUID, unify_branches, unify_compared};
 use super::result_types::union_type;
-use super::{Node, OnFailure, Ty, TypedNode};
+use super::{Node, Ty, TypedNode};
 use crate::error::Error;
-use crate::scalar_functions::Function;
 
 impl TypedNode {
     /// Returns whether the node returns one of several UUIDs.
@@ -41,7 +41,8 @@ impl Compiler<'_> {
             .map(|when| &when.result)
             .chain(otherwise)
             .collect();
-        let mut results = self.operands(&result_exprs, Purpose::ExactResult)?;
+        let (mut results, holds_json) =
+            self.operands_noting_json(&result_exprs, Purpose::ExactResult)?;
         results.resize_with(conditions.len() + 1, || constant(Value::Null));
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,
@@ -53,7 +54,7 @@ impl Compiler<'_> {
                 Some(Box::new(operand))
             }
         };
-        let (mut results, ty) = self.unify_choices(results, union_type, ast)?;
+        let (mut results, ty) = self.unify_choices(results, &holds_json, union_type, ast)?;
         let otherwise = Box::new(results.pop().ok_or_else(|| needs_planner(ast))?);
         let branches = whens.into_iter().zip(results).collect();
         Ok(TypedNode {
@@ -70,41 +71,27 @@ impl Compiler<'_> {
     pub(super) fn unify_choices(
         &mut self,
         choices: Vec<TypedNode>,
+        holds_json: &[bool],
         common: fn(DataType, DataType) -> Option<DataType>,
         ast: &ast::Expr,
     ) -> Result<(Vec<TypedNode>, Ty), Error> {
         if choices.iter().any(|choice| choice.ty == UUID) && !self.use_revised_rules() {
             return Err(needs_planner(ast));
         }
-        let is_json = |choice: &TypedNode| choice.ty == Ty::Known(DataType::Json);
+        let is_json = Vec::from_iter(choices.iter().zip(holds_json).map(|(choice, holds_json)| {
+            choice.ty == JSON || (*holds_json && self.use_revised_rules())
+        }));
         let is_literal = |choice: &TypedNode| {
             matches!(
                 choice.node,
                 Node::Constant(Value::Text(_) | Value::Null) | Node::Parameter { .. }
             )
         };
-        self.last_choice_is_json = choices.iter().any(is_json)
+        self.last_choice_is_json = is_json.contains(&true)
             && choices
                 .iter()
-                .all(|choice| is_json(choice) || is_literal(choice));
+                .zip(is_json)
+                .all(|(choice, is_json)| is_json || is_literal(choice));
         unify_branches(choices, common, ast)
-    }
-
-    /// Compiles an operand whose meaning depends on whether it is JSON. `coalesce(tags, '[]')` has the type TEXT, but
-    /// counts as JSON here.
-    pub(super) fn operand_keeping_json(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let operand = self.operand(ast)?;
-        let is_choice = matches!(
-            operand.node,
-            Node::Case { .. }
-                | Node::Call {
-                    function: Function::Coalesce | Function::NullIf,
-                    ..
-                }
-        );
-        if is_choice && self.last_choice_is_json {
-            return cast_to(operand, DataType::Json, OnFailure::Error, ast);
-        }
-        Ok(operand)
     }
 }

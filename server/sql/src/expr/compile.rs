@@ -46,6 +46,7 @@ pub(crate) fn compile_with(
         None => (compiler.root(ast)?, None),
     };
     Ok(Expr {
+        holds_json: compiler.holds_json(&root, ast),
         root,
         uses: compiler.uses,
         exact,

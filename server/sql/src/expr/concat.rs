@@ -4,12 +4,11 @@ use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
+use super::json_operands::JSON;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::json_operators::is_json_container;
 use crate::scalar_functions::simple_call;
-
-const JSON: Ty = Ty::Known(DataType::Json);
 
 impl Compiler<'_> {
     pub(super) fn concat(
@@ -18,10 +17,28 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let mut operands = [self.expr(left)?, self.expr(right)?];
+        let first = self.expr(left)?;
+        let first_holds_json = self.holds_json(&first, left);
+        let mut operands = [first, self.expr(right)?];
+        let mut holds_json = [first_holds_json, self.holds_json(&operands[1], right)];
         // COALESCE returns TEXT, but `coalesce(settings, '{}') || …` is the usual way to extend a nullable column.
-        if self.is_json_column_with_default(left) && may_be_json(&operands[1]) {
-            operands[0] = cast_to(operands[0].clone(), DataType::Json, OnFailure::Error, ast)?;
+        let extends_column = self.is_json_column_with_default(left);
+        holds_json[0] |= extends_column;
+        for (side, other) in [(0, 1), (1, 0)] {
+            let other_is_json = may_be_json(&operands[other]);
+            let is_choice = holds_json[side]
+                && operands[side].ty != JSON
+                && !matches!(operands[side].node, Node::Concat(_));
+            if (side == 0 && extends_column && other_is_json)
+                || (is_choice && (other_is_json || holds_json[other]) && self.use_revised_rules())
+            {
+                operands[side] = cast_to(
+                    operands[side].clone(),
+                    DataType::Json,
+                    OnFailure::Error,
+                    ast,
+                )?;
+            }
         }
         concatenation(operands, ast)
     }

@@ -160,7 +160,11 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<[TypedNode; 2], Error> {
         let declared_before = self.uses.declared_decimals;
-        let mut operands = [self.operand(left)?, self.operand(right)?];
+        let first = self.operand(left)?;
+        let first_holds_json = self.holds_json(&first, left);
+        let mut operands = [first, self.operand(right)?];
+        let holds_json = [first_holds_json, self.holds_json(&operands[1], right)];
+        self.compare_json_by_value(&mut operands, &holds_json, &[left, right])?;
         if operands.iter().any(TypedNode::is_interval) {
             let [left, right] = operands;
             return Ok([

@@ -32,13 +32,27 @@ impl Compiler<'_> {
         written: &[&ast::Expr],
         purpose: Purpose,
     ) -> Result<Vec<TypedNode>, Error> {
+        Ok(self.operands_noting_json(written, purpose)?.0)
+    }
+
+    /// Works like [`operands`](Self::operands), and also returns for each operand whether it holds JSON.
+    pub(super) fn operands_noting_json(
+        &mut self,
+        written: &[&ast::Expr],
+        purpose: Purpose,
+    ) -> Result<(Vec<TypedNode>, Vec<bool>), Error> {
         let declared_before = self.uses.declared_decimals;
-        let mut operands = written
-            .iter()
-            .map(|ast| self.expr(ast))
-            .collect::<Result<Vec<_>, _>>()?;
+        let (mut operands, mut holds_json) = (Vec::with_capacity(written.len()), Vec::new());
+        for ast in written {
+            let operand = self.expr(ast)?;
+            holds_json.push(self.holds_json(&operand, ast));
+            operands.push(operand);
+        }
         self.align_constants(&mut operands, written, purpose, declared_before)?;
-        Ok(operands)
+        if purpose == Purpose::Comparison {
+            self.compare_json_by_value(&mut operands, &holds_json, written)?;
+        }
+        Ok((operands, holds_json))
     }
 
     /// Applies the rule of [`operands`](Self::operands) to compiled operands. `declared_before` is the number of

@@ -8,6 +8,7 @@ pub(crate) mod build;
 mod containment;
 mod document;
 mod modify;
+pub(crate) mod order;
 
 use kalam_link_core::DataType;
 

@@ -152,6 +152,7 @@ impl<'a> Compiler<'a> {
             .filter(|expr| !expr.is_volatile() && !planner_rejects(&expr.root))?;
         Some(CompiledExpr {
             ast: (!expr.root.is_column()).then(|| Box::new(ast.clone())),
+            holds_json: expr.holds_json,
             root: expr.root,
         })
     }
@@ -209,7 +210,12 @@ impl<'a> Compiler<'a> {
                     node: Node::Column(position),
                     ty: Ty::Known(data_type.value_type()),
                 };
-                self.push(name.clone(), *data_type, CompiledExpr { root, ast: None })?;
+                let value = CompiledExpr {
+                    holds_json: root.ty == Ty::Known(DataType::Json),
+                    root,
+                    ast: None,
+                };
+                self.push(name.clone(), *data_type, value)?;
             }
         }
         (self.query.fields.len() > before).then_some(())
@@ -229,6 +235,7 @@ impl<'a> Compiler<'a> {
             None => (
                 CompiledExpr {
                     root: constant(Value::Boolean(true)),
+                    holds_json: false,
                     ast: None,
                 },
                 DataType::Boolean,
@@ -275,6 +282,7 @@ impl<'a> Compiler<'a> {
         };
         if term.with_fill.is_some()
             || !value.root.reads_row()
+            || value.holds_json
             || matches!(value.root.ty, Ty::Known(DataType::Embedding(_)))
         {
             return None;

@@ -201,6 +201,11 @@ fn check_order(column: SelectedColumn, table: &TableDef) -> Result<(), Error> {
     };
     let column = &table.columns[index];
     match column.data_type {
+        // Clients would sort the rows by the text of the values.
+        DataType::Json | DataType::File => Err(Error::NotRowByRow(format!(
+            "ORDER BY {} sorts JSON values",
+            column.name
+        ))),
         DataType::Embedding(_) => Err(Error::invalid(format!(
             "ORDER BY {} is not supported: its type {} cannot be sorted",
             column.name, column.data_type

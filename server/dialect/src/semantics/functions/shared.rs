@@ -44,7 +44,7 @@ struct SharedFunction {
 }
 
 /// Returns the DataFusion function for a shared function.
-pub(super) fn scalar_function(function: &'static Function) -> ScalarUDF {
+pub(crate) fn scalar_function(function: &'static Function) -> ScalarUDF {
     with_json_arguments(function, Vec::new())
 }
 
@@ -127,20 +127,21 @@ pub(crate) fn holds_json(expr: &Expr, schema: &DFSchema) -> bool {
             let results = case.when_then_expr.iter().map(|(_, then)| &**then);
             results.chain(case.else_expr.as_deref()).collect()
         }
-        _ => vec![expr],
-    };
-    let is_json = |choice: &&Expr| {
         // Operators never return JSON, and computing the type of a long chain of operators is slow.
-        !matches!(choice, Expr::BinaryExpr(_))
-            && choice
+        Expr::BinaryExpr(_) => return false,
+        _ => {
+            return expr
                 .to_field(schema)
-                .is_ok_and(|(_, field)| is_json_string(&field))
+                .is_ok_and(|(_, field)| is_json_string(&field));
+        }
     };
-    let is_literal = |choice: &&Expr| matches!(choice, Expr::Literal(..) | Expr::Placeholder(_));
-    choices.iter().any(is_json)
-        && choices
-            .iter()
-            .all(|choice| is_literal(choice) || is_json(choice))
+    let mut has_json = false;
+    let all_may_be_json = choices.into_iter().all(|choice| {
+        let is_json = holds_json(choice, schema);
+        has_json |= is_json;
+        is_json || matches!(choice, Expr::Literal(..) | Expr::Placeholder(_))
+    });
+    has_json && all_may_be_json
 }
 
 fn is_json_string(field: &Field) -> bool {

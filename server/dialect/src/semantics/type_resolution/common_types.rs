@@ -7,6 +7,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
 
+use super::json_values;
 use super::operand::Operand;
 use crate::common::scalar_values::{decimal_scalar, unnamed_column};
 use crate::common::wire_types::wire_type_of;
@@ -30,6 +31,9 @@ pub(super) enum CoercionContext {
 
 /// Casts the operands to their common type.
 pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
+    if context == CoercionContext::Comparison {
+        json_values::compare_by_value(operands);
+    }
     if any(operands, |own| *own == ArrowType::Binary) {
         strings_to_bytes(operands)?;
     }

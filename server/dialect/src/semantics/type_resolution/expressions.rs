@@ -18,7 +18,7 @@ use kalam_store::arrow_types::arrow_type;
 use super::common_types::{CoercionContext, unify};
 use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
-use super::{Input, ResolvedPlan, function_calls};
+use super::{Input, ResolvedPlan, function_calls, json_values};
 use crate::common::plan_inspection::is_comparison;
 use crate::common::wire_types::wire_type_of;
 use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
@@ -62,6 +62,7 @@ impl<'a> ExprScope<'a> {
             Ok(Transformed::yes(part))
         })?;
         let mut expr = resolved.data;
+        json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
@@ -74,7 +75,8 @@ impl<'a> ExprScope<'a> {
     fn resolve_root(&self, expr: &mut Expr, parts: &mut Vec<TypeInfo>) -> Result<Option<Expr>> {
         match expr {
             Expr::BinaryExpr(binary) => {
-                if let Some(call) = json_concat(binary, &self.schema) {
+                let holds_json = [0, 1].map(|side: usize| parts[side].origin == Origin::Json);
+                if let Some(call) = json_concat(binary, holds_json, &self.schema) {
                     return Ok(Some(call));
                 }
                 return operator(
@@ -185,9 +187,13 @@ impl<'a> ExprScope<'a> {
             }
             _ => parts.iter().map(|part| part.origin).max(),
         };
+        let data_type = expr.get_type(&self.schema).unwrap_or(ArrowType::Null);
+        if data_type.is_string() && json_values::is_json(expr, operand_origin, &self.schema) {
+            return TypeInfo::new(data_type, Origin::Json);
+        }
         TypeInfo::new(
-            expr.get_type(&self.schema).unwrap_or(ArrowType::Null),
-            operand_origin.unwrap_or_default(),
+            data_type,
+            operand_origin.unwrap_or_default().max(Origin::Plain),
         )
     }
 

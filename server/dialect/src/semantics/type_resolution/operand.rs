@@ -12,6 +12,8 @@ use crate::semantics::functions::decimal_arithmetic::decimal_of;
 /// numbers has the greatest of their origins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
+    /// A string that holds JSON. Its type may be TEXT, as for `coalesce(tags, '[]')`. Computed values do not inherit it.
+    Json,
     /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
     /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
     Plain,
@@ -48,6 +50,7 @@ impl TypeInfo {
                 Origin::BigInt
             }
             (own, Origin::Declared) if own.is_floating() => Origin::Declared,
+            (own, Origin::Json) if own.is_string() => Origin::Json,
             _ => Origin::Plain,
         };
         Self { data_type, origin }

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection
 
 use super::common_types::{CoercionContext, cast_each, unify};
 use super::expressions::is_implicit_cast;
+use super::json_values::is_order_key;
 use super::operand::{Operand, Origin, TypeInfo};
 use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
@@ -64,6 +65,7 @@ impl OutputColumns {
             .iter()
             .zip(&types)
             .all(|(field, typed)| *field.data_type() == typed.data_type)
+            && !exprs.iter().any(is_order_key)
         {
             return Ok(ResolvedPlan { plan, origins });
         }

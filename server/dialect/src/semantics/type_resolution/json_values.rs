@@ -1,0 +1,176 @@
+//! Compares, sorts and groups JSON by value. DataFusion sees strings, for which `10` is less than `9` and `[1, 2]` differs
+//! from `[1,2]`, so each such use of a JSON value is replaced with its order key.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::tree_node::TreeNode as _;
+use datafusion::common::{DFSchema, Result};
+use datafusion::functions_aggregate::expr_fn::min;
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
+use kalam_link_core::DataType;
+use kalam_sql::functions::{JSON_NULL_IF, JSON_ORDER_KEY};
+
+use super::operand::{Operand, Origin, TypeInfo};
+use crate::common::wire_types::wire_type;
+use crate::semantics::functions::shared::{holds_json, scalar_function};
+use crate::semantics::numeric_casts::OnCastFailure;
+use crate::semantics::uuid_json_casts::validating_cast;
+
+/// Returns whether a resolved plan sorts rows by a JSON value.
+#[must_use]
+pub fn sorts_json(plan: &LogicalPlan) -> bool {
+    let found = plan.exists(|node| {
+        let terms = match node {
+            LogicalPlan::Sort(sort) => &sort.expr[..],
+            LogicalPlan::Distinct(Distinct::On(on)) => on.sort_expr.as_deref().unwrap_or_default(),
+            _ => &[],
+        };
+        Ok(terms.iter().any(|term| is_order_key(&term.expr)))
+    });
+    found.expect("the visitor does not fail")
+}
+
+pub(super) fn is_order_key(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == JSON_ORDER_KEY.name())
+}
+
+/// Returns whether a string expression holds JSON. `inherited` is the origin of its column, subquery or operands.
+pub(super) fn is_json(expr: &Expr, inherited: Option<Origin>, schema: &DFSchema) -> bool {
+    match expr {
+        Expr::Literal(..) => false,
+        Expr::Alias(_) => inherited == Some(Origin::Json),
+        Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_)
+            if inherited == Some(Origin::Json) =>
+        {
+            true
+        }
+        _ => holds_json(expr, schema),
+    }
+}
+
+/// Replaces compared strings with their order keys, if one of them holds JSON.
+pub(super) fn compare_by_value(operands: &mut [Operand<'_>]) {
+    if are_compared_as_json(operands.iter().map(|operand| &*operand.typed)) {
+        for operand in operands {
+            operand.typed.origin = Origin::Plain;
+            operand.wrap(ArrowType::Utf8, order_key);
+        }
+    }
+}
+
+/// Rewrites the JSON values that a function call compares, sorts or partitions by. `parts` describes all of its children.
+pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
+    let (keys, first): (Vec<&mut Expr>, usize) = match expr {
+        Expr::ScalarFunction(call)
+            if call.name() == "nullif" && are_compared_as_json(parts.iter()) =>
+        {
+            call.func = Arc::new(scalar_function(&JSON_NULL_IF));
+            return;
+        }
+        Expr::AggregateFunction(call) if call.params.distinct && call.func.name() == "count" => {
+            (call.params.args.iter_mut().collect(), 0)
+        }
+        // With DISTINCT, the sort keys must be the arguments.
+        Expr::AggregateFunction(call) if !call.params.distinct => {
+            let first = parts.len() - call.params.order_by.len();
+            (
+                call.params
+                    .order_by
+                    .iter_mut()
+                    .map(|term| &mut term.expr)
+                    .collect(),
+                first,
+            )
+        }
+        Expr::WindowFunction(call) => {
+            let params = &mut call.params;
+            let order = params.order_by.iter_mut().map(|term| &mut term.expr);
+            (
+                params.partition_by.iter_mut().chain(order).collect(),
+                params.args.len(),
+            )
+        }
+        _ => return,
+    };
+    for (key, typed) in keys.into_iter().zip(&parts[first..]) {
+        if typed.origin == Origin::Json {
+            *key = order_key(take(key));
+        }
+    }
+}
+
+/// Rewrites the JSON values that a plan node sorts or groups by. `json` has the node's expressions that hold JSON, and
+/// `origins` describes its output.
+pub(super) fn resolve_node_keys(
+    mut plan: LogicalPlan,
+    json: &[Expr],
+    origins: &[Origin],
+) -> Result<LogicalPlan> {
+    let keys: Vec<&mut Expr> = match &mut plan {
+        LogicalPlan::Sort(sort) => sort.expr.iter_mut().map(|term| &mut term.expr).collect(),
+        LogicalPlan::Distinct(Distinct::On(on)) => {
+            let order = on.sort_expr.iter_mut().flatten().map(|term| &mut term.expr);
+            on.on_expr.iter_mut().chain(order).collect()
+        }
+        LogicalPlan::Distinct(Distinct::All(input)) if origins.contains(&Origin::Json) => {
+            let columns = input.schema().columns().into_iter().map(Expr::Column);
+            return group_by_value(
+                Aggregate::try_new(Arc::clone(input), columns.collect(), Vec::new())?,
+                origins,
+            );
+        }
+        LogicalPlan::Aggregate(aggregate)
+            if !matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
+                && origins
+                    .iter()
+                    .take(aggregate.group_expr.len())
+                    .any(|origin| *origin == Origin::Json) =>
+        {
+            return group_by_value(aggregate.clone(), origins);
+        }
+        _ => Vec::new(),
+    };
+    for key in keys {
+        let value = key.clone().unalias();
+        if json.contains(&value) {
+            *key = order_key(value);
+        }
+    }
+    Ok(plan)
+}
+
+/// Groups by the order keys of the JSON values. Each group returns the smallest of its texts, so that the result does not
+/// depend on the order of the rows.
+fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<LogicalPlan> {
+    let mut outputs = Vec::from_iter(aggregate.schema.columns().into_iter().map(Expr::Column));
+    for (index, key) in aggregate.group_expr.iter_mut().enumerate() {
+        if origins[index] != Origin::Json {
+            continue;
+        }
+        let (value, name) = (take(key).unalias(), format!("_json_text_{index}"));
+        *key = order_key(value.clone()).alias(format!("_json_key_{index}"));
+        aggregate.aggr_expr.push(min(value).alias(&name));
+        let (table, field) = aggregate.schema.qualified_field(index);
+        let output = match wire_type(field) {
+            own @ (DataType::Json | DataType::File) => {
+                validating_cast(ident(name), own, OnCastFailure::Error)
+            }
+            _ => ident(name),
+        };
+        outputs[index] = output.alias_qualified(table.cloned(), field.name());
+    }
+    let grouped = Aggregate::try_new(aggregate.input, aggregate.group_expr, aggregate.aggr_expr)?;
+    Projection::try_new(outputs, Arc::new(LogicalPlan::Aggregate(grouped)))
+        .map(LogicalPlan::Projection)
+}
+
+fn are_compared_as_json<'a>(mut operands: impl Iterator<Item = &'a TypeInfo> + Clone) -> bool {
+    operands.clone().any(|typed| typed.origin == Origin::Json)
+        && operands.all(|typed| typed.data_type.is_string() || typed.data_type.is_null())
+}
+
+fn order_key(value: Expr) -> Expr {
+    scalar_function(&JSON_ORDER_KEY).call(vec![value])
+}
