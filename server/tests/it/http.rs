@@ -8,6 +8,7 @@ mod limits;
 mod malformed_http;
 mod middleware;
 mod query_shares;
+mod request_memory;
 mod response_envelope;
 mod routes;
 mod slow_query_log;

@@ -20,7 +20,7 @@ const TREE_BYTES: usize = 256;
 /// The additional memory per token of the statement that is being parsed or planned.
 const PLAN_BYTES: usize = 640;
 /// The tokenizer keeps each whitespace character and comment until it has read the whole statement.
-const SPACE_BYTES: usize = 128;
+const SPACE_BYTES: usize = 192;
 /// The number of copies that a statement makes of its strings and parameters.
 const VALUE_COPIES: usize = 3;
 
