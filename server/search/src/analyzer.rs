@@ -222,7 +222,10 @@ mod tests {
     fn i2_the_terms_of_version_2_are_frozen() {
         let symbols = String::from_iter(('!'..='\u{32ff}').map(|c| format!("{c}\u{fe0f} ")));
         let words = format!("notificación İzmirli informație 🏴\u{e0067}\u{e007f} {symbols}");
-        assert_eq!(hash_of_terms(AnalyzerVersion::V2, &words), 0);
+        assert_eq!(
+            hash_of_terms(AnalyzerVersion::V2, &words),
+            548_966_970_906_949_038
+        );
     }
 
     /// A panic in a stemmer would stop every member of a cluster.

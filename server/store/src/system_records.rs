@@ -11,8 +11,9 @@ use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
     ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, LeaseTokens, Namespace,
     NamespaceDef, PendingSegment, QueryList, RaftGroup, RecordError, RefreshFamily, ReplacedFile,
-    SavedQuery, Scope, Segment, SerialCounter, SliceDirectory, StorageDef, StorageLocation,
-    TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, versioned_msgpack,
+    SavedQuery, Scope, Segment, SeqRange, SerialCounter, SliceDirectory, StorageDef,
+    StorageLocation, TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef,
+    versioned_msgpack,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
 pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segment");
 /// Dead rows, which were updated or deleted after their segment was started. Keyed by segment name and row sequence
 /// number.
-pub(crate) const DEAD: Space<(Slice, SeqId, SeqRange, SeqId), DeadRow> = Space::new(18, "dead row");
+pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), DeadRow> = Space::new(18, "dead row");
 /// The pending segment of each slice.
 pub const PENDING_SEGMENTS: Space<Slice, PendingSegment> = Space::new(19, "pending segment");
 /// Queued file tasks, each with the sequence number at which it was requested. A task that is requested again while it
