@@ -162,7 +162,6 @@ impl Command {
         match self {
             Self::Meta(
                 MetaCommand::Audit { .. }
-                | MetaCommand::ReserveSerials { .. }
                 | MetaCommand::RotateRefresh { .. }
                 | MetaCommand::Member(MemberCommand::Mark { .. }),
             ) => false,

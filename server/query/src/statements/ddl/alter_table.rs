@@ -57,7 +57,10 @@ pub(crate) async fn run(
         Outcome::Unchanged(message) => Ok(env.message(message)),
         Outcome::Altered(table) => {
             let id = &table.def.id;
-            let message = format!("Table '{id}' altered successfully");
+            let mut message = format!("Table '{id}' altered successfully");
+            if let AlterTable::AddColumn { column, .. } = change {
+                column_definition::add_identity_notice(&mut message, std::slice::from_ref(column));
+            }
             Ok(dependents::report(env, message, |changed| changed == id).await)
         }
     }
@@ -79,7 +82,7 @@ fn may_take_several_commands(change: &AlterTable) -> bool {
 async fn alter(
     env: &StatementEnv<'_>,
     reference: &TableRef,
-    table: &Table,
+    table: &Arc<Table>,
     change: &AlterTable,
 ) -> Result<Outcome, Error> {
     let outcome = match change {
@@ -94,6 +97,11 @@ async fn alter(
             } else {
                 apply(env, reference, change).await?
             }
+        }
+        AlterTable::AdvanceSerial { name, used } => {
+            let (engine, column) = (&env.state.engine, serial_column(table, name, *used)?);
+            Box::pin(engine.advance_serial(table.def.number, column, *used)).await?;
+            Outcome::Altered(Arc::clone(table))
         }
         AlterTable::Constraint(change) => {
             Box::pin(constraints::alter(env, reference, change)).await?
