@@ -39,14 +39,14 @@ groups:
           severity: warning
         annotations:
           summary: "The system clock of {{ $labels.instance }} has jumped, or disagrees with its cluster."
-          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/wrong-clock.md
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/wrong-clock.md
       - alert: KalamDBPurgesPostponed
         expr: kalamdb_purges_postponed == 1
         labels:
           severity: critical
         annotations:
           summary: "The time on {{ $labels.instance }} has jumped forward. Data expires by the new time within an hour."
-          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/wrong-clock.md
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/wrong-clock.md
       - alert: KalamDBCertificateExpiring
         expr: kalamdb_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 10m
