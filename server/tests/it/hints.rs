@@ -30,6 +30,23 @@ async fn errors_name_the_next_step() {
             "INSERT INTO t (id, at) VALUES (1, '1717236000000')",
             "to_timestamp_millis",
         ),
+        (
+            "SELECT json_object_keys('{}', 2)",
+            "function json_object_keys(",
+        ),
+        (
+            "SELECT regexp_split_to_table(1)",
+            "function regexp_split_to_table(",
+        ),
+        (
+            "SELECT json_array_elements_text('[]', 2)",
+            "json_array_elements_text takes",
+        ),
+        (
+            "SELECT count(json_object_keys(a)) FROM t",
+            "select list of a subquery",
+        ),
+        ("SELECT '1717236000000'::TIMESTAMP", "to_timestamp_millis"),
         ("CREATE TOPIK x", "POLICY, TOPIC, SINK"),
         ("ALTER TABLE t ALTER a TYPE INT", "EXECUTE FOR ALL USERS"),
         (

@@ -40,7 +40,28 @@ const TYPES: [(&str, &str); 20] = [
 ];
 
 /// Patterns of messages with their replacements. The first match applies.
-const REWORDINGS: [(&str, &str); 13] = [
+const REWORDINGS: [(&str, &str); 18] = [
+    // The functions that return rows are rewritten to calls of helper functions.
+    (
+        r"function json_keys_to_json(\(.*)",
+        "function json_object_keys$1",
+    ),
+    (
+        r"function regexp_split_to_json(\(.*)",
+        "function regexp_split_to_table$1",
+    ),
+    (
+        r"json_array_to(_text)?_list (takes .*)",
+        "json_array_elements$1 $2",
+    ),
+    (
+        r"(?i)^unnest should be rewritten",
+        "call a function that returns rows in the select list of a subquery, and use that column here",
+    ),
+    (
+        r"Error parsing timestamp from '(\d{10,})'",
+        "'$1' is not a valid TIMESTAMP: convert milliseconds since 1970 with to_timestamp_millis(n)",
+    ),
     (
         r"(?s)^Invalid HexStringLiteral (.*)",
         "invalid hexadecimal string $1",
