@@ -96,7 +96,7 @@ impl Executor {
         request: &SqlRequest,
     ) -> Result<SelfReferences, Error> {
         let (request, _) = self.normalize(request)?;
-        let (script, env) = self.open(caller, &request, meta)?;
+        let (script, env) = self.open(caller, &request, RequestMeta::default())?;
         let id = match script.statements.first().map(|one| &one.parsed.statement) {
             Some(Statement::Select(query)) => {
                 visibility::named_relations(query, &env.namespace).pop_first()

@@ -90,13 +90,15 @@ async fn rows_may_precede_their_parents() {
     let rows =
         String::from_iter((1..3_000).map(|id| format!("{},{id}\n", id + 1))) + "1800,3000\n,0\n";
     let copy = "COPY public.t (parent, id) FROM STDIN CSV";
-    let response = client.copy_in(copy, &format!("{rows}-2,-1\n"), 8_192).await;
+    let response = client
+        .copy_in(copy, &format!("{rows}0,-3\n-2,-1\n"), 8_192)
+        .await;
     assert_eq!(response["error"]["sqlstate"], "23503", "{response}");
     assert!(
         response["error"]["context"]
             .as_str()
             .unwrap()
-            .ends_with(", line 3002"),
+            .ends_with(", line 3003"),
         "{response}"
     );
     let response = client.copy_in(copy, &rows, 8_192).await;
