@@ -44,3 +44,59 @@ fn compile(sql: &str, table: &TableDef, rules: ExpressionRules) -> Result<Expr, 
     let scope = ColumnScope::Table { table, alias: None };
     compile_with(&parse_expr_with(sql, rules)?, &scope, rules)
 }
+
+#[cfg(test)]
+mod tests {
+    use kalam_link_core::{DataType, SeqId, Value};
+
+    use super::*;
+    use crate::parse::topic::bind_condition;
+    use crate::testing::{column, table};
+
+    /// Returns the result of a source's condition under the original and the revised rules, or `None` for an error.
+    fn results(sql: &str) -> [Option<bool>; 2] {
+        let table = TableDef {
+            columns: vec![column("span", DataType::Text)],
+            ..table()
+        };
+        let row = [Value::Text("01:00:00".to_owned())];
+        let results = [ExpressionRules::Original, ExpressionRules::Revised].map(|rules| {
+            bind_condition(sql, &table, rules)
+                .ok()?
+                .matches(&row, SeqId::ZERO)
+                .ok()
+        });
+        assert_eq!(
+            rules_of_condition(sql, &table).is_original(),
+            results[0] == results[1],
+            "{sql}"
+        );
+        results
+    }
+
+    #[test]
+    fn i2_a_source_keeps_the_results_of_its_rules() {
+        for (sql, original) in [
+            ("span || 'x' <> '' AND 1 + 2 & 4 = 0", Some(true)),
+            ("1 | 2 & 4 = 0", Some(false)),
+            ("1.5::REAL * 123456789 = 185185183.5", Some(false)),
+            (r"X'78' = '\x78'", Some(false)),
+            (r"X'78' = '\x78'::BYTEA", Some(false)),
+            ("'0.000000000001'::NUMERIC > 0", Some(false)),
+            ("span::INTERVAL = INTERVAL '1 hour'", None),
+            ("span = ANY (ARRAY['01:00:00'])", None),
+            ("date('2024-03-10') = '2024-03-10'", None),
+        ] {
+            assert_eq!(results(sql), [original, Some(true)], "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_table_needs_the_revised_rules_only_for_new_syntax() {
+        for (default, expected) in [("1 | 2 & 4", false), ("NOW() + '1 day'", true)] {
+            let mut table = table();
+            table.columns[0].default = Some(default.to_owned());
+            assert_eq!(table_needs_revised_rules(&table), expected, "{default}");
+        }
+    }
+}

@@ -98,6 +98,6 @@ drop foreign table x;
 insert into orders (id,total) select 10, joined from customers;
 update orders set total = sqrt(note, 1);
 delete from orders where note ~ '(';
-select '[1,0]'::vector;
+select '[1,x]'::vector;
 select [1,0]::embedding(2) + 1;
 select name ~ 'a{1000}{1000}' from customers;

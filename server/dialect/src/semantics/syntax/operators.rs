@@ -21,6 +21,9 @@ use super::{function_calls, series_in_select};
 use crate::error::Error;
 use crate::semantics::functions::date_time::ArrowText;
 
+/// The maximum nesting of ANY and ALL on arrays. DataFusion repeats their operands, so the plan grows exponentially.
+const ARRAY_COMPARISON_DEPTH_MAX: usize = 3;
+
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
 /// original SQL.
 pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
@@ -33,6 +36,8 @@ pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
 #[derive(Default)]
 struct OperatorRewriter {
     rows: RowComparisons,
+    /// The number of comparisons with an array that enclose the current expression.
+    array_comparisons: usize,
 }
 
 impl VisitorMut for OperatorRewriter {
@@ -57,16 +62,31 @@ impl VisitorMut for OperatorRewriter {
         if let Some(replacement) = replacement {
             *expr = replacement;
         }
+        self.array_comparisons += usize::from(is_array_comparison(expr));
+        if self.array_comparisons > ARRAY_COMPARISON_DEPTH_MAX {
+            let (what, max) = (
+                "nested comparisons with an array",
+                ARRAY_COMPARISON_DEPTH_MAX,
+            );
+            return ControlFlow::Break(kalam_sql::Error::TooMany { what, max }.into());
+        }
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        self.array_comparisons = self
+            .array_comparisons
+            .saturating_sub(is_array_comparison(expr).into());
         mark_vector_arguments(expr);
         mark_list_arguments(expr);
         function_calls::rewrite(expr)
             .and_then(|()| self.rows.expand(expr))
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
+}
+
+fn is_array_comparison(expr: &Expr) -> bool {
+    matches!(expr, Expr::AllOp { right, .. } if !matches!(**right, Expr::Subquery(_)))
 }
 
 /// Rewrites an interval literal in the format that DataFusion parses.
