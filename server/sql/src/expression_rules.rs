@@ -79,6 +79,12 @@ mod tests {
         for (sql, original) in [
             ("span || 'x' <> '' AND 1 + 2 & 4 = 0", Some(true)),
             ("1 | 2 & 4 = 0", Some(false)),
+            ("split_part('aaa', 'aa', -1) = 'a'", Some(false)),
+            ("regexp_count('aaa', '^a', 2) = 0", Some(false)),
+            (
+                "extract(epoch FROM make_interval(1)) = 31557600",
+                Some(false),
+            ),
             ("1.5::REAL * 123456789 = 185185183.5", Some(false)),
             (r"X'78' = '\x78'", Some(false)),
             (r"X'78' = '\x78'::BYTEA", Some(false)),

@@ -12,6 +12,7 @@ pub(crate) mod decimal_to_float;
 pub(crate) mod generate_series;
 mod json_operators;
 mod list_conversions;
+pub(crate) mod regexp_match;
 pub(crate) mod round_to_even;
 pub(crate) mod scalar_function;
 pub(crate) mod shared;

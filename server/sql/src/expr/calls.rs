@@ -1,6 +1,7 @@
 //! Compiles function calls, including those that SQL writes with keywords, such as `EXTRACT(year FROM day)`.
 
 use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
@@ -147,7 +148,18 @@ impl Compiler<'_> {
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
         }
-        SharedCall::new(function).with_arguments(arguments, ast)
+        let depends_on_rules = match (function.name(), &arguments[..]) {
+            ("date_part", [_, value]) => value.is_interval(),
+            ("split_part" | "regexp_count" | "regexp_instr" | "regexp_substr", [_, _, _, ..]) => {
+                true
+            }
+            _ => false,
+        };
+        let mut call = SharedCall::new(function);
+        if depends_on_rules && !self.use_revised_rules() {
+            call.rules = ExpressionRules::Original;
+        }
+        call.with_arguments(arguments, ast)
     }
 
     /// Compiles the argument at `index`. A list or a whole row becomes JSON, where the function takes one.

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::topic::ExpressionRules;
 use sqlparser::ast;
 
 use super::compile::needs_planner;
@@ -26,6 +27,7 @@ const FOLDING_BUDGET: usize = 8 << 10;
 pub(crate) struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
+    pub(super) rules: ExpressionRules,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,
@@ -58,6 +60,7 @@ impl SharedCall {
         Self {
             function,
             arguments: Vec::new(),
+            rules: ExpressionRules::Revised,
             result: Type::Unknown,
             patterns: Arc::default(),
         }
@@ -171,10 +174,12 @@ impl SharedCall {
             Type::Unknown => self.bound_result_type(&datums)?,
             known => known,
         };
-        let patterns = &*self.patterns;
-        let datum = self
-            .function
-            .evaluate(&datums, result, Resources { budget, patterns })?;
+        let resources = Resources {
+            budget,
+            patterns: &self.patterns,
+            rules: self.rules,
+        };
+        let datum = self.function.evaluate(&datums, result, resources)?;
         let value = datum.into_value(result)?;
         budget.charge_for(&value)?;
         Ok(value)

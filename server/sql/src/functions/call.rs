@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal};
+use kalam_model::topic::ExpressionRules;
 
 use super::regexp::RegexCache;
 use super::text_search::QueryCache;
@@ -20,6 +21,8 @@ use crate::eval::scan_budget::ScanBudget;
 pub struct Resources<'a> {
     pub budget: &'a ScanBudget,
     pub patterns: &'a PatternCache,
+    /// A body may depend on the rules only for the calls that the expression compiler knows to do so.
+    pub rules: ExpressionRules,
 }
 
 /// The compiled form of a call's regular expression or search query, which is usually the same in every row.

@@ -2,6 +2,7 @@
 
 use chrono::Datelike as _;
 use kalam_link_core::{DataType, Decimal};
+use kalam_model::topic::ExpressionRules;
 
 use super::Kind::{Any, Text};
 use super::calendar::to_date_time;
@@ -104,7 +105,9 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         _ => call.timestamp(1)?.rem_euclid(DAY_MICROS),
     };
     let number = match (field, &call.arguments[1]) {
-        (Field::Epoch, Datum::Interval(interval)) => return Ok(Datum::Double(seconds(*interval))),
+        (Field::Epoch, Datum::Interval(interval)) => {
+            return Ok(Datum::Double(seconds(*interval, call.resources.rules)));
+        }
         (Field::Epoch, Datum::Time(micros)) => return Ok(Datum::Double(*micros as f64 / 1e6)),
         (Field::Epoch, _) => return Ok(Datum::Double(call.timestamp(1)? as f64 / 1e6)),
         (Field::Seconds(0), _) => Some(clock_micros % MINUTE_MICROS),
@@ -124,9 +127,12 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     })
 }
 
-/// Returns the length of an interval, in which a month has 30 days.
-fn seconds(interval: Interval) -> f64 {
-    let days = f64::from(interval.months) * 30.0 + f64::from(interval.days);
+/// Returns the length of an interval, in which a month has 30 days and a year has 365.25.
+fn seconds(interval: Interval, rules: ExpressionRules) -> f64 {
+    let year_days = if rules.is_original() { 360.0 } else { 365.25 };
+    let days = f64::from(interval.months / 12) * year_days
+        + f64::from(interval.months % 12) * 30.0
+        + f64::from(interval.days);
     days * 86_400.0 + interval.micros as f64 / 1e6
 }
 

@@ -186,6 +186,32 @@ fn search_start(call: &Call<'_>) -> Result<Option<usize>, Error> {
     Ok((skipped <= text.chars().count() as u64).then(|| offset_after(text, skipped)))
 }
 
+/// Returns the byte ranges of the matches from the offset `start`. Only under the original rules does `^` match there.
+fn matches_from<'a>(
+    call: &Call<'a>,
+    regex: &'a Regex,
+    start: usize,
+) -> Result<impl Iterator<Item = (usize, usize)> + use<'a>, Error> {
+    let hidden = if call.resources.rules.is_original() {
+        start
+    } else {
+        0
+    };
+    let text = &call.text(0)?[hidden..];
+    let matches = std::iter::successors(regex.find_at(text, start - hidden), move |last| {
+        let next = regex.find_at(text, last.end())?;
+        if next.end() > last.end() {
+            return Some(next);
+        }
+        // Like `Regex::find_iter`, this skips an empty match directly after another match.
+        regex.find_at(
+            text,
+            last.end() + text[last.end()..].chars().next()?.len_utf8(),
+        )
+    });
+    Ok(matches.map(move |found| (hidden + found.start(), hidden + found.end())))
+}
+
 fn count<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let Some(start) = search_start(call)? else {
         return Ok(Datum::Integer(0));
@@ -193,8 +219,8 @@ fn count<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let text = &call.text(0)?[start..];
     let regex = compiled(call, single_match_flags(call, 3)?, text)?;
     let mut matches = 0;
-    for found in regex.find_iter(text) {
-        charge_next_search(call, text, found.end())?;
+    for (_, end) in matches_from(call, &regex, start)? {
+        charge_next_search(call, text, end - start)?;
         matches += 1;
     }
     Ok(Datum::Integer(matches))
@@ -213,11 +239,11 @@ fn nth_match(call: &Call<'_>) -> Result<Option<(usize, usize)>, Error> {
     };
     let text = &call.text(0)?[start..];
     let regex = compiled(call, single_match_flags(call, 4)?, text)?;
-    for (number, found) in (1..).zip(regex.find_iter(text)) {
+    for (number, (begin, end)) in (1..).zip(matches_from(call, &regex, start)?) {
         if wanted == number {
-            return Ok(Some((start + found.start(), start + found.end())));
+            return Ok(Some((begin, end)));
         }
-        charge_next_search(call, text, found.end())?;
+        charge_next_search(call, text, end - start)?;
     }
     Ok(None)
 }

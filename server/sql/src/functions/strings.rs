@@ -188,7 +188,12 @@ fn split_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let part = match field {
         _ if delimiter.is_empty() => Some(text).filter(|_| skipped == 0),
         1.. => text.split(delimiter).nth(skipped),
-        _ => text.rsplit(delimiter).nth(skipped),
+        _ if call.resources.rules.is_original() => text.rsplit(delimiter).nth(skipped),
+        // Delimiters can overlap, so they are searched from the left here too.
+        _ => {
+            let index = text.matches(delimiter).count().checked_sub(skipped);
+            index.and_then(|index| text.split(delimiter).nth(index))
+        }
     };
     Ok(Datum::text(part.unwrap_or_default()))
 }

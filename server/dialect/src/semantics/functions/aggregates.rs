@@ -1,11 +1,13 @@
 //! Corrects the aggregates whose results in DataFusion differ from PostgreSQL's.
 //!
-//! A corrected aggregate has one accumulator per group. That alone corrects `corr`, whose formula for GROUP BY loses all
-//! precision on large values that are close together, such as timestamps.
+//! DataFusion's accumulators for GROUP BY are never used here. That alone corrects `corr`, whose formula for groups
+//! loses all precision on large values that are close together, such as timestamps.
 
+mod float_extremes;
 mod percentile;
 mod sliding_frame;
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
@@ -13,8 +15,11 @@ use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
-use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, Signature,
+};
 
+use float_extremes::FloatExtremes;
 use percentile::Percentile;
 use sliding_frame::SlidingFrame;
 
@@ -34,12 +39,22 @@ pub(crate) fn correct_in_window(function: &mut Arc<AggregateUDF>, argument: &Arr
         | "bit_or" | "bit_xor" => true,
         _ => false,
     };
-    if is_inexact && !function.inner().is::<CorrectedAggregate>() {
+    if is_inexact {
+        *function = wrapped(Arc::clone(function));
+    }
+}
+
+/// Wraps `min` and `max` of floats outside a window.
+pub(crate) fn correct_in_groups(function: &mut Arc<AggregateUDF>, argument: &ArrowType) {
+    if matches!(function.name(), "min" | "max") && argument.is_floating() {
         *function = wrapped(Arc::clone(function));
     }
 }
 
 fn wrapped(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    if inner.inner().is::<CorrectedAggregate>() {
+        return inner;
+    }
     Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate { inner }))
 }
 
@@ -86,6 +101,10 @@ impl AggregateUDFImpl for CorrectedAggregate {
         self.inner.order_sensitivity()
     }
 
+    fn is_descending(&self) -> Option<bool> {
+        self.inner.inner().is_descending()
+    }
+
     fn supports_within_group_clause(&self) -> bool {
         self.inner.supports_within_group_clause()
     }
@@ -102,6 +121,25 @@ impl AggregateUDFImpl for CorrectedAggregate {
             "regr_r2" => Ok(Box::new(RSquared(self.inner.accumulator(args)?))),
             _ => self.inner.accumulator(args),
         }
+    }
+
+    fn groups_accumulator_supported(&self, _: AccumulatorArgs<'_>) -> bool {
+        matches!(self.name(), "min" | "max")
+    }
+
+    fn create_groups_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn GroupsAccumulator>> {
+        let wanted = if self.name() == "min" {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        };
+        Ok(Box::new(FloatExtremes::new(
+            wanted,
+            args.return_type().clone(),
+        )))
     }
 
     fn create_sliding_accumulator(

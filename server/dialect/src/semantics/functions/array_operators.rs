@@ -7,15 +7,15 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, Int64Type};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
-use datafusion::functions_nested::expr_fn::{
-    array_compact, array_element, array_has_all, array_has_any,
-};
+use datafusion::functions_nested::array_has::array_has_all_udf;
+use datafusion::functions_nested::expr_fn::{array_compact, array_element};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
 };
 use datafusion::logical_expr::{Expr, ExprSchemable as _, GetFieldAccess, lit};
-use datafusion::sql::sqlparser::ast::BinaryOperator::{ArrowAt, AtArrow, PGOverlap};
+use datafusion::sql::sqlparser::ast::BinaryOperator::{ArrowAt, AtArrow};
 
+use super::arrays::corrected;
 use super::scalar_function::{Kernel, single_argument, strict_cast};
 
 /// The expression planner for arrays. It must come before DataFusion's planners.
@@ -29,14 +29,18 @@ impl ExprPlanner for ArrayOperators {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         let has_arrays = || is_array(&expr.left, schema) && is_array(&expr.right, schema);
-        if !(matches!(expr.op, AtArrow | ArrowAt | PGOverlap) && has_arrays()) {
+        if !(matches!(expr.op, AtArrow | ArrowAt) && has_arrays()) {
             return Ok(PlannerResult::Original(expr));
         }
-        Ok(PlannerResult::Planned(match expr.op {
-            AtArrow => array_has_all(array_compact(expr.left), expr.right),
-            ArrowAt => array_has_all(array_compact(expr.right), expr.left),
-            _ => array_has_any(array_compact(expr.left), expr.right),
-        }))
+        let (whole, part) = if expr.op == AtArrow {
+            (expr.left, expr.right)
+        } else {
+            (expr.right, expr.left)
+        };
+        let has_all = corrected(array_has_all_udf());
+        Ok(PlannerResult::Planned(
+            has_all.call(vec![array_compact(whole), part]),
+        ))
     }
 
     fn plan_field_access(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _, BooleanArray, ListArray, make_comparator};
 use arrow::buffer::OffsetBuffer;
-use arrow::compute::{SortOptions, interleave, nullif};
+use arrow::compute::{SortOptions, interleave, is_null, nullif, or};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::{
@@ -21,6 +21,7 @@ pub(super) fn corrected(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
         "array_remove" | "array_replace" => Correction::EveryMatch,
         "array_length" => Correction::NullIfEmpty { arguments: 2 },
         "array_ndims" => Correction::NullIfEmpty { arguments: 1 },
+        "array_has_all" | "array_has_any" => Correction::Strict,
         _ => return function,
     };
     Arc::new(ScalarUDF::new_from_impl(ArrayFunction {
@@ -34,6 +35,8 @@ pub(super) fn corrected(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
 enum Correction {
     /// Every equal element is removed or replaced, not only the first, and NULL is equal to NULL.
     EveryMatch,
+    /// The result for a NULL array is NULL, even if no row has an element to search for.
+    Strict,
     /// An empty array has no dimensions. This applies only to calls with as many arguments as PostgreSQL takes.
     NullIfEmpty { arguments: usize },
 }
@@ -81,6 +84,13 @@ impl ScalarUDFImpl for ArrayFunction {
                 let replacements = args.args.get(2).map(element).transpose()?;
                 let edited = edit_matches(&lists, &element(&args.args[1])?, replacements.as_ref())?;
                 strict_cast(&edited, args.return_field.data_type())?
+            }
+            Correction::Strict => {
+                let has_null = or(&is_null(&lists)?, &is_null(&args.args[1].to_array(rows)?)?)?;
+                nullif(
+                    &self.inner.invoke_with_args(args)?.to_array(rows)?,
+                    &has_null,
+                )?
             }
             Correction::NullIfEmpty { arguments } if arguments == args.args.len() => {
                 let is_empty: BooleanArray = (0..rows)

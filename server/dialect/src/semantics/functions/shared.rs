@@ -16,9 +16,10 @@ use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, plan_da
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, TypeSignature, Volatility,
+    ScalarUDFImpl, Signature, TypeSignature, Volatility, lit,
 };
 use kalam_link_core::DataType;
+use kalam_model::topic::ExpressionRules;
 use kalam_sql::ScanBudget;
 use kalam_sql::functions::{self, Argument, Datum, Function, PatternCache, Resources, Type};
 use kalam_store::arrow_types::typed_field;
@@ -70,7 +71,8 @@ pub(crate) fn resolve_call(call: &mut ScalarFunction, schema: &DFSchema) -> Opti
         other => other,
     };
     let function = functions::find(name).filter(|function| {
-        (!function.has_kernel() || kernel_fails(call)) && accepts(function, &call.args, schema)
+        (!function.has_kernel() || kernel_fails(call, schema))
+            && accepts(function, &call.args, schema)
     })?;
     let arguments = take(&mut call.args);
     let json = arguments
@@ -79,10 +81,24 @@ pub(crate) fn resolve_call(call: &mut ScalarFunction, schema: &DFSchema) -> Opti
     Some(with_json_arguments(function, json.collect()).call(arguments))
 }
 
-/// Returns whether a literal argument asks for something that DataFusion's version of the function lacks.
-fn kernel_fails(call: &ScalarFunction) -> bool {
+/// Returns whether DataFusion's version of the function rejects these arguments, or differs from PostgreSQL for them.
+fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
     let text = |index: usize| call.args.get(index)?.as_literal()?.try_as_str()?;
+    let is_interval = |value: &Expr| matches!(value.get_type(schema), Ok(ArrowType::Interval(_)));
+    let may_be_blank =
+        |index: usize| index < call.args.len() && text(index).is_none_or(str::is_empty);
     match call.name() {
+        // It rejects empty flags, and ignores flags that are NULL.
+        "regexp_like" => may_be_blank(2),
+        "regexp_replace" => may_be_blank(3),
+        // It lets `^` match at the start position.
+        "regexp_count" | "regexp_instr" => {
+            call.args.get(2).is_some_and(|start| *start != lit(1_i64))
+        }
+        // Its years have 360 days.
+        "date_part" if text(0).is_some_and(|field| field.eq_ignore_ascii_case("epoch")) => {
+            call.args.iter().any(is_interval)
+        }
         "to_date" | "to_timestamp" => text(1).is_some_and(|pattern| !pattern.contains('%')),
         "date_part" => text(0).is_some_and(|field| {
             let field = field.trim_matches(['\'', '"']).to_ascii_lowercase();
@@ -203,6 +219,7 @@ impl SharedFunction {
             let resources = Resources {
                 budget: &budget,
                 patterns: &patterns,
+                rules: ExpressionRules::Revised,
             };
             let value = self.function.evaluate(&arguments, results.ty, resources);
             results.append(value.map_err(|error| self.error(error))?)?;

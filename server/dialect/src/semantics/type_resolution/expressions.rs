@@ -22,6 +22,7 @@ use super::{Input, ResolvedPlan, function_calls, json_values};
 use crate::common::plan_inspection::is_comparison;
 use crate::common::wire_types::wire_type_of;
 use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
+use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{holds_json, resolve_call};
@@ -128,6 +129,9 @@ impl<'a> ExprScope<'a> {
             }
             Expr::AggregateFunction(call) => {
                 parts.truncate(call.params.args.len());
+                if let [argument] = &parts[..] {
+                    correct_in_groups(&mut call.func, &argument.data_type);
+                }
                 function_calls::aggregate(
                     call.func.name(),
                     &mut Operand::all(&mut call.params.args, parts),

@@ -23,6 +23,7 @@ use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
 use crate::semantics::functions::generate_series::SeriesValues;
+use crate::semantics::functions::regexp_match::RegexpMatch;
 use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
@@ -64,6 +65,7 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         ("floor", [number]) if number.is_decimal() => Some(call(DecimalRounding::Floor, args)),
         ("trunc", [number, ..]) if number.is_decimal() => truncated(function, args),
         ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
+        ("regexp_match", [_, _] | [_, _, _]) => Some(call(RegexpMatch, args)),
         ("date_trunc", [_, time]) if has_date(time) => Some(call(DateTrunc, args)),
         ("date_bin", [_, time] | [_, time, _]) if has_date(time) => Some(call(DateBin, args)),
         ("date_part", [part, time]) => extracted(function, part, time),
@@ -102,10 +104,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
         _ if CHOICE_FUNCTIONS.contains(&name) => unify(args, CoercionContext::Choice)?,
         ("regexp_replace", [_, pattern, _, options @ ..])
-        | (
-            "regexp_like" | "regexp_match" | "regexp_count" | "regexp_instr",
-            [_, pattern, options @ ..],
-        ) => {
+        | ("regexp_like" | "regexp_count" | "regexp_instr", [_, pattern, options @ ..]) => {
             if !options
                 .iter()
                 .any(|flags| flags.text().is_some_and(|flags| flags.contains('m')))
