@@ -262,5 +262,14 @@ pub fn literal(written: &str) -> Option<Decimal> {
     (!written.contains(['e', 'E']) || !fits_double(number)).then_some(number)
 }
 
+/// Parses a string such as `1e3`, which Arrow cannot cast to a decimal. Returns `None` for any other string.
+#[must_use]
+pub fn with_exponent(text: &str) -> Option<Decimal> {
+    text.trim()
+        .parse()
+        .ok()
+        .filter(|_| text.contains(['e', 'E']))
+}
+
 #[cfg(test)]
 mod tests;

@@ -98,6 +98,16 @@ pub fn find(name: &str) -> Option<&'static Function> {
     BY_NAME.get(name).copied()
 }
 
+/// Returns whether PostgreSQL's version of a function returns a decimal or a float where ours returns an integer. Dividing
+/// such a result keeps the fraction.
+#[must_use]
+pub fn is_fractional_in_postgres(name: &str) -> bool {
+    matches!(
+        name,
+        "date_part" | "round" | "trunc" | "ceil" | "floor" | "sign" | "div" | "factorial"
+    )
+}
+
 /// Returns a function that this crate defines.
 pub(crate) fn named(name: &'static str) -> &'static Function {
     find(name).expect("the function is in one of the tables")

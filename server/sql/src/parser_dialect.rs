@@ -7,13 +7,15 @@ use std::cell::Cell;
 
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, UnaryOperator,
+    ArrayElemTypeDef, BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, UnaryOperator,
 };
 use sqlparser::dialect::Dialect;
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
+
+use crate::functions::syntax::without_parentheses;
 
 /// The maximum nesting depth of parentheses, subqueries, function calls and prefix operators.
 pub const NESTING_MAX: usize = 96;
@@ -253,6 +255,9 @@ impl Dialect for KalamDialect {
             Token::Word(word) if word.keyword == Keyword::OR => (Keyword::OR, BinaryOperator::Or),
 
             Token::Sharp => return Some(parse_xor(parser, left, precedence)),
+            Token::DoubleColon if matches!(without_parentheses(left), Expr::Array(_)) => {
+                return Some(parse_array_cast(parser, left));
+            }
             _ => return parse_json_key(parser, left),
         };
         if chain_length(left, &operator) < LEFT_DEEP_MAX {
@@ -302,6 +307,22 @@ fn parse_xor(parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Result<Exp
         left: Box::new(left.clone()),
         op: BinaryOperator::PGBitwiseXor,
         right: Box::new(parser.parse_subexpr(precedence)?),
+    })
+}
+
+/// Parses the cast in `ARRAY[…]::type[]`. Array types are not accepted anywhere else.
+fn parse_array_cast(parser: &mut Parser<'_>, array: &Expr) -> Result<Expr, ParserError> {
+    parser.advance_token();
+    let mut data_type = parser.parse_data_type()?;
+    if parser.consume_tokens(&[Token::LBracket, Token::RBracket]) {
+        data_type = DataType::Array(ArrayElemTypeDef::SquareBracket(Box::new(data_type), None));
+    }
+    Ok(Expr::Cast {
+        kind: CastKind::DoubleColon,
+        expr: Box::new(array.clone()),
+        data_type,
+        array: false,
+        format: None,
     })
 }
 

@@ -5,15 +5,16 @@ use std::mem::take;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType as ArrowType;
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable as _, cast};
+use datafusion::logical_expr::{Expr, ExprSchemable as _, cast, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_sql::functions::Type;
 use kalam_sql::functions::operators::is_interval_operand;
 
 use super::functions::date_time::INTERVAL;
 use super::functions::scalar_function::{Kernel, strict_cast};
+use crate::common::scalar_values::decimal_scalar;
 use crate::common::wire_types::wire_type_of;
 
 /// The expression planner that adds the casts. It must precede DataFusion's planners.
@@ -26,10 +27,10 @@ impl ExprPlanner for ImplicitCasts {
         mut expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        if let Some(target) = literal_type(&expr.left, &expr.op, &expr.right, schema) {
-            expr.left = cast(expr.left, target);
-        } else if let Some(target) = literal_type(&expr.right, &expr.op, &expr.left, schema) {
-            expr.right = cast(expr.right, target);
+        if let Some(typed) = typed_literal(&expr.left, &expr.op, &expr.right, schema) {
+            expr.left = typed;
+        } else if let Some(typed) = typed_literal(&expr.right, &expr.op, &expr.left, schema) {
+            expr.right = typed;
         }
         Ok(PlannerResult::Original(expr))
     }
@@ -44,30 +45,50 @@ impl ExprPlanner for ImplicitCasts {
     }
 }
 
-/// Returns the type as which `operand` is read, if it is a string literal that needs a cast.
-fn literal_type(
+/// Returns the replacement of `operand`, if it is a literal that takes its type from the operator and the `other` operand.
+fn typed_literal(
     operand: &Expr,
     op: &BinaryOperator,
     other: &Expr,
     schema: &DFSchema,
-) -> Option<ArrowType> {
+) -> Option<Expr> {
     use BinaryOperator as Op;
+    if *op == Op::StringConcat
+        && [operand, other]
+            .iter()
+            .all(|side| matches!(side, Expr::Literal(ScalarValue::Null, _)))
+    {
+        return Some(lit(ScalarValue::Utf8(None)));
+    }
     let text = operand.as_literal()?.try_as_str()??;
+    let other_has_type = |wanted: ArrowType| other.get_type(schema).is_ok_and(|own| own == wanted);
     match op {
-        Op::Eq | Op::NotEq => other
-            .get_type(schema)
-            .ok()
-            .filter(|own| *own == ArrowType::Boolean),
+        Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq
+            if other_has_type(ArrowType::Boolean) =>
+        {
+            Some(cast(lit(text), ArrowType::Boolean))
+        }
+        Op::StringConcat if text.starts_with("\\x") && other_has_type(ArrowType::Binary) => {
+            kalam_sql::bytea::parse(text).map(|bytes| lit(ScalarValue::Binary(Some(bytes))))
+        }
         Op::Plus | Op::Minus | Op::Multiply | Op::Divide | Op::Modulo => {
-            let other = match other.get_type(schema).ok()? {
-                number if number.is_integer() || number.is_floating() => return Some(number),
-                ArrowType::Interval(_) | ArrowType::Duration(_) => Type::Interval,
-                own => Type::Of(wire_type_of(&own)),
-            };
-            is_interval_operand(op, text, other).then_some(INTERVAL)
+            arithmetic_operand(text, op, other.get_type(schema).ok()?)
         }
         _ => None,
     }
+}
+
+fn arithmetic_operand(text: &str, op: &BinaryOperator, other: ArrowType) -> Option<Expr> {
+    let other_type = match &other {
+        ArrowType::Decimal128(..) => return Some(lit(decimal_scalar(text.trim().parse().ok()?))),
+        ArrowType::Interval(_) | ArrowType::Duration(_) => Type::Interval,
+        own => Type::Of(wire_type_of(own)),
+    };
+    if is_interval_operand(op, text, other_type) {
+        return Some(cast(lit(text), INTERVAL));
+    }
+    let has_same_type = other.is_numeric() || (other.is_temporal() && *op == BinaryOperator::Minus);
+    has_same_type.then(|| cast(lit(text), other))
 }
 
 /// The function that widens any integer to BIGINT, and leaves other types unchanged.

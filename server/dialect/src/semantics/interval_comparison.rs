@@ -1,4 +1,4 @@
-//! Compares intervals by their length.
+//! Compares and sorts intervals by their length.
 //!
 //! DataFusion compares months first, then days, then nanoseconds. 300 hours would be less than one day, and
 //! `now() - created_at > INTERVAL '1 day'` would never be true. Here, as in PostgreSQL, a day has 24 hours and a month
@@ -13,10 +13,11 @@ use arrow::datatypes::{
 };
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::InList;
+use datafusion::functions_aggregate::first_last::first_value_udaf;
+use datafusion::logical_expr::expr::{InList, Sort};
 use datafusion::logical_expr::{
     Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility,
+    ScalarUDFImpl, Signature, Volatility, WindowFrameBound, WindowFrameUnits,
 };
 
 use super::functions::date_time::INTERVAL;
@@ -37,9 +38,7 @@ pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> 
         _ => return Transformed::no(expr),
     };
     // After type coercion, all operands have the same type.
-    let is_interval = operands[0]
-        .get_type(schema)
-        .is_ok_and(|own| matches!(own, ArrowType::Interval(_)));
+    let is_interval = has_interval_type(operands[0], schema);
     if is_interval {
         for operand in &mut operands {
             let interval = std::mem::take(*operand);
@@ -47,6 +46,52 @@ pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> 
         }
     }
     Transformed::new_transformed(expr, is_interval)
+}
+
+/// Replaces the intervals among sort keys with their lengths.
+pub(super) fn order_by_length(keys: &mut [Sort], schema: &DFSchema) {
+    for key in keys
+        .iter_mut()
+        .filter(|key| has_interval_type(&key.expr, schema))
+    {
+        key.expr = LENGTH.call(vec![std::mem::take(&mut key.expr).unalias()]);
+    }
+}
+
+/// Makes an aggregate or a window order intervals by their lengths. `min` and `max` become the first value in that order.
+pub(super) fn order_call_by_length(expr: &mut Expr, schema: &DFSchema) {
+    match expr {
+        Expr::AggregateFunction(call) => {
+            if matches!(call.func.name(), "min" | "max")
+                && let [value] = &call.params.args[..]
+                && has_interval_type(value, schema)
+            {
+                call.params.order_by =
+                    vec![Sort::new(value.clone(), call.func.name() == "min", false)];
+                call.params.distinct = false;
+                call.func = first_value_udaf();
+            }
+            // With DISTINCT, the sort keys must be the arguments.
+            if !call.params.distinct {
+                order_by_length(&mut call.params.order_by, schema);
+            }
+        }
+        Expr::WindowFunction(call) => {
+            // The offset of a RANGE frame is added to the sort key, which must then stay an interval.
+            let frame = &call.params.window_frame;
+            let has_offset = [&frame.start_bound, &frame.end_bound]
+                .into_iter()
+                .any(|bound| !bound.is_unbounded() && *bound != WindowFrameBound::CurrentRow);
+            if frame.units != WindowFrameUnits::Range || !has_offset {
+                order_by_length(&mut call.params.order_by, schema);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn has_interval_type(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr.get_type(schema), Ok(ArrowType::Interval(_)))
 }
 
 /// Returns whether a literal is an interval.

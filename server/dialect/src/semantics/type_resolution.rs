@@ -25,6 +25,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
 
 use crate::common::preserve_column_names::rewrite_expressions;
+use crate::semantics::interval_comparison::order_by_length;
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
 use operand::{Operand, Origin};
@@ -110,6 +111,7 @@ impl TypeResolver {
         .data;
         match &mut plan {
             LogicalPlan::Join(join) => self.join_keys(join, outer)?,
+            LogicalPlan::Sort(sort) => order_by_length(&mut sort.expr, sort.input.schema()),
             LogicalPlan::Subquery(subquery) => {
                 subquery.outer_ref_columns.iter_mut().for_each(|column| {
                     ExprScope::new(DFSchema::empty(), &self.inputs[..outer]).update_outer(column);

@@ -7,10 +7,11 @@ use sqlparser::ast::{self, BinaryOperator};
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::operand_types::Purpose;
 use super::origin::Origin;
+use super::result_types::is_integer;
 use super::shared_call::SharedCall;
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::syntax::{is_instant, plain_call, rewritten_call};
+use crate::functions::syntax::{is_bytea_argument, is_instant, plain_call, rewritten_call};
 use crate::functions::{self, Kind, named};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
@@ -126,7 +127,14 @@ impl Compiler<'_> {
             }
             _ => {}
         }
-        self.shared(function, arguments, ast)
+        let call = self.shared(function, arguments, ast)?;
+        if functions::is_fractional_in_postgres(function.name())
+            && call.ty.known().is_some_and(is_integer)
+            && self.use_revised_rules()
+        {
+            self.origin = Origin::Extracted;
+        }
+        Ok(call)
     }
 
     /// Builds the call of a shared function from compiled arguments.
@@ -185,6 +193,11 @@ impl Compiler<'_> {
                     }
                     None => self.operand(ast),
                 }
+            }
+            (Some(Kind::Bytes), _)
+                if is_bytea_argument(function.name(), ast) && self.use_revised_rules() =>
+            {
+                self.shared_call(named("bytea"), &[ast], ast)
             }
             (Some(Kind::Any), _) => self.operand_keeping_json(ast),
             _ => self.operand(ast),

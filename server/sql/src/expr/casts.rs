@@ -5,9 +5,10 @@ use sqlparser::ast::{self, TimezoneInfo};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
-use super::result_types::is_integer;
+use super::result_types::{is_decimal, is_integer};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::bytea;
+use crate::decimal_arithmetic::with_exponent;
 use crate::error::Error;
 use crate::eval::cast::local_date;
 use crate::functions::casts::TO_DECIMAL;
@@ -76,6 +77,12 @@ impl Compiler<'_> {
             && self.origin != Origin::Declared
         {
             input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
+        }
+        if let Some(number) = string_literal(inner).and_then(with_exponent)
+            && is_decimal(target)
+            && self.use_revised_rules()
+        {
+            input = constant(Value::Decimal(number));
         }
         self.drop_time(&mut input, target);
         cast_to(input, target, on_failure, ast)

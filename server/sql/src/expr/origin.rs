@@ -15,7 +15,7 @@ pub(super) enum Origin {
     /// An ordinary integer, a decimal literal, a value that is not a number, or a float that is computed from those.
     /// Such a float is rounded with ties away from zero.
     Plain,
-    /// An integer that `extract` returned. A division keeps its fraction.
+    /// An integer that a function such as `extract` or `round` returned. A division keeps its fraction.
     Extracted,
     /// A float or decimal from a column, a cast or a parameter, or a DOUBLE constant.
     Declared,

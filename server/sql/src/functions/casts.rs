@@ -9,6 +9,7 @@ use super::signature::{BYTES, DATE, INTERVAL, Returns};
 use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
+use crate::decimal_arithmetic::with_exponent;
 use crate::error::Error;
 use crate::eval::cast::{cast, invalid};
 use crate::expr::OnFailure;
@@ -66,7 +67,10 @@ fn decimal_type(arguments: &[Argument<'_>]) -> Option<Type> {
 }
 
 fn to_decimal<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let value = call.arguments[0].clone().into_value(Type::Unknown)?;
+    let value = match &call.arguments[0] {
+        Datum::Text(text) if let Some(number) = with_exponent(text) => Value::Decimal(number),
+        other => other.clone().into_value(Type::Unknown)?,
+    };
     if let Type::Of(target) = call.result
         && let Value::Decimal(number) = cast(Cow::Owned(value), target, OnFailure::Error)?
     {

@@ -184,7 +184,7 @@ fn array_elements(array: &Expr) -> Option<Vec<Expr>> {
             data_type:
                 ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element_type, None)),
             ..
-        } if !matches!(without_parentheses(expr), Expr::Cast { .. }) => {
+        } => {
             let cast = |element| Expr::Cast {
                 kind: kind.clone(),
                 expr: Box::new(element),
@@ -220,7 +220,16 @@ pub fn string_literal(expr: &Expr) -> Option<&str> {
     }
 }
 
-fn without_parentheses(expr: &Expr) -> &Expr {
+/// Returns whether the first argument of `function` is a literal that stands for bytes, as in `encode('\x00ff', 'base64')`.
+#[must_use]
+pub fn is_bytea_argument(function: &str, argument: &Expr) -> bool {
+    matches!(
+        function,
+        "encode" | "convert_from" | "sha224" | "sha256" | "sha384" | "sha512"
+    ) && string_literal(argument).is_some_and(|text| text.starts_with("\\x"))
+}
+
+pub(crate) fn without_parentheses(expr: &Expr) -> &Expr {
     match expr {
         Expr::Nested(inner) => without_parentheses(inner),
         other => other,

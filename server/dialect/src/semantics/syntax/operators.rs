@@ -11,7 +11,9 @@ use datafusion::sql::sqlparser::ast::{
     VisitorMut,
 };
 use kalam_search::Metric;
-use kalam_sql::functions::syntax::{array_comparison_as_list, interval_text, string_literal};
+use kalam_sql::functions::syntax::{
+    array_comparison_as_list, interval_text, is_bytea_argument, string_literal,
+};
 use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
 
@@ -77,6 +79,7 @@ impl VisitorMut for OperatorRewriter {
         self.array_comparisons = self
             .array_comparisons
             .saturating_sub(is_array_comparison(expr).into());
+        mark_bytea_argument(expr);
         mark_vector_arguments(expr);
         mark_list_arguments(expr);
         function_calls::rewrite(expr)
@@ -98,6 +101,18 @@ fn normalize_interval(expr: &mut Expr) {
             {
                 *interval.value = Expr::value(Value::SingleQuotedString(text));
                 interval.leading_field = None;
+            }
+        }
+        // DataFusion ignores the unit in `'3'::INTERVAL DAY`.
+        Expr::Cast {
+            expr,
+            data_type: DataType::Interval {
+                fields: Some(unit), ..
+            },
+            ..
+        } => {
+            if let Some(Ok(number)) = string_literal(expr).map(str::parse::<i64>) {
+                **expr = Expr::value(Value::SingleQuotedString(format!("{number} {unit}")));
             }
         }
         // DataFusion would negate only the first field of `-INTERVAL '1 day 2 hours'`.
@@ -226,6 +241,16 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
         }
         _ => return None,
     })
+}
+
+/// Wraps a string literal that stands for bytes, so that its escapes are decoded.
+fn mark_bytea_argument(expr: &mut Expr) {
+    if let Some((name, arguments)) = call_parts(expr)
+        && let Some(first) = arguments.into_iter().next()
+        && is_bytea_argument(&name, first)
+    {
+        *first = call("bytea", vec![take(first)]);
+    }
 }
 
 /// Wraps the arguments of vector functions, so that they accept strings.

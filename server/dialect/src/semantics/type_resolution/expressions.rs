@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
 };
 use kalam_link_core::Value;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
+use kalam_sql::functions::is_fractional_in_postgres;
 use kalam_store::arrow_types::arrow_type;
 
 use super::common_types::{CoercionContext, unify};
@@ -26,6 +27,7 @@ use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{holds_json, resolve_call};
+use crate::semantics::interval_comparison::order_call_by_length;
 use crate::semantics::json_concat::json_concat;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [
@@ -67,6 +69,7 @@ impl<'a> ExprScope<'a> {
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
+        order_call_by_length(&mut expr, &self.schema);
         let typed = self.describe(&expr, &parts);
         Ok((expr, typed))
     }
@@ -192,6 +195,11 @@ impl<'a> ExprScope<'a> {
             _ => parts.iter().map(|part| part.origin).max(),
         };
         let data_type = expr.get_type(&self.schema).unwrap_or(ArrowType::Null);
+        if data_type.is_integer()
+            && matches!(expr, Expr::ScalarFunction(call) if is_fractional_in_postgres(call.name()))
+        {
+            return TypeInfo::new(data_type, Origin::Extracted);
+        }
         if data_type.is_string() && json_values::is_json(expr, operand_origin, &self.schema) {
             return TypeInfo::new(data_type, Origin::Json);
         }

@@ -12,7 +12,7 @@ use datafusion::logical_expr::{
     Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
 };
 use kalam_link_core::Decimal;
-use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, with_exponent};
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
@@ -177,6 +177,11 @@ fn is_null(expr: &Expr) -> bool {
 
 /// Prepares the operand of an explicit cast.
 pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
+    if target.is_decimal()
+        && let Some(number) = input.text().and_then(with_exponent)
+    {
+        input.replace(decimal_scalar(number));
+    }
     match input.typed.origin {
         Origin::Plain if input.data_type().is_floating() && target.is_integer() => {
             input.wrap(input.data_type().clone(), |number| round(vec![number]));

@@ -19,7 +19,7 @@ pub(super) enum Origin {
     Plain,
     /// An integer that is a BIGINT in PostgreSQL too. A small literal, which is a BIGINT only here, is `Plain`.
     BigInt,
-    /// An integer that `extract` returned, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
+    /// An integer from `extract` or `round`, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
     /// fraction.
     Extracted,
     /// A decimal that is computed only from literals and integers. Clients and inexact functions receive it as a
