@@ -538,3 +538,29 @@ async fn i11_connectors_of_format_13_keep_their_secrets_and_positions() {
     );
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_indexes_conditions_and_source_positions_of_format_14_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| {
+            unpack(14, data);
+            assert_eq!(format_of(data).0, 14);
+        })
+        .await;
+    let search = "SELECT id FROM text_search('avisos', 'body', 'notificaciones')";
+    assert_eq!(run(&node, &[search]).await, json!([[1]]));
+    error_message(
+        &node,
+        "INSERT INTO avisos (id) VALUES (4)",
+        "CONSTRAINT_VIOLATION",
+    )
+    .await;
+    let insert = "INSERT INTO avisos (id) VALUES (3)";
+    let consume = "CONSUME FROM chosen FROM 1";
+    assert_eq!(run(&node, &[insert, consume]).await[0][2], "1");
+    let position =
+        "SELECT positions ->> '0' FROM system.connectors WHERE connector_id = 'default.notices'";
+    assert_eq!(run(&node, &[position]).await, json!([["1"]]));
+    node.stop().await;
+}
