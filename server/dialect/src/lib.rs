@@ -36,7 +36,7 @@ pub use semantics::checked_arithmetic::CheckedArithmetic;
 pub use semantics::function_names::function_names;
 pub use semantics::functions::vector_distance::VectorDistance;
 pub use semantics::functions::{aggregate_functions, expr_planners, scalar_functions};
-pub use semantics::short_circuit::{short_circuit, short_circuit_plan};
+pub use semantics::short_circuit::{FilteredArguments, short_circuit, short_circuit_plan};
 pub use semantics::subquery_order::inherit_subquery_order;
 pub use semantics::syntax::from_clause::has_join;
 pub use semantics::syntax::function_calls::is_rewritten_scalar;

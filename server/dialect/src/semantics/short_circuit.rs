@@ -10,6 +10,7 @@ use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{and_kleene, or_kleene};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Schema};
 use datafusion::common::cast::as_boolean_array;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::logical_expr::execution_props::ExecutionProps;
@@ -19,6 +20,7 @@ use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, LogicalPlan, Operator, ReturnFieldArgs,
     ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit, when,
 };
+use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
 use crate::common::preserve_column_names::rewrite_expressions;
@@ -42,46 +44,72 @@ pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<L
     Ok(plan?.data)
 }
 
-/// Rewrites each AND, OR and aggregate FILTER in `expr` whose operands can fail.
+/// Rewrites each AND and OR in `expr` whose operands can fail.
 pub fn short_circuit(
     expr: Expr,
     schema: &DFSchema,
     props: &ExecutionProps,
 ) -> Result<Transformed<Expr>> {
-    expr.transform_down(|mut part| {
-        if !needs_protection(&part) {
-            return Ok(Transformed::no(part));
+    expr.transform_down(|part| match part {
+        Expr::BinaryExpr(BinaryExpr { op, .. }) if needs_protection(&part) => {
+            Junction::call(part, op, schema, props).map(Transformed::yes)
         }
-        match &mut part {
-            &mut Expr::BinaryExpr(BinaryExpr { op, .. }) => {
-                part = Junction::call(part, op, schema, props)?
-            }
-            Expr::AggregateFunction(call) => {
-                let (filter, value) = (call.params.filter.clone(), &mut call.params.args[0]);
-                *value = when(*filter.unwrap_or_default(), std::mem::take(value)).end()?;
-            }
-            _ => {}
-        }
-        Ok(Transformed::yes(part))
+        _ => Ok(Transformed::no(part)),
     })
 }
 
-fn needs_protection(expr: &Expr) -> bool {
-    match expr {
-        Expr::BinaryExpr(binary) => {
-            matches!(binary.op, Operator::And | Operator::Or) && can_fail(expr)
-        }
-        Expr::AggregateFunction(call) => {
-            let call = &call.params;
-            // With DISTINCT, the sort key must remain equal to the argument.
-            call.filter
-                .as_ref()
-                .is_some_and(|filter| !filter.is_volatile())
-                && (!call.distinct || call.order_by.is_empty())
-                && call.args.first().is_some_and(can_fail)
-        }
-        _ => false,
+/// The analyzer rule that keeps `sum(a / b) FILTER (WHERE b > 0)` from evaluating its argument for the other rows.
+#[derive(Debug)]
+pub struct FilteredArguments;
+
+impl AnalyzerRule for FilteredArguments {
+    fn name(&self) -> &'static str {
+        "filtered_arguments"
     }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let plan = plan.transform_up_with_subqueries(|node| {
+            if !matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)) {
+                return Ok(Transformed::no(node));
+            }
+            let schema = Arc::clone(node.inputs()[0].schema());
+            rewrite_expressions(node, |expr| {
+                expr.transform_down(|call| filter_argument(call, &schema))
+            })
+        });
+        Ok(plan?.data)
+    }
+}
+
+fn filter_argument(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let (filter, argument) = match &mut expr {
+        // With DISTINCT, the sort key must remain equal to the argument.
+        Expr::AggregateFunction(call)
+            if !call.params.distinct || call.params.order_by.is_empty() =>
+        {
+            (call.params.filter.as_deref(), call.params.args.first_mut())
+        }
+        Expr::WindowFunction(call) => (call.params.filter.as_deref(), call.params.args.first_mut()),
+        _ => (None, None),
+    };
+    let (Some(filter), Some(argument)) = (filter, argument) else {
+        return Ok(Transformed::no(expr));
+    };
+    // Type coercion widens most integer arguments.
+    let value = match &*argument {
+        Expr::Cast(cast) if cast.expr.get_type(schema)?.is_integer() => &*cast.expr,
+        other => other,
+    };
+    if !can_fail(value) || filter.is_volatile() {
+        return Ok(Transformed::no(expr));
+    }
+    *argument = when(filter.clone(), std::mem::take(argument)).end()?;
+    Ok(Transformed::yes(expr))
+}
+
+fn needs_protection(expr: &Expr) -> bool {
+    matches!(expr, Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or))
+        && can_fail(expr)
 }
 
 fn can_fail(expr: &Expr) -> bool {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::common::{Column, Result};
+use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::normalize_sorts;
 use datafusion::logical_expr::{
     Distinct, DistinctOn, Expr, LogicalPlan, Projection, Sort, SortExpr, WindowFrameUnits,
@@ -37,7 +37,7 @@ pub fn inherit_subquery_order(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan?.data)
 }
 
-/// Returns whether the rows of `plan` have the order of a sorted relation in its FROM clause.
+/// Returns whether the rows of `plan` have the order of a sorted relation at the start of its FROM clause.
 fn inherits_order(mut plan: &LogicalPlan) -> bool {
     let mut is_inside = false;
     loop {
@@ -49,6 +49,8 @@ fn inherits_order(mut plan: &LogicalPlan) -> bool {
             | LogicalPlan::Filter(_)
             | LogicalPlan::Limit(_)
             | LogicalPlan::Window(_) => {}
+            LogicalPlan::Join(join)
+                if matches!(join.join_type, JoinType::Inner | JoinType::Left) => {}
             _ => return false,
         }
         plan = plan.inputs()[0];
@@ -58,7 +60,7 @@ fn inherits_order(mut plan: &LogicalPlan) -> bool {
 fn without_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match plan {
         LogicalPlan::Sort(sort) => Ok(Transformed::yes(Arc::unwrap_or_clone(sort.input))),
-        LogicalPlan::Projection(_) => plan.map_children(without_sort),
+        LogicalPlan::Projection(_) | LogicalPlan::Subquery(_) => plan.map_children(without_sort),
         _ => Ok(Transformed::no(plan)),
     }
 }
@@ -128,6 +130,10 @@ impl SortKeys {
                     .extend(self.define(on.sort_expr.as_deref().unwrap_or_default()));
                 let on = DistinctOn::try_new(on.on_expr, on.select_expr, on.sort_expr, on.input)?;
                 Ok(LogicalPlan::Distinct(Distinct::On(on)))
+            }
+            LogicalPlan::Join(mut join) => {
+                join.left = Arc::new(self.expose(Arc::unwrap_or_clone(join.left))?);
+                LogicalPlan::Join(join).recompute_schema()
             }
             _ => match self.expose_in_input(plan)? {
                 LogicalPlan::Projection(Projection {

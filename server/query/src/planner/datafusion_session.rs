@@ -20,9 +20,9 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::prelude::SessionConfig;
 use kalam_dialect::spilling::{SpillRuntimes, can_spill};
 use kalam_dialect::{
-    BATCH_ROWS, CastTypePlanner, CheckedArithmetic, LimitBatchBytes, NullAwareSubqueries,
-    YieldAfterBatch, aggregate_functions, expr_planners, memory, optimizer_rules,
-    physical_optimizer_rules, scalar_functions,
+    BATCH_ROWS, CastTypePlanner, CheckedArithmetic, FilteredArguments, LimitBatchBytes,
+    NullAwareSubqueries, YieldAfterBatch, aggregate_functions, expr_planners, memory,
+    optimizer_rules, physical_optimizer_rules, scalar_functions,
 };
 use kalam_engine::PolicyCache;
 use kalam_model::Caller;
@@ -225,6 +225,7 @@ fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_expr_planners(expr_planners())
         .with_type_planner(Arc::new(CastTypePlanner))
+        .with_analyzer_rule(Arc::new(FilteredArguments))
         .with_analyzer_rule(Arc::new(NullAwareSubqueries))
         .with_analyzer_rule(Arc::new(CheckedArithmetic))
         .with_optimizer_rules(optimizer_rules())

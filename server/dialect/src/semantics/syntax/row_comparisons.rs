@@ -71,6 +71,12 @@ impl RowComparisons {
                 );
                 (binary(found, Op::Or, unknown), *negated)
             }
+            Expr::IsDistinctFrom(left, right) if is_row(left) && is_row(right) => {
+                (is_distinct(take(left), take(right))?, false)
+            }
+            Expr::IsNotDistinctFrom(left, right) if is_row(left) && is_row(right) => {
+                (is_distinct(take(left), take(right))?, true)
+            }
             Expr::IsNull(row) if is_row(row) => (each(take(row), Expr::IsNull), false),
             Expr::IsNotNull(row) if is_row(row) => (each(take(row), Expr::IsNotNull), false),
             _ => return Ok(()),
@@ -143,16 +149,7 @@ impl RowComparisons {
         if !is_row(&right) {
             return Ok(binary(left, op.clone(), right));
         }
-        let (left, right) = (values(left), values(right));
-        if left.len() != right.len() {
-            let message = format!(
-                "a row of {} values cannot be compared with one of {}",
-                left.len(),
-                right.len()
-            );
-            return Err(Error::Plan { message });
-        }
-        let mut pairs = left.into_iter().zip(right);
+        let mut pairs = pairs(left, right)?.into_iter();
         let plain = |(left, right)| binary(left, op.clone(), right);
         let strict = match op {
             Op::Eq => return Ok(balanced(pairs.map(plain).collect(), &Op::And)),
@@ -199,6 +196,28 @@ impl RowComparisons {
         }
         Ok(expr.clone())
     }
+}
+
+/// Returns the corresponding values of two rows.
+fn pairs(left: Expr, right: Expr) -> Result<Vec<(Expr, Expr)>, Error> {
+    let (left, right) = (values(left), values(right));
+    if left.len() != right.len() {
+        let message = format!(
+            "a row of {} values cannot be compared with one of {}",
+            left.len(),
+            right.len()
+        );
+        return Err(Error::Plan { message });
+    }
+    Ok(left.into_iter().zip(right).collect())
+}
+
+fn is_distinct(left: Expr, right: Expr) -> Result<Expr, Error> {
+    let differs = |(left, right)| Expr::IsDistinctFrom(Box::new(left), Box::new(right));
+    Ok(balanced(
+        pairs(left, right)?.into_iter().map(differs).collect(),
+        &Op::Or,
+    ))
 }
 
 fn too_many(what: &'static str, max: usize) -> Error {

@@ -289,7 +289,7 @@ async fn a_join_keeps_its_smaller_input_in_memory() {
             5_000,
         ),
     ] {
-        let sql = format!("SELECT count(*), length(max(p.body)) FROM {from}");
+        let sql = format!("SELECT count(*)::INT, length(max(p.body)) FROM {from}");
         for reader in [&root, &alice] {
             assert_eq!(
                 db.rows(reader, &sql).await,
