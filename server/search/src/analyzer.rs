@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::panic::catch_unwind;
 use std::str::FromStr;
 
 use rust_stemmers::{Algorithm, Stemmer};
@@ -138,12 +139,12 @@ impl Analyzer {
         original: Option<&str>,
         version: AnalyzerVersion,
     ) -> [Option<Cow<'a, str>>; 2] {
-        let Some(stemmer) = LANGUAGES[self as usize].2.map(Stemmer::create) else {
+        let Some(algorithm) = LANGUAGES[self as usize].2 else {
             return [Some(word.into()), None];
         };
         let unaccented =
             |stem: &str| -> Cow<'a, str> { normalize(stem, Accents::Remove).into_owned().into() };
-        let (mut plain, mut accented) = (stemmer.stem(word), None);
+        let (mut plain, mut accented) = (run_stemmer(algorithm, word), None);
         if version != AnalyzerVersion::V1 {
             // Some stemmers add accents.
             if !word.starts_with(&*plain) {
@@ -152,7 +153,7 @@ impl Analyzer {
             accented = original
                 .map(|original| normalize(original, Accents::Keep))
                 .filter(|with_accents| with_accents != word)
-                .map(|with_accents| unaccented(&stemmer.stem(&with_accents)));
+                .map(|with_accents| unaccented(&run_stemmer(algorithm, &with_accents)));
         }
         if initial(&plain) != initial(word) {
             plain = word.into();
@@ -160,6 +161,12 @@ impl Analyzer {
         let accented = accented.filter(|stem| *stem != plain && initial(stem) == initial(word));
         [Some(plain), accented]
     }
+}
+
+/// Returns a word's stem, or the word itself if the stemmer panics. The Greek stemmer of rust-stemmers 1.2 does so for
+/// "αντιθετε", and a panic in `apply` would stop every member of a cluster.
+fn run_stemmer(algorithm: Algorithm, word: &str) -> Cow<'_, str> {
+    catch_unwind(|| Stemmer::create(algorithm).stem(word)).unwrap_or(Cow::Borrowed(word))
 }
 
 /// Returns the first character of a word if it is ASCII, and one value for all other characters.
@@ -228,7 +235,14 @@ mod tests {
         );
     }
 
-    /// A panic in a stemmer would stop every member of a cluster.
+    #[test]
+    fn a_word_on_which_its_stemmer_panics_is_its_own_stem() {
+        for version in [AnalyzerVersion::V1, AnalyzerVersion::V2] {
+            let terms = Analyzer::Greek.analyze("αντίθετε", version).frequencies;
+            assert_eq!(Vec::from_iter(terms.into_keys()), ["αντιθετε"]);
+        }
+    }
+
     #[test]
     fn every_stemmer_handles_random_words_in_mixed_scripts() {
         let alphabets = [
