@@ -43,7 +43,7 @@ pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
-pub use coerce::assignment_cast::coerce_written;
+pub use coerce::assignment_cast::{coerce_literal, coerce_written};
 pub use coerce::time::{with_seconds, without_time};
 pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;

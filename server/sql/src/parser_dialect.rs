@@ -158,6 +158,11 @@ impl Dialect for KalamDialect {
         true
     }
 
+    // Otherwise the unit in `'3'::INTERVAL DAY` would be a column alias.
+    fn supports_interval_options(&self) -> bool {
+        true
+    }
+
     // Parsed only so that the error can name the clause.
     fn supports_update_order_by(&self) -> bool {
         true

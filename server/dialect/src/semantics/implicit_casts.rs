@@ -61,18 +61,18 @@ fn typed_literal(
         return Some(lit(ScalarValue::Utf8(None)));
     }
     let text = operand.as_literal()?.try_as_str()??;
-    let other_has_type = |wanted: ArrowType| other.get_type(schema).is_ok_and(|own| own == wanted);
+    let other_type = || other.get_type(schema).ok();
     match op {
-        Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq
-            if other_has_type(ArrowType::Boolean) =>
-        {
-            Some(cast(lit(text), ArrowType::Boolean))
-        }
-        Op::StringConcat if text.starts_with("\\x") && other_has_type(ArrowType::Binary) => {
+        Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => match other_type()? {
+            ArrowType::Boolean => Some(cast(lit(text), ArrowType::Boolean)),
+            ArrowType::Interval(_) | ArrowType::Duration(_) => Some(cast(lit(text), INTERVAL)),
+            _ => None,
+        },
+        Op::StringConcat if text.starts_with("\\x") && other_type()? == ArrowType::Binary => {
             kalam_sql::bytea::parse(text).map(|bytes| lit(ScalarValue::Binary(Some(bytes))))
         }
         Op::Plus | Op::Minus | Op::Multiply | Op::Divide | Op::Modulo => {
-            arithmetic_operand(text, op, other.get_type(schema).ok()?)
+            arithmetic_operand(text, op, other_type()?)
         }
         _ => None,
     }

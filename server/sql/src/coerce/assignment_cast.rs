@@ -20,7 +20,7 @@ pub fn coerce_written(value: Value, column: &ColumnDef) -> Result<Value, Error> 
 }
 
 /// Like [`coerce_written`], for a literal, which is never rounded.
-pub(crate) fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
+pub fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     coerce(cast(&value, column.data_type).unwrap_or(value), column)
 }
 
@@ -30,11 +30,16 @@ fn rounded(value: &Value, target: DataType) -> Option<Decimal> {
         precision: Decimal::PRECISION_MAX,
         ..PrecisionScale::of_type(target)?
     };
+    // A DOUBLE has only 15 reliable digits, so a longer result would store digits that are noise.
+    let reliable = PrecisionScale {
+        precision: f64::DIGITS as u8,
+        ..digits
+    };
     match value {
         Value::Decimal(number) => round(*number, digits).ok(),
         _ if is_integer(target) => None,
-        Value::Float(number) => from_float(number, digits).ok(),
-        Value::Double(number) => from_float(number, digits).ok(),
+        Value::Float(number) => from_float(number, reliable).ok(),
+        Value::Double(number) => from_float(number, reliable).ok(),
         _ => None,
     }
 }

@@ -147,7 +147,7 @@ fn float_arithmetic_follows_ieee() {
         ("-1e0 / 0", V::Double(f64::NEG_INFINITY)),
         ("5.5e0 % 2", V::Double(1.5)),
         ("single * single", V::Float(2.25)),
-        ("single + 1", V::Float(2.5)),
+        ("single + 1", V::Double(2.5)),
         ("single + double", V::Double(4.0)),
         ("-double", V::Double(-2.5)),
         ("price / 2e0", V::Double(6.25)),
@@ -446,12 +446,13 @@ fn intervals_are_added_to_times() {
             "INTERVAL '1' YEAR + TIMESTAMP '2023-03-01 00:00:00' - INTERVAL '1 Week -2 seconds'",
             eval("TIMESTAMP '2024-02-23 00:00:02'").unwrap(),
         ),
+        ("day + INTERVAL '0.5 days'", eval("at").unwrap()),
+        ("day + INTERVAL '43200'", eval("at").unwrap()),
         ("day + INTERVAL '12 hours'", eval("at").unwrap()),
         ("NULLIF(utc, utc) + INTERVAL '1 day'", V::Null),
     ]);
     check_needs_planner(&[
-        "at + INTERVAL '1.5 days'",
-        "at + INTERVAL '5'",
+        "at + INTERVAL '5 nanoseconds'",
         "name + INTERVAL '1 day'",
         "INTERVAL '1 day' - at",
     ]);

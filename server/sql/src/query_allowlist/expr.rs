@@ -192,6 +192,12 @@ pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
 
 fn check_cast(data_type: &DataType) -> Result<(), Error> {
     match data_type {
+        DataType::Interval { fields, precision } if fields.is_some() || precision.is_some() => {
+            Err(Error::UnsupportedClause {
+                clause: format!("a cast to {data_type}"),
+                hint: Some("write the unit in the string: '3 days'::INTERVAL"),
+            })
+        }
         DataType::Varchar(Some(length))
         | DataType::Char(Some(length))
         | DataType::Character(Some(length))

@@ -103,18 +103,6 @@ fn normalize_interval(expr: &mut Expr) {
                 interval.leading_field = None;
             }
         }
-        // DataFusion ignores the unit in `'3'::INTERVAL DAY`.
-        Expr::Cast {
-            expr,
-            data_type: DataType::Interval {
-                fields: Some(unit), ..
-            },
-            ..
-        } => {
-            if let Some(Ok(number)) = string_literal(expr).map(str::parse::<i64>) {
-                **expr = Expr::value(Value::SingleQuotedString(format!("{number} {unit}")));
-            }
-        }
         // DataFusion would negate only the first field of `-INTERVAL '1 day 2 hours'`.
         Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::Interval(_)) => {
             **expr = Expr::Nested(Box::new(take(expr)))

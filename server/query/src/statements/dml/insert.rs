@@ -395,8 +395,14 @@ async fn from_query(
                 let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
                     (Some(position), _) => {
                         let value = std::mem::replace(&mut source[position], Value::Null);
-                        check_rounded(&value, column, &rounded)
-                            .and_then(|()| coerce_computed(value, column))
+                        check_rounded(&value, column, &rounded).and_then(|()| match value {
+                            Value::Decimal(_) | Value::Double(_)
+                                if selects_literal(query, position) =>
+                            {
+                                kalam_sql::coerce_literal(value, column)
+                            }
+                            _ => coerce_computed(value, column),
+                        })
                     }
                     (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
                     (None, None) => Ok(Value::Null),
@@ -414,6 +420,25 @@ async fn from_query(
         }
     }
     Ok(rows)
+}
+
+/// Returns whether the result column at `position` is written as a literal or a parameter.
+fn selects_literal(query: &ast::Query, position: usize) -> bool {
+    let items = query
+        .body
+        .as_select()
+        .into_iter()
+        .flat_map(|select| &select.projection);
+    let mut before_wildcard = items.map_while(|item| match item {
+        ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } => {
+            Some(expr)
+        }
+        _ => None,
+    });
+    match before_wildcard.nth(position) {
+        Some(ast::Expr::UnaryOp { expr, .. }) => matches!(**expr, ast::Expr::Value(_)),
+        other => matches!(other, Some(ast::Expr::Value(_))),
+    }
 }
 
 /// Returns the sorted absolute values of the parameters that lost precision during parsing but look exact.
