@@ -36,10 +36,10 @@ async fn held_rows_keep_their_lines_defaults_and_order_when_resumed() {
     let node = Node::start();
     node.rows(TREE).await;
     let rows = [
+        json!({"id": 3, "parent": 2}),
         json!({"id": 2, "parent": 1, "note": null}),
         json!({"id": 2, "note": "duplicate"}),
         json!({"id": 4, "parent": 9}),
-        json!({"id": 3, "parent": 2}),
         json!({"id": 1}),
     ];
     std::fs::write(
@@ -60,8 +60,8 @@ async fn held_rows_keep_their_lines_defaults_and_order_when_resumed() {
     };
     let output = import("--max-rejects=0") + &import("--resume");
     for part in [
-        "line 2: CONSTRAINT_VIOLATION: Primary key",
-        "line 3: CONSTRAINT_VIOLATION: Foreign key",
+        "line 3: CONSTRAINT_VIOLATION: Primary key",
+        "line 4: CONSTRAINT_VIOLATION: Foreign key",
     ] {
         assert_eq!(output.matches(part).count(), 1, "{output}");
     }

@@ -5,7 +5,7 @@ use crate::harness::TestNode;
 #[tokio::test]
 async fn errors_name_the_next_step() {
     let node = TestNode::start().await;
-    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP)").await;
+    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); INSERT INTO t (id) VALUES (7)").await;
     for (sql, advice) in [
         ("USE shap", "did you mean `shop`?"),
         (
