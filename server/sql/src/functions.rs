@@ -36,7 +36,7 @@ pub use call::{PatternCache, Resources};
 pub use datum::Datum;
 pub use interval::{Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
-pub use json::order::{JSON_NULL_IF, JSON_ORDER_KEY};
+pub use json::order::{JSON_ORDER_KEY, json_choice};
 pub(crate) use signature::Kind;
 pub use signature::{Argument, Type};
 

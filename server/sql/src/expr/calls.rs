@@ -83,12 +83,14 @@ impl Compiler<'_> {
             }
             (None, None) => return Err(needs_planner(ast)),
         };
-        if function == Function::NullIf
-            && holds_json.contains(&true)
+        if holds_json.contains(&true)
+            && let ast::Expr::Function(call) = ast
+            && let Some(choice) =
+                simple_call(call).and_then(|(name, _)| functions::json_choice(&name))
             && types.iter().all(|ty| ty.may_be_text())
             && self.use_revised_rules()
         {
-            return self.shared(&functions::JSON_NULL_IF, arguments, ast);
+            return SharedCall::new(choice).with_arguments(arguments, ast);
         }
         Ok(TypedNode {
             node: Node::Call {

@@ -7,10 +7,11 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to};
 use super::operand_types::to_comparable;
+use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::JSON_ORDER_KEY;
-use crate::scalar_functions::simple_call;
+use crate::scalar_functions::{Function, simple_call};
 
 pub(super) const JSON: Ty = Ty::Known(DataType::Json);
 
@@ -24,9 +25,17 @@ impl Compiler<'_> {
     /// Compiles an operand whose meaning depends on whether it is JSON.
     pub(super) fn operand_keeping_json(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let operand = self.operand(ast)?;
+        let is_original_choice = matches!(
+            operand.node,
+            Node::Case { .. }
+                | Node::Call {
+                    function: Function::Coalesce | Function::NullIf,
+                    ..
+                }
+        );
         if self.last_choice_is_json
             && is_choice(ast)
-            && (!matches!(operand.node, Node::Constant(_)) || self.use_revised_rules())
+            && (is_original_choice || self.use_revised_rules())
         {
             return cast_to(operand, DataType::Json, OnFailure::Error, ast);
         }
@@ -47,7 +56,8 @@ impl Compiler<'_> {
             let parameter_type = operands[first].ty.known();
             for (operand, ast) in operands.iter_mut().zip(written) {
                 let value = to_comparable(operand.clone(), parameter_type, ast)?;
-                *operand = self.shared(&JSON_ORDER_KEY, vec![value], ast)?;
+                // An older server accepts the comparison, so the call does not count as an extended function.
+                *operand = SharedCall::new(&JSON_ORDER_KEY).with_arguments(vec![value], ast)?;
             }
         }
         Ok(())
@@ -58,7 +68,10 @@ fn is_choice(ast: &ast::Expr) -> bool {
     match ast {
         ast::Expr::Nested(inner) => is_choice(inner),
         ast::Expr::Function(function) => simple_call(function).is_some_and(|(name, _)| {
-            matches!(name.as_str(), "coalesce" | "nvl" | "ifnull" | "nullif")
+            matches!(
+                name.as_str(),
+                "coalesce" | "nvl" | "ifnull" | "nullif" | "greatest" | "least"
+            )
         }),
         _ => matches!(ast, ast::Expr::Case { .. }),
     }

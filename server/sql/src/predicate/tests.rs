@@ -210,3 +210,29 @@ fn a_filter_that_compares_too_much_text_fails() {
     let result = bound("name LIKE '%b%' OR name LIKE '%a_a%'", &[]).unwrap();
     assert_eq!(result.matches(&row, SeqId(42)), Ok(true));
 }
+
+#[test]
+fn i2_the_original_rules_keep_their_results_for_json() {
+    let mut table = table();
+    table.columns[0] = crate::testing::column("j", kalam_link_core::DataType::Json);
+    assert!(!crate::condition_is_extended(
+        "nullif(j, '1') > '9'",
+        &table
+    ));
+    let deep = "[".repeat(200) + &"]".repeat(200);
+    for (filter, json, original) in [
+        ("j > '9'", "10", Some(false)),
+        ("j ->> 0 <> ''", r#"["\ud83d"]"#, None),
+        ("to_jsonb(j) IS NOT NULL", deep.as_str(), None),
+    ] {
+        let matches = |rules| {
+            let predicate =
+                Predicate::bind_stored(&crate::parse_expr(filter).unwrap(), &table, rules).unwrap();
+            predicate
+                .matches(&[Value::Json(json.to_owned())], SeqId(1))
+                .ok()
+        };
+        assert_eq!(matches(ExpressionRules::Original), original, "{filter}");
+        assert_eq!(matches(ExpressionRules::Revised), Some(true), "{filter}");
+    }
+}

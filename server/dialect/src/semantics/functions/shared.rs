@@ -27,6 +27,7 @@ use kalam_store::arrow_types::typed_field;
 use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
 use crate::limits::{cancellation, function_result_size, memory};
+use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use columns::{Column, type_of};
 pub(crate) use operators::SharedOperators;
 use results::ResultBuilder;
@@ -136,7 +137,7 @@ pub(crate) fn call_by_name(name: &str, arguments: Vec<Expr>) -> Expr {
 /// Returns whether `expr` returns JSON. `coalesce(tags, '[]')` has the type TEXT, but counts as JSON here.
 pub(crate) fn holds_json(expr: &Expr, schema: &DFSchema) -> bool {
     let choices: Vec<&Expr> = match expr {
-        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl" | "nullif") => {
+        Expr::ScalarFunction(call) if CHOICE_FUNCTIONS.contains(&call.name()) => {
             call.args.iter().collect()
         }
         Expr::Case(case) => {

@@ -8,9 +8,10 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_aggregate::expr_fn::min;
+use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
 use kalam_link_core::DataType;
-use kalam_sql::functions::{JSON_NULL_IF, JSON_ORDER_KEY};
+use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
 use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::wire_types::wire_type;
@@ -63,10 +64,10 @@ pub(super) fn compare_by_value(operands: &mut [Operand<'_>]) {
 /// Rewrites the JSON values that a function call compares, sorts or partitions by. `parts` describes all of its children.
 pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
     let (keys, first): (Vec<&mut Expr>, usize) = match expr {
-        Expr::ScalarFunction(call)
-            if call.name() == "nullif" && are_compared_as_json(parts.iter()) =>
-        {
-            call.func = Arc::new(scalar_function(&JSON_NULL_IF));
+        Expr::ScalarFunction(call) if are_compared_as_json(parts.iter()) => {
+            if let Some(choice) = json_choice(call.name()) {
+                call.func = Arc::new(scalar_function(choice));
+            }
             return;
         }
         Expr::AggregateFunction(call) if call.params.distinct && call.func.name() == "count" => {
@@ -122,7 +123,7 @@ pub(super) fn resolve_node_keys(
             );
         }
         LogicalPlan::Aggregate(aggregate)
-            if !matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
+            if !uses_grouping_sets(aggregate)
                 && origins
                     .iter()
                     .take(aggregate.group_expr.len())
@@ -141,9 +142,18 @@ pub(super) fn resolve_node_keys(
     Ok(plan)
 }
 
+fn uses_grouping_sets(aggregate: &Aggregate) -> bool {
+    let is_grouping = |expr: &Expr| matches!(expr.clone().unalias(), Expr::AggregateFunction(call) if call.func.name() == "grouping");
+    matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
+        || aggregate.aggr_expr.iter().any(is_grouping)
+}
+
 /// Groups by the order keys of the JSON values. Each group returns the smallest of its texts, so that the result does not
 /// depend on the order of the rows.
 fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<LogicalPlan> {
+    // The output has only one column for a repeated key.
+    let keys = grouping_set_to_exprlist(&aggregate.group_expr)?;
+    aggregate.group_expr = keys.into_iter().cloned().collect();
     let mut outputs = Vec::from_iter(aggregate.schema.columns().into_iter().map(Expr::Column));
     for (index, key) in aggregate.group_expr.iter_mut().enumerate() {
         if origins[index] != Origin::Json {

@@ -3,6 +3,7 @@
 //! Each value is converted to a string that sorts in that order, and that is the same for equal values. Comparisons, sorts,
 //! joins and grouping then need no rules of their own. The keys are never stored.
 
+use std::cmp::Ordering;
 use std::fmt::Write as _;
 
 use super::document::{Level, Step, sort_members, walk};
@@ -16,9 +17,20 @@ pub static JSON_ORDER_KEY: Function = Function::new("jsonb_order_key", &[Text], 
     key(call, 0).map(Datum::text)
 });
 
-/// `nullif` for JSON values.
-pub static JSON_NULL_IF: Function =
-    Function::new("nullif", &[Text, Text], TEXT, null_if).accepting_nulls();
+/// Returns the version of `nullif`, `greatest` or `least` for JSON values.
+#[must_use]
+pub fn json_choice(name: &str) -> Option<&'static Function> {
+    const CHOICES: &[Function] = &[
+        Function::new("nullif", &[Text, Text], TEXT, null_if).accepting_nulls(),
+        Function::new("greatest", &[Text], TEXT, |call| {
+            extreme(call, Ordering::Greater)
+        })
+        .for_any_arguments(),
+        Function::new("least", &[Text], TEXT, |call| extreme(call, Ordering::Less))
+            .for_any_arguments(),
+    ];
+    CHOICES.iter().find(|function| function.name() == name)
+}
 
 /// The first character of a value's key, in ascending order.
 #[derive(Clone, Copy)]
@@ -56,6 +68,22 @@ fn null_if<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     } else {
         Datum::text(call.text(0)?)
     })
+}
+
+fn extreme<'a>(call: &Call<'a>, wanted: Ordering) -> Result<Datum<'a>, Error> {
+    let mut best: Option<(String, &'a str)> = None;
+    for (index, argument) in call.arguments.iter().enumerate() {
+        if !matches!(argument, Datum::Null) {
+            let own = key(call, index)?;
+            if best
+                .as_ref()
+                .is_none_or(|(other, _)| own.cmp(other) == wanted)
+            {
+                best = Some((own, call.text(index)?));
+            }
+        }
+    }
+    Ok(best.map_or(Datum::Null, |(_, json)| Datum::text(json)))
 }
 
 fn key(call: &Call<'_>, index: usize) -> Result<String, Error> {

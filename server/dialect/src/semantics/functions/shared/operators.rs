@@ -35,7 +35,7 @@ impl ExprPlanner for SharedOperators {
         };
         let (left, right) = match &expr.op {
             Op::Multiply | Op::Divide => (ty(&expr.left), ty(&expr.right)),
-            Op::Minus if holds_json(&expr.left, schema) => {
+            Op::Minus if will_hold_json(&expr.left, schema) => {
                 (Type::Of(DataType::Json), Type::Unknown)
             }
             Op::HashArrow
@@ -54,5 +54,15 @@ impl ExprPlanner for SharedOperators {
             }
             None => PlannerResult::Original(expr),
         })
+    }
+}
+
+/// Also recognises `j || …`, which becomes JSON only when its types are resolved.
+fn will_hold_json(expr: &Expr, schema: &DFSchema) -> bool {
+    match expr {
+        Expr::BinaryExpr(binary) if binary.op == Operator::StringConcat => {
+            will_hold_json(&binary.right, schema) || will_hold_json(&binary.left, schema)
+        }
+        _ => holds_json(expr, schema),
     }
 }
