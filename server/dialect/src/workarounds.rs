@@ -14,6 +14,7 @@ pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_nulls_in_simplifier;
 pub(crate) mod lead_lag_ignore_nulls;
 pub(crate) mod qualify_wildcards;
+pub(crate) mod range_frames;
 pub(crate) mod strip_comparison_metadata;
 pub(crate) mod strip_values_metadata;
 pub(crate) mod subqueries;

@@ -28,7 +28,7 @@ use super::canonical_floats::canonical_call;
 use super::functions::date_time::ArrowText;
 use super::functions::scalar_function::Kernel as _;
 use super::functions::vector_distance::VectorDistance;
-use super::interval_comparison::{compare_intervals_by_length, is_interval};
+use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
@@ -143,6 +143,9 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         }
         Expr::ScalarFunction(call) if call.func.inner().is::<CheckedFunction>() => {
             Ok(Transformed::no(Expr::ScalarFunction(call)))
+        }
+        Expr::ScalarFunction(call) if let Some(choice) = choose_by_length(&call, schema) => {
+            Ok(Transformed::yes(choice))
         }
         other => bounded_call(other).transform_data(|other| match cast_as_call(other, schema) {
             Transformed {

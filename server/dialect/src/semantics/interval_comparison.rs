@@ -6,7 +6,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{ArrayRef, AsArray as _, Decimal128Array};
+use arrow::array::{
+    Array as _, ArrayRef, AsArray as _, Decimal128Array, IntervalMonthDayNanoArray,
+};
 use arrow::compute::cast;
 use arrow::datatypes::{
     DECIMAL128_MAX_PRECISION, DataType as ArrowType, IntervalMonthDayNano, IntervalMonthDayNanoType,
@@ -14,14 +16,15 @@ use arrow::datatypes::{
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::first_last::first_value_udaf;
-use datafusion::logical_expr::expr::{InList, Sort};
+use datafusion::logical_expr::expr::{InList, ScalarFunction, Sort};
 use datafusion::logical_expr::{
     Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility, WindowFrameBound, WindowFrameUnits,
+    ScalarUDFImpl, Signature, Volatility, WindowFrameUnits,
 };
 
-use super::functions::date_time::INTERVAL;
+use super::functions::date_time::{INTERVAL, as_intervals};
 use crate::common::plan_inspection::is_comparison;
+use crate::workarounds::range_frames::has_offset;
 
 /// Rewrites a comparison of intervals into a comparison of their lengths. Returns any other expression unchanged.
 pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
@@ -79,15 +82,24 @@ pub(super) fn order_call_by_length(expr: &mut Expr, schema: &DFSchema) {
         Expr::WindowFunction(call) => {
             // The offset of a RANGE frame is added to the sort key, which must then stay an interval.
             let frame = &call.params.window_frame;
-            let has_offset = [&frame.start_bound, &frame.end_bound]
-                .into_iter()
-                .any(|bound| !bound.is_unbounded() && *bound != WindowFrameBound::CurrentRow);
-            if frame.units != WindowFrameUnits::Range || !has_offset {
+            if frame.units != WindowFrameUnits::Range || !has_offset(frame) {
                 order_by_length(&mut call.params.order_by, schema);
             }
         }
         _ => {}
     }
+}
+
+/// Returns the replacement of a call of `greatest` or `least` whose arguments have been coerced to intervals.
+pub(super) fn choose_by_length(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+    let sign = match call.name() {
+        "greatest" => -1,
+        "least" => 1,
+        _ => return None,
+    };
+    let signature = Signature::variadic_any(Volatility::Immutable);
+    let function = ScalarUDF::new_from_impl(IntervalChoice { sign, signature });
+    has_interval_type(call.args.first()?, schema).then(|| function.call(call.args.clone()))
 }
 
 fn has_interval_type(expr: &Expr, schema: &DFSchema) -> bool {
@@ -136,6 +148,50 @@ impl ScalarUDFImpl for IntervalLength {
                 ColumnarValue::Scalar(ScalarValue::try_from_array(&length, 0)?)
             }
         })
+    }
+}
+
+/// The function that returns the first of the shortest or longest intervals, and ignores NULL.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct IntervalChoice {
+    /// 1 for the shortest, and -1 for the longest.
+    sign: i128,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for IntervalChoice {
+    fn name(&self) -> &str {
+        if self.sign > 0 {
+            "shortest_interval"
+        } else {
+            "longest_interval"
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(INTERVAL)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let columns = args
+            .args
+            .iter()
+            .map(|value| as_intervals(&value.to_array(args.number_rows)?));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let chosen = (0..args.number_rows).map(|row| {
+            let values = columns
+                .iter()
+                .filter(|column| column.is_valid(row))
+                .map(|column| column.value(row));
+            values.min_by_key(|value| self.sign * nanoseconds(*value))
+        });
+        Ok(ColumnarValue::Array(Arc::new(
+            chosen.collect::<IntervalMonthDayNanoArray>(),
+        )))
     }
 }
 

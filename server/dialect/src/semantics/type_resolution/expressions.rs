@@ -29,6 +29,7 @@ use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{holds_json, resolve_call};
 use crate::semantics::interval_comparison::order_call_by_length;
 use crate::semantics::json_concat::json_concat;
+use crate::workarounds::range_frames::correct_range_frame;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [
     (Operator::Plus, Arithmetic::Add),
@@ -142,6 +143,7 @@ impl<'a> ExprScope<'a> {
             }
             Expr::WindowFunction(call) => {
                 parts.truncate(call.params.args.len());
+                correct_range_frame(&mut call.params, &self.schema);
                 function_calls::window(call, parts)?;
             }
             Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {

@@ -1,0 +1,45 @@
+//! Corrects RANGE frames, which are the default for a window with ORDER BY.
+//!
+//! - `rank() OVER (ORDER BY CAST('x' AS BYTEA))` fails, as it does for a TIME or a difference of timestamps.
+//! - `count(*) OVER (ORDER BY a RANGE BETWEEN CURRENT ROW AND 2147483647 FOLLOWING)` includes the row in which `a` is
+//!   NULL, because a bound that overflows the key's type counts as unbounded.
+
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::expr::WindowFunctionParams;
+use datafusion::logical_expr::{
+    ExprSchemable as _, WindowFrame, WindowFrameBound, WindowFrameUnits, cast,
+};
+
+/// Rewrites a RANGE frame that DataFusion cannot evaluate for the type of its first sort key.
+pub(crate) fn correct_range_frame(window: &mut WindowFunctionParams, schema: &DFSchema) {
+    let frame = &mut window.window_frame;
+    let (WindowFrameUnits::Range, Some(key)) = (frame.units, window.order_by.first_mut()) else {
+        return;
+    };
+    match (key.expr.get_type(schema), has_offset(frame)) {
+        (Ok(ArrowType::Int16 | ArrowType::Int32), true) => {
+            key.expr = cast(std::mem::take(&mut key.expr), ArrowType::Int64)
+        }
+        (
+            Ok(
+                ArrowType::Binary
+                | ArrowType::Time32(_)
+                | ArrowType::Time64(_)
+                | ArrowType::Duration(_),
+            ),
+            false,
+        ) => {
+            // Without an offset, both units select the same rows.
+            frame.units = WindowFrameUnits::Groups;
+        }
+        _ => {}
+    }
+}
+
+/// Returns whether a bound is at a distance from the current row, as `2 PRECEDING` is.
+pub(crate) fn has_offset(frame: &WindowFrame) -> bool {
+    [&frame.start_bound, &frame.end_bound]
+        .into_iter()
+        .any(|bound| !bound.is_unbounded() && *bound != WindowFrameBound::CurrentRow)
+}
