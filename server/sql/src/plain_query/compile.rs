@@ -17,6 +17,7 @@ use crate::expr::columns::{SEQ, qualifies};
 use crate::expr::compile::constant;
 use crate::expr::result_types::is_decimal;
 use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
+use crate::functions::operators::INTERVAL_TEXT;
 use crate::functions::text_search::TEXT_HIGHLIGHTS;
 use crate::limit_clause::Limit;
 use crate::parse::ddl::COLUMNS_MAX;
@@ -241,6 +242,9 @@ impl<'a> Compiler<'a> {
                 DataType::Boolean,
             ),
         };
+        if is_interval_text(&value.root) {
+            return None;
+        }
         self.query.aggregates.push(aggregate);
         self.push(name, aggregate.result_type(data_type)?, value)
     }
@@ -283,6 +287,7 @@ impl<'a> Compiler<'a> {
         if term.with_fill.is_some()
             || !value.root.reads_row()
             || value.holds_json
+            || is_interval_text(&value.root)
             || matches!(value.root.ty, Ty::Known(DataType::Embedding(_)))
         {
             return None;
@@ -456,6 +461,11 @@ fn has_predictable_flags(value: &CompiledExpr, expr: &ast::Expr) -> bool {
                 )
         }
     }
+}
+
+/// Returns whether `expr` is an interval in the form that clients receive, whose order is not that of the intervals.
+fn is_interval_text(expr: &TypedNode) -> bool {
+    matches!(&expr.node, Node::Shared(call) if *call.function == INTERVAL_TEXT)
 }
 
 /// Returns whether the planner would reject `expr`. It is then rejected here too, so that a query does not start
