@@ -5,6 +5,10 @@
 //! `SELECT u.b FROM t LEFT JOIN u ON u.t_id = t.id AND u.b = 20 ORDER BY u.b NULLS FIRST` returns 20 before the NULLs.
 //!
 //! This rule hides the constants of the nullable side from the join. No upstream issue is known.
+//!
+//! Grouping sets also replace columns with NULL, and do so one by one. The rule therefore hides all that is known about
+//! the values of their input. Otherwise this query is not sorted by `g`:
+//! `SELECT g, id FROM (SELECT 1 AS g, id FROM t) s GROUP BY GROUPING SETS (g, id) ORDER BY g, id`.
 
 use std::sync::Arc;
 
@@ -16,6 +20,7 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::execution_plan::CardinalityEffect;
 use datafusion::physical_plan::filter_pushdown::{FilterDescription, FilterPushdownPhase};
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -24,7 +29,7 @@ use datafusion::physical_plan::{
     PlanProperties, ReplaceChildrenOptions, StatisticsArgs, replace_children_if_necessary,
 };
 
-/// The physical optimizer rule that wraps each nullable join input that has constants.
+/// The physical optimizer rule that wraps each nullable join input that has constants, and the input of grouping sets.
 #[derive(Debug)]
 pub(crate) struct HideOuterJoinConstants;
 
@@ -43,6 +48,16 @@ impl PhysicalOptimizerRule for HideOuterJoinConstants {
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let changed = plan.transform_up(|node| {
+            if let Some(aggregate) = node.downcast_ref::<AggregateExec>()
+                && aggregate.group_expr().has_grouping_set()
+                && *aggregate.mode() == AggregateMode::Partial
+            {
+                let input: Arc<dyn ExecutionPlan> = Arc::new(OptionalExec::new(
+                    Arc::clone(aggregate.input()),
+                    Hidden::Everything,
+                )?);
+                return replace_children_if_necessary(node, vec![input]).map(Transformed::yes);
+            }
             let is_nullable_side = match join_type(&node) {
                 Some(JoinType::Left) => [false, true],
                 Some(JoinType::Right) => [true, false],
@@ -57,7 +72,10 @@ impl PhysicalOptimizerRule for HideOuterJoinConstants {
                         if !is_nullable_side || known.constants().is_empty() {
                             return Ok(Arc::clone(side));
                         }
-                        Ok(Arc::new(OptionalExec::new(Arc::clone(side))?))
+                        Ok(Arc::new(OptionalExec::new(
+                            Arc::clone(side),
+                            Hidden::Constants,
+                        )?))
                     },
                 )
                 .collect::<Result<Vec<_>>>()?;
@@ -67,17 +85,29 @@ impl PhysicalOptimizerRule for HideOuterJoinConstants {
     }
 }
 
-/// An operator that passes the nullable input of an outer join through, and reports all of its properties except the
-/// constants.
+/// The facts about an input that are no longer true once NULLs are added to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hidden {
+    Constants,
+    /// The constants, the equal columns and the order.
+    Everything,
+}
+
+/// An operator that passes its input through, and reports all of its properties except the hidden ones.
 #[derive(Clone, Debug)]
 struct OptionalExec {
     input: Arc<dyn ExecutionPlan>,
+    hidden: Hidden,
     properties: Arc<PlanProperties>,
 }
 
 impl OptionalExec {
-    fn new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
-        let known = input.properties().equivalence_properties();
+    fn new(input: Arc<dyn ExecutionPlan>, hidden: Hidden) -> Result<Self> {
+        let nothing = EquivalenceProperties::new(input.schema());
+        let known = match hidden {
+            Hidden::Constants => input.properties().equivalence_properties(),
+            Hidden::Everything => &nothing,
+        };
         let orderings = known.oeq_class().iter().cloned();
         let mut equivalence = EquivalenceProperties::new_with_orderings(input.schema(), orderings);
         for equal in known.eq_group().iter() {
@@ -93,6 +123,7 @@ impl OptionalExec {
         let properties = PlanProperties::clone(input.properties()).with_eq_properties(equivalence);
         Ok(Self {
             input,
+            hidden,
             properties: Arc::new(properties),
         })
     }
@@ -114,7 +145,7 @@ impl ExecutionPlan for OptionalExec {
     }
 
     fn maintains_input_order(&self) -> Vec<bool> {
-        vec![true]
+        vec![self.hidden == Hidden::Constants]
     }
 
     fn benefits_from_input_partitioning(&self) -> Vec<bool> {
@@ -141,9 +172,10 @@ impl ExecutionPlan for OptionalExec {
         Ok(Arc::new(match options.children_properties {
             ChildrenPropertiesMode::Keep => Self {
                 input,
+                hidden: self.hidden,
                 properties: Arc::clone(&self.properties),
             },
-            ChildrenPropertiesMode::Recompute => Self::new(input)?,
+            ChildrenPropertiesMode::Recompute => Self::new(input, self.hidden)?,
         }))
     }
 
@@ -190,7 +222,7 @@ impl ExecutionPlan for OptionalExec {
         projection: &ProjectionExec,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         Ok(match self.input.try_swapping_with_projection(projection)? {
-            Some(input) => Some(Arc::new(Self::new(input)?)),
+            Some(input) => Some(Arc::new(Self::new(input, self.hidden)?)),
             None => None,
         })
     }
