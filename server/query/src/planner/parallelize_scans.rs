@@ -3,8 +3,8 @@
 //! DataFusion treats a scan as a single source and distributes its batches round-robin. Only the operators above the
 //! scan would then run in parallel, although reading the rows is most of the work.
 //!
-//! A query that only filters and projects one scan is not repartitioned, so that it returns rows in `_seq` order. A
-//! scan that keeps a single partition reads ahead instead.
+//! The filters and projections at the top of a plan are not repartitioned, so that they keep the `_seq` order of a scan or
+//! the order of a sort. A scan that keeps a single partition reads ahead instead.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
+use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
 use datafusion::physical_plan::{ExecutionPlan, Partitioning};
 
 use super::table_scan::TableScan;
@@ -40,11 +41,7 @@ impl PhysicalOptimizerRule for ParallelScans {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let keeps_order = preserves_scan_order(&plan);
-        let changed = plan.transform_up(|node| {
-            if keeps_order && let Some((repartition, _)) = as_round_robin(&node) {
-                return Ok(Transformed::yes(Arc::clone(repartition.input())));
-            }
+        let changed = keep_result_order(plan)?.transform_up(|node| {
             Ok(match partitioned(&node)? {
                 Some(scan) => Transformed::yes(scan),
                 None => Transformed::no(node),
@@ -69,19 +66,23 @@ fn add_read_ahead(plan: Arc<dyn ExecutionPlan>, threads: usize) -> Result<Arc<dy
     Ok(changed.data)
 }
 
-/// Returns whether the plan preserves the row order of a single scan, apart from any repartitioning.
-fn preserves_scan_order(plan: &Arc<dyn ExecutionPlan>) -> bool {
-    let [input] = plan.children()[..] else {
-        return plan.is::<TableScan>();
-    };
-    let passes = plan.is::<ProjectionExec>()
+/// Removes the round-robin repartitions among the row-by-row operators at the top of the plan.
+fn keep_result_order(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    if let Some((repartition, _)) = as_round_robin(&plan) {
+        return keep_result_order(Arc::clone(repartition.input()));
+    }
+    let passes_rows = plan.is::<ProjectionExec>()
         || plan.is::<FilterExec>()
         || plan.is::<GlobalLimitExec>()
         || plan.is::<LocalLimitExec>()
         || plan.is::<CoalescePartitionsExec>()
         || plan.is::<CooperativeExec>()
-        || as_round_robin(plan).is_some();
-    passes && preserves_scan_order(input)
+        || plan.is::<ScalarSubqueryExec>();
+    if !passes_rows {
+        return Ok(plan);
+    }
+    let changed = plan.map_children(|input| keep_result_order(input).map(Transformed::yes))?;
+    Ok(changed.data)
 }
 
 /// Returns the node and its partition count if it is a round-robin repartition.

@@ -604,3 +604,20 @@ async fn copies_of_subqueries_are_limited() {
         "{error:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_conversion_of_a_result_keeps_its_order() {
+    let (db, root) = (Db::planning(), caller("root", Role::System));
+    db.run(&root, "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT n FROM generate_series(1, 30000) n").await;
+    for value in [
+        "id * 1.0",
+        "lead(id, 5, 99999.0) OVER (ORDER BY id)",
+        "id * (SELECT 1.0)",
+    ] {
+        let rows = db
+            .rows(&root, &format!("SELECT {value} FROM t ORDER BY id"))
+            .await;
+        let rows: Vec<[f64; 1]> = serde_json::from_str(&rows).unwrap();
+        assert!(rows.len() == 30_000 && rows.is_sorted(), "{value}");
+    }
+}
