@@ -85,7 +85,7 @@ impl PhysicalOptimizerRule for HideOuterJoinConstants {
     }
 }
 
-/// The facts about an input that are no longer true once NULLs are added to it.
+/// The properties of an input that added NULLs invalidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hidden {
     Constants,

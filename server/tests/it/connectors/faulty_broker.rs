@@ -97,7 +97,7 @@ impl FaultyBroker {
                     self.topic.lock().list_offsets(&request)
                 }),
                 FetchRequest::KEY => {
-                    // This stands in for the long poll.
+                    // Simulates the broker's long poll, so that an idle source does not spin.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     respond(frame, |request: FetchRequest| {
                         self.topic.lock().fetch(&request)
