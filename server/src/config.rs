@@ -297,7 +297,7 @@ settings! {
         /// `text` for human-readable lines, or `json` for structured logs.
         format: LogFormat = LogFormat::Text,
         /// Statements that take at least this long are logged as warnings, without their literals; 0 turns this off.
-        slow_query_ms: u64 = kalam_query::Limits::default().slow_query_ms,
+        slow_query_ms: u64 = kalam_executor::Limits::default().slow_query_ms,
     }
     /// The `root` account, which is created at the first start.
     root: RootConfig {
@@ -364,41 +364,41 @@ settings! {
         memory_bytes: Option<u64> = None,
         /// Total [memory for requests](limits.md#request-memory): input buffers, parameters, syntax trees and prepared
         /// statements.
-        request_memory_bytes: u64 = kalam_query::Limits::default().request_memory_bytes,
+        request_memory_bytes: u64 = kalam_executor::Limits::default().request_memory_bytes,
         /// Maximum size of a request body, and of a message in the PostgreSQL protocol.
         body_bytes_max: usize = 10 * 1024 * 1024,
         /// Maximum size of a request's SQL text.
-        sql_bytes_max: usize = kalam_query::Limits::default().sql_bytes_max,
+        sql_bytes_max: usize = kalam_executor::Limits::default().sql_bytes_max,
         /// Maximum number of bytes that one statement can write.
-        command_bytes_max: usize = kalam_query::Limits::default().command_bytes_max,
+        command_bytes_max: usize = kalam_executor::Limits::default().command_bytes_max,
         /// Time limit for a statement.
-        statement_timeout_ms: u64 = kalam_query::Limits::default().statement_timeout_ms,
+        statement_timeout_ms: u64 = kalam_executor::Limits::default().statement_timeout_ms,
         /// Time from BEGIN after which a transaction that spans requests is rolled back; at most 30 minutes.
-        transaction_timeout_ms: u64 = kalam_query::Limits::default().transaction_timeout_ms,
+        transaction_timeout_ms: u64 = kalam_executor::Limits::default().transaction_timeout_ms,
         /// Total memory for the open transactions that span requests.
-        transaction_memory_bytes: u64 = kalam_query::Limits::default().transaction_memory_bytes,
+        transaction_memory_bytes: u64 = kalam_executor::Limits::default().transaction_memory_bytes,
         /// The part of `transaction_memory_bytes` that the transactions of one user can take.
-        transaction_memory_per_user_bytes: u64 = kalam_query::Limits::default().transaction_memory_per_user_bytes,
+        transaction_memory_per_user_bytes: u64 = kalam_executor::Limits::default().transaction_memory_per_user_bytes,
         /// Maximum number of rows in a result.
-        result_rows_max: u64 = kalam_query::Limits::default().result_rows_max,
+        result_rows_max: u64 = kalam_executor::Limits::default().result_rows_max,
         /// Maximum total size of a request's results.
-        result_bytes_max: u64 = kalam_query::Limits::default().result_bytes_max,
+        result_bytes_max: u64 = kalam_executor::Limits::default().result_bytes_max,
         /// Total memory for all concurrently running queries. When it is full, it is shared equally between users.
-        query_memory_bytes: u64 = kalam_query::Limits::default().query_memory_bytes,
+        query_memory_bytes: u64 = kalam_executor::Limits::default().query_memory_bytes,
         /// Total size of the temporary files of sorts and aggregates that do not fit in memory. One user can use at
         /// most half of it. With 0, such queries fail.
-        spill_bytes_max: u64 = kalam_query::Limits::default().spill_bytes_max,
+        spill_bytes_max: u64 = kalam_executor::Limits::default().spill_bytes_max,
         /// Total memory for responses that clients have not read yet.
-        unsent_answers_bytes: u64 = kalam_query::Limits::default().unsent_answers_bytes,
+        unsent_answers_bytes: u64 = kalam_executor::Limits::default().unsent_answers_bytes,
         /// Size of the cache of parsed statements.
-        statement_cache_bytes: u64 = kalam_query::Limits::default().statement_cache_bytes,
+        statement_cache_bytes: u64 = kalam_executor::Limits::default().statement_cache_bytes,
         /// Size of the cache of query plans.
-        plan_cache_bytes: u64 = kalam_query::Limits::default().plan_cache_bytes,
+        plan_cache_bytes: u64 = kalam_executor::Limits::default().plan_cache_bytes,
         /// Size of the cache of query results; 0 turns it off.
-        result_cache_bytes: u64 = kalam_query::Limits::default().result_cache_bytes,
+        result_cache_bytes: u64 = kalam_executor::Limits::default().result_cache_bytes,
         /// Maximum number of rows that a simple query reads on the fast path before it falls back to the query planner.
         /// With 0, everything except primary key lookups uses the planner.
-        direct_rows_max: usize = kalam_query::Limits::default().direct_rows_max,
+        direct_rows_max: usize = kalam_executor::Limits::default().direct_rows_max,
         /// Maximum statements per second per user; 0 means no limit. Not enforced while the server listens on a
         /// loopback address.
         statements_per_second: u32 = 10_000,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kalam_engine::Engine;
-use kalam_query::Exports;
+use kalam_executor::Exports;
 use kalam_segment::{block_on, file_names};
 use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, cold_tier};

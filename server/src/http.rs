@@ -34,8 +34,8 @@ use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use kalam_engine::Engine;
+use kalam_executor::{Executor, Exports};
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_query::{Executor, Exports};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 

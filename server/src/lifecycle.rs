@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use kalam_connect::Supervisor;
+use kalam_connectors::Supervisor;
 use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
+use kalam_executor::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_model::Timestamp;
-use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_raft::Host;
 use kalam_store::worker::{Worker, Workers};
 use tokio::net::TcpListener;
@@ -365,7 +365,7 @@ fn spill_dir(config: &Config) -> PathBuf {
 /// Deletes the spill files of an earlier process. The database must be open, which proves that the process has exited.
 fn clear_spill_dir(config: &Config) -> Result<(), Error> {
     let path = spill_dir(config);
-    kalam_query::clear_spill_directory(&path)
+    kalam_executor::clear_spill_directory(&path)
         .map_err(|source| Error::SpillDirectory { path, source })
 }
 

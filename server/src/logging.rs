@@ -6,8 +6,8 @@ use std::io;
 use std::panic::PanicHookInfo;
 use std::sync::LazyLock;
 
+use kalam_executor::{LogLine, RingBuffer};
 use kalam_model::Timestamp;
-use kalam_query::{LogLine, RingBuffer};
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -91,7 +91,7 @@ const WORKSPACE_TARGETS: [&str; 9] = [
     "kalam_engine",
     "kalam_raft",
     "kalam_dialect",
-    "kalam_query",
+    "kalam_executor",
     "kalam_server",
 ];
 

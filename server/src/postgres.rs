@@ -198,7 +198,7 @@ fn reject(stream: TcpStream) {
         .and_then(|mut stream| std::io::Write::write_all(&mut stream, &output.0));
 }
 
-fn query_error(error: kalam_query::Error) -> kalam_pg::Error {
+fn query_error(error: kalam_executor::Error) -> kalam_pg::Error {
     error.to_server_error().into()
 }
 

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use kalam_executor::{
+    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation, Session,
+};
 use kalam_link_core::http::{SqlRequest, SqlResponse, Status};
 use kalam_link_core::statements;
 use kalam_model::Caller;
-use kalam_query::{
-    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation, Session,
-};
 
 use crate::auth::rate_limit::RateLimit;
 use crate::http::RequestError;

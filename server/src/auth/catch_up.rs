@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_executor::DIAGNOSTIC_WAIT_MAX;
 use kalam_model::{Caller, UserId};
-use kalam_query::DIAGNOSTIC_WAIT_MAX;
 
 use super::credentials::Authorization;
 use super::{Auth, AuthMethod, Authenticated, Grantor, auth_failure, session_revoked};

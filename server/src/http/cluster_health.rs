@@ -4,8 +4,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use kalam_executor::{ClusterOverview, NodeOverview};
 use kalam_link_core::ErrorCode;
-use kalam_query::{ClusterOverview, NodeOverview};
 use serde::Serialize;
 use utoipa::ToSchema;
 

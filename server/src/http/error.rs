@@ -40,8 +40,8 @@ impl From<ServerError> for RequestError {
     }
 }
 
-impl From<kalam_query::Error> for RequestError {
-    fn from(error: kalam_query::Error) -> Self {
+impl From<kalam_executor::Error> for RequestError {
+    fn from(error: kalam_executor::Error) -> Self {
         error.to_server_error().into()
     }
 }

@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 use futures::stream;
+use kalam_executor::{Download, Exports};
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_query::{Download, Exports};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 

@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_TYPE, FORWARDED};
 use axum::response::{IntoResponse as _, Response};
 use kalam_engine::Engine;
+use kalam_executor::Executor;
 use kalam_link_core::ErrorCode;
-use kalam_query::Executor;
 use subtle::ConstantTimeEq as _;
 
 use super::Exposure;

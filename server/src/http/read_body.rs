@@ -10,10 +10,10 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use kalam_executor::{RequestMemory, RequestReservation};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::Serialization;
 use kalam_model::UserId;
-use kalam_query::{RequestMemory, RequestReservation};
 use serde::de::DeserializeOwned;
 
 use super::error::RequestError;

@@ -13,13 +13,13 @@ use axum::http::{HeaderName, StatusCode, Version};
 use axum::response::Response;
 use bytes::Bytes;
 use kalam_engine::Engine;
-use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
-use kalam_model::Caller;
-use kalam_query::{
+use kalam_executor::{
     Freshness, RequestMeta, RequestReservation, ResponseReservation, RoundedParams, WsOrigin,
     rounded_params,
 };
+use kalam_link_core::http::SqlRequest;
+use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
+use kalam_model::Caller;
 
 use super::accept_header::bytes_encoding;
 use super::error::{

@@ -14,14 +14,14 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use kalam_engine::UploadGuard;
+use kalam_executor::{
+    MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RoundedParams,
+    rounded_params,
+};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::Serialization;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::UserId;
-use kalam_query::{
-    MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RoundedParams,
-    rounded_params,
-};
 use multer::{Field, Multipart};
 use percent_encoding::percent_decode_str;
 use serde_json::json;

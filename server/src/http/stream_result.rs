@@ -14,8 +14,8 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use kalam_executor::{RowStream, ndjson_rows};
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
-use kalam_query::{RowStream, ndjson_rows};
 
 use super::accept_header::media_ranges;
 use crate::metrics::{Metrics, RunningSql};

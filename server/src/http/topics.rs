@@ -300,7 +300,7 @@ fn payload(message: &Message) -> String {
 }
 
 fn failure(error: kalam_engine::Error) -> RequestError {
-    kalam_query::Error::from(error).to_server_error().into()
+    kalam_executor::Error::from(error).to_server_error().into()
 }
 
 #[cfg(test)]

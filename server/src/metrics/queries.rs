@@ -1,6 +1,6 @@
 //! The metrics of query memory, spilling, slow queries and transactions, which the executor counts itself.
 
-use kalam_query::Executor;
+use kalam_executor::Executor;
 use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
 
 use super::Metrics;

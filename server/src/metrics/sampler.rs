@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use kalam_engine::Engine;
+use kalam_executor::{MetricsSample, RingBuffer};
 use kalam_model::Timestamp;
-use kalam_query::{MetricsSample, RingBuffer};
 
 use super::Metrics;
 use super::system_info::{cpu_time, resident_bytes};

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kalam_engine::Catalog;
+use kalam_executor::VisibleSchema;
 use kalam_model::{Caller, IndexDef, Namespace, Role, Timestamp, UserId};
 use kalam_pg::error::sqlstate;
 use kalam_pg::parameters::Parameter;
@@ -12,7 +13,6 @@ use kalam_pg::settings::Settings;
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Type};
 use kalam_pg_catalog::{CatalogQuery, LockKey, LockRequest, Schema, Scope, Session, Table, View};
-use kalam_query::VisibleSchema;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

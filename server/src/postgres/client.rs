@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kalam_engine::live::{SessionEntry, SessionEvent};
+use kalam_executor::{RequestMemory, RequestReservation};
 use kalam_model::{Timestamp, UserId};
 use kalam_pg::error::sqlstate;
 use kalam_pg::frontend::{self, Message, Phase};
 use kalam_pg::{Error, Output};
-use kalam_query::{RequestMemory, RequestReservation};
 use tokio::time::Instant;
 
 use super::cancellation::CancelKey;

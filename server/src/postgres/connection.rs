@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_engine::Presence;
+use kalam_executor::Freshness;
 use kalam_model::Caller;
 use kalam_pg::command::Action;
 use kalam_pg::frontend::Message;
@@ -20,7 +21,6 @@ use kalam_pg::messages::response::{EmptyQueryResponse, ReadyForQuery};
 use kalam_pg::messages::startup::ParameterStatus;
 use kalam_pg::settings::Settings;
 use kalam_pg::{Error, Formats, Severity};
-use kalam_query::Freshness;
 use tokio::runtime::Handle;
 
 use super::Context;

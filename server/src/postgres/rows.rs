@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use kalam_executor::{EncodedColumns, EncodedRows, ResponseReservation, RowStream, ndjson_rows};
 use kalam_link_core::BytesEncoding;
 use kalam_pg::rows::{TextRow, next_row};
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Output};
-use kalam_query::{EncodedColumns, EncodedRows, ResponseReservation, RowStream, ndjson_rows};
 
 use super::client::Client;
 use super::{internal_error, query_error};

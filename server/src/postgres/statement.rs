@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use kalam_engine::Catalog;
+use kalam_executor::RequestReservation;
 use kalam_link_core::Field;
 use kalam_link_core::statements::split;
 use kalam_model::Role;
@@ -11,7 +12,6 @@ use kalam_pg::parameters::Parameter;
 use kalam_pg::types::Column;
 use kalam_pg::{ColumnNames, Error, Oid, rewrite};
 use kalam_pg_catalog::CatalogQuery;
-use kalam_query::RequestReservation;
 use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -41,7 +41,7 @@ impl Statement {
     /// Splits and classifies the text of a message. An empty text has one empty statement.
     pub fn split(text: &str, bytes_max: usize) -> Result<Vec<Self>, Error> {
         if text.len() > bytes_max {
-            return Err(query_error(kalam_query::Error::SqlTooLarge {
+            return Err(query_error(kalam_executor::Error::SqlTooLarge {
                 bytes: text.len(),
                 bytes_max,
             }));

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use kalam_engine::Presence;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_executor::{
+    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, ResponseReservation,
+    RoundedParams, Session, TransactionStatus,
+};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{QueryResult, SqlRequest, Status};
 use kalam_link_core::message::{Serialization, TransactionState};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
-use kalam_query::{
-    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, ResponseReservation,
-    RoundedParams, Session, TransactionStatus,
-};
 use serde::Serialize;
 use serde_json::value::RawValue;
 

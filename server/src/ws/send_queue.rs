@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-use kalam_query::ResponseReservation;
+use kalam_executor::ResponseReservation;
 
 use super::frames::{FrameKind, HEADER_BYTES_MAX, header};
 

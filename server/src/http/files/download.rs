@@ -197,7 +197,7 @@ async fn body_of(file: UploadedFile, range: Range<u64>) -> Result<Body, ServerEr
 
 async fn read(file: Arc<UploadedFile>, part: Range<u64>) -> Result<Bytes, ServerError> {
     match tokio::task::spawn_blocking(move || file.read(part)).await {
-        Ok(read) => read.map_err(|error| kalam_query::Error::from(error).to_server_error()),
+        Ok(read) => read.map_err(|error| kalam_executor::Error::from(error).to_server_error()),
         Err(_) => Err(ServerError::new(ErrorCode::InternalError, "internal error")),
     }
 }

@@ -10,9 +10,9 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
 use kalam_engine::{Engine, NewUpload, UploadGuard};
+use kalam_executor::{Error, UploadTarget};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::file::{FileInfo, UploadLimits};
-use kalam_query::{Error, UploadTarget};
 
 use super::{Failure, RequestHead};
 use crate::http::error::{RequestError, json};

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_executor::{EncodedColumns, EncodedRows, Freshness, RequestMeta, RowStream};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::{QueryResult, SqlRequest};
 use kalam_link_core::statements::enclosable;
@@ -12,7 +13,6 @@ use kalam_model::Caller;
 use kalam_pg::command::Effect;
 use kalam_pg::error::sqlstate;
 use kalam_pg::{Error, parameters, rewrite};
-use kalam_query::{EncodedColumns, EncodedRows, Freshness, RequestMeta, RowStream};
 use serde_json::Value as Json;
 
 use super::Connection;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kalam_executor::{RequestMemory, RequestReservation};
 use kalam_pg::command::{Action, Effect};
 use kalam_pg::error::sqlstate;
 use kalam_pg::frontend::Message;
@@ -13,7 +14,6 @@ use kalam_pg::messages::extendedquery::{
 use kalam_pg::rows::check_compatible;
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Formats, parameters};
-use kalam_query::{RequestMemory, RequestReservation};
 use parking_lot::Mutex;
 
 use super::Connection;

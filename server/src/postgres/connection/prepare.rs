@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::TryFutureExt;
+use kalam_executor::RequestMemory;
 use kalam_pg::command::Action;
 use kalam_pg::error::sqlstate;
 use kalam_pg::parameters::{Parameter, declared_types};
 use kalam_pg::types::Column;
 use kalam_pg::{Error, Oid};
-use kalam_query::RequestMemory;
 use kalam_sql::parse::session::SessionStatement;
 
 use super::Connection;

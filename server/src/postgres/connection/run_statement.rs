@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use kalam_executor::IsolationLevel;
 use kalam_link_core::http::SqlRequest;
 use kalam_pg::command::{Action, Effect};
 use kalam_pg::error::sqlstate;
 use kalam_pg::{Error, Severity};
 use kalam_pg_catalog::CatalogQuery;
-use kalam_query::IsolationLevel;
 use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 

@@ -3,13 +3,13 @@
 //! Without BEGIN, the statements up to a Sync, or those of one simple query, form an implicit transaction. The executor's
 //! transaction is opened only when a statement needs it, and DDL commits it early.
 
+use kalam_executor::Session;
 use kalam_pg::command::Command;
 use kalam_pg::error::sqlstate;
 use kalam_pg::messages::response::TransactionStatus;
 use kalam_pg::settings::Settings;
 use kalam_pg::{Error, Severity};
 use kalam_pg_catalog::Scope;
-use kalam_query::Session;
 use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
 
 use super::Connection;

@@ -92,8 +92,8 @@ async fn obsolete_loads_are_removed_from_the_queue() {
     let nobody_loads = Arc::new(LoadLimiter {
         started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
-        memory: Arc::new(kalam_query::RequestMemory::new(
-            &kalam_query::Limits::default(),
+        memory: Arc::new(kalam_executor::RequestMemory::new(
+            &kalam_executor::Limits::default(),
         )),
         member: None,
     });

@@ -1,8 +1,8 @@
 use kalam_engine::{Engine, EngineOptions};
+use kalam_executor::{Executor, Limits, RequestMeta, ServerFacts};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Role, UserId};
 use kalam_model::Caller;
-use kalam_query::{Executor, Limits, RequestMeta, ServerFacts};
 use kalam_store::Store;
 use proptest::prelude::*;
 

@@ -220,7 +220,7 @@ async fn open(
     } else if let Some(message) = message {
         socket.handle_message(
             &Frame::Text(message),
-            kalam_query::RequestReservation::default(),
+            kalam_executor::RequestReservation::default(),
         );
     }
     socket.reader.feed(&unparsed);

@@ -6,10 +6,10 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use kalam_engine::live::LoadJob;
+use kalam_executor::{Error, RequestMemory, RequestReservation};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::Serialization;
 use kalam_model::{Timestamp, UserId};
-use kalam_query::{Error, RequestMemory, RequestReservation};
 use tokio::time::Instant;
 
 use super::{CONGESTED_BYTES, Socket};

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use kalam_engine::Presence;
+use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::{Query, TransactionState};
-use kalam_query::{RequestReservation, RoundedParams};
 use tokio::runtime::Handle;
 
 use super::{CONGESTED_BYTES, Socket};

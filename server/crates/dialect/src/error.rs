@@ -1,0 +1,27 @@
+//! The errors that the dialect raises itself, as opposed to those that come from DataFusion.
+
+/// The reason why a query was rejected or stopped. `kalam-executor` converts it to its own error, which adds the error
+/// code.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Sql(#[from] kalam_sql::Error),
+    /// The query uses a feature that DataFusion would ignore or compute incorrectly.
+    #[error("{what} is not supported")]
+    Unsupported { what: String, hint: Option<String> },
+    /// The query is invalid.
+    #[error("{message}")]
+    Plan { message: String },
+    /// The query's cancellation token was cancelled.
+    #[error("the query was cancelled by KILL QUERY")]
+    Killed,
+}
+
+impl Error {
+    pub(crate) fn unsupported(what: impl Into<String>) -> Self {
+        Self::Unsupported {
+            what: what.into(),
+            hint: None,
+        }
+    }
+}

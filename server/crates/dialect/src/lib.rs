@@ -1,0 +1,54 @@
+//! KalamDB's SQL dialect on top of DataFusion: syntax rewrites, plan rewrites, optimizer rules and functions.
+//!
+//! This crate does not know about the catalog, callers or permissions. `kalam-executor` installs its parts in a
+//! DataFusion session and calls its passes in order.
+//!
+//! The modules are layers, listed from top to bottom. A module may import only the modules below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `optimizer_rules` | Lists DataFusion's optimizer rules with our replacements and additions. |
+//! | `semantics` | Gives syntax, types, operators and functions PostgreSQL's meaning. |
+//! | `workarounds` | Avoids wrong results and errors that DataFusion bugs would cause. |
+//! | `limits` | Bounds the memory and CPU time of a query, and makes it cancellable. |
+//! | `common` | Holds helpers for types, literals, identifiers and plans. |
+//! | `error` | Defines the error type. |
+
+mod common;
+mod error;
+mod limits;
+mod optimizer_rules;
+mod semantics;
+mod workarounds;
+
+pub use common::identifiers::folded_name;
+pub use common::plan_inspection::is_comparison;
+pub use common::scalar_values::{decimal_scalar, scalar_of, unnamed_column};
+pub use common::wire_types::{wire_type, wire_type_of};
+pub use error::Error;
+pub use limits::batch_bytes::LimitBatchBytes;
+pub use limits::reduce_batch_rows::reduced_batch_rows;
+pub use limits::yield_after_batch::YieldAfterBatch;
+pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
+pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
+pub use semantics::cast_types::CastTypePlanner;
+pub use semantics::checked_arithmetic::CheckedArithmetic;
+pub use semantics::function_names::function_names;
+pub use semantics::functions::vector_distance::VectorDistance;
+pub use semantics::functions::{aggregate_functions, expr_planners, scalar_functions};
+pub use semantics::short_circuit::{FilteredArguments, short_circuit, short_circuit_plan};
+pub use semantics::subquery_order::inherit_subquery_order;
+pub use semantics::syntax::from_clause::has_join;
+pub use semantics::syntax::function_calls::is_rewritten_scalar;
+pub use semantics::syntax::generated_names::name_subqueries;
+pub use semantics::syntax::ignored_clauses::{FunctionKind, check_clauses};
+pub use semantics::syntax::operators::rewrite_operators;
+pub use semantics::syntax::table_references::visit_table_references;
+pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_names};
+pub use semantics::table_functions::table_function;
+pub use semantics::type_resolution::json_values::sorts_json;
+pub use semantics::type_resolution::{ResultConsumer, resolve_types};
+pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
+pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
+pub use workarounds::except_intersect_all::number_duplicates;
+pub use workarounds::subqueries::null_aware_predicates::NullAwareSubqueries;

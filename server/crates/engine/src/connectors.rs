@@ -1,0 +1,179 @@
+//! The `Engine` methods for connectors: definitions and status. `kalam-connectors` runs the connectors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kalam_model::connector::{ConnectorCommand, ConnectorDef, KafkaTopicId};
+use kalam_model::topic::StartPosition;
+use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp};
+use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS};
+use parking_lot::MutexGuard;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::cluster::Call;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::leader_calls::LeaderError;
+pub use crate::node_state::{Activities, Activity};
+use crate::propose::expect_done;
+
+/// The stored progress of a connector, summed over all partitions.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectorProgress {
+    /// The messages that a sink has not delivered, or the offsets that a source has not read. `None` if a source has not fetched.
+    pub lag: Option<u64>,
+    /// The time of a sink's oldest undelivered message.
+    pub oldest_at: Option<Timestamp>,
+    pub missed: u64,
+    pub skipped: u64,
+    /// The lowest unfinished offset in each partition.
+    pub positions: BTreeMap<u32, u64>,
+}
+
+/// The positions to which a statement moves a connector. The default moves nothing.
+#[derive(Debug, Default)]
+pub struct NewPositions {
+    pub by_partition: BTreeMap<u32, StartPosition>,
+    /// The Kafka topic to which a source's offsets belong.
+    pub topic_id: Option<KafkaTopicId>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ActivitiesCall {}
+
+impl Call for ActivitiesCall {
+    const NAME: &'static str = "connector_activities";
+    type Response = Result<Activities, LeaderError>;
+}
+
+impl Engine {
+    /// Returns all connectors, ordered by name.
+    pub fn connectors(&self) -> Result<Vec<ConnectorDef>, Error> {
+        Ok(CONNECTORS.all(&self.snapshot())?)
+    }
+
+    /// Returns a receiver that is notified when a connector or [`runs_jobs`](Self::runs_jobs) changes.
+    #[must_use]
+    pub fn watch_connectors(&self) -> watch::Receiver<()> {
+        self.state.connectors.subscribe()
+    }
+
+    /// Stores the first or the next revision of a connector, and moves it to these positions.
+    pub async fn put_connector(
+        &self,
+        def: ConnectorDef,
+        positions: NewPositions,
+    ) -> Result<(), Error> {
+        self.connector_command(ConnectorCommand::Put {
+            def: Box::new(def),
+            positions: positions.by_partition,
+            at: Timestamp::now(),
+            topic_id: positions.topic_id.filter(|_| self.stores_log_identity()),
+        })
+        .await
+    }
+
+    /// Returns whether every member of the cluster stores the topic id and the leader epoch of a source's position.
+    #[must_use]
+    pub fn stores_log_identity(&self) -> bool {
+        self.require_level(ConnectorDef::LOG_IDENTITY_LEVEL, "a Kafka topic id")
+            .is_ok()
+    }
+
+    pub async fn drop_connector(&self, def: &ConnectorDef) -> Result<(), Error> {
+        self.connector_command(ConnectorCommand::Drop {
+            id: def.id.clone(),
+            number: def.number,
+        })
+        .await
+    }
+
+    /// Locks the activities of the connectors that this node has run.
+    pub fn connector_activities(&self) -> MutexGuard<'_, Activities> {
+        self.state.connector_activity.lock()
+    }
+
+    /// Returns the activities from the node that runs the connectors, or `None` if it does not respond. Blocks.
+    #[must_use]
+    pub fn connector_activities_on_leader(&self) -> Option<Activities> {
+        match self.cluster() {
+            Some(cluster) if !self.runs_jobs() => {
+                self.ask_leader_for_status(cluster, &ActivitiesCall {})
+            }
+            _ => Some(self.connector_activities().clone()),
+        }
+    }
+
+    pub fn connector_progress(
+        &self,
+        def: &ConnectorDef,
+        activity: Option<&Activity>,
+    ) -> Result<ConnectorProgress, Error> {
+        if let Some(topic) = def.topic() {
+            let (catalog, group) = (self.catalog(), def.group());
+            // The topic may have been dropped since the definition was read.
+            let topic = catalog
+                .topics()
+                .get(topic)
+                .map(|topic| self.status_of_groups(topic, |name| *name == group))
+                .transpose()?;
+            let status = topic
+                .and_then(|mut topic| topic.groups.remove(&group))
+                .unwrap_or_default();
+            return Ok(ConnectorProgress {
+                lag: Some(status.lag),
+                oldest_at: status.oldest_at,
+                missed: status.missed,
+                skipped: status.skipped,
+                positions: status
+                    .positions
+                    .into_iter()
+                    .map(|(partition, next)| (partition.into(), next))
+                    .collect(),
+            });
+        }
+        let stored = SOURCE_POSITIONS.under(&self.snapshot(), &def.number)?;
+        let positions = BTreeMap::from_iter(
+            stored
+                .iter()
+                .map(|position| (position.partition, position.next)),
+        );
+        let behind = |(partition, end): (&u32, &u64)| {
+            end.saturating_sub(positions.get(partition).copied().unwrap_or(0))
+        };
+        let ends = activity
+            .map(|activity| &activity.end_offsets)
+            .filter(|ends| !ends.is_empty());
+        Ok(ConnectorProgress {
+            lag: ends.map(|ends| ends.iter().map(behind).sum()),
+            skipped: stored.iter().map(|position| position.skipped).sum(),
+            positions,
+            ..ConnectorProgress::default()
+        })
+    }
+
+    pub(crate) fn serve_connector_calls(self: &Arc<Self>) {
+        self.serve_as_leader(|engine, _, _: ActivitiesCall| async move {
+            Ok(engine.connector_activities().clone())
+        });
+    }
+
+    async fn connector_command(&self, command: ConnectorCommand) -> Result<(), Error> {
+        self.require_level(ConnectorDef::LEVEL, "a sink or a source")?;
+        let kind = "connector";
+        match self
+            .propose(GroupId::LOCAL, Command::Connector(command))
+            .await?
+        {
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists { kind, name }),
+            ApplyResult::Rejected(Rejection::Missing { name }) => {
+                Err(Error::NotFound { kind, name })
+            }
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::ListFull) => Err(Error::TooManyConnectors),
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => expect_done(other),
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! CREATE, ALTER and DROP of sinks and sources. `kalam-connectors` validates the options and runs the connectors.
+
+use std::collections::BTreeMap;
+
+use kalam_engine::connectors::NewPositions;
+use kalam_model::connector::{
+    ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction,
+};
+use kalam_model::{Role, TableId, TableKind, UserId};
+use kalam_sql::parse::connector::{
+    AlterConnector, ConnectorAction, ConnectorOptions, ConnectorStatement, NewConnector,
+};
+use kalam_sql::statement::IfExists;
+use kalam_store::connectors::CONNECTORS;
+
+use super::ddl::tables;
+use super::topics;
+use super::users::{require_admin, require_rank, user_id};
+use crate::error::Error;
+use crate::names::table_lookup;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
+
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &ConnectorStatement,
+) -> Result<StatementResult, Error> {
+    require_admin(env, "manage sinks and sources")?;
+    let ConnectorStatement {
+        direction,
+        name,
+        action,
+    } = statement;
+    let id = table_lookup::table_id(&env.namespace, name)
+        .ok_or_else(|| Error::internal("the parser accepted a malformed name"))?;
+    let stored = CONNECTORS
+        .get(&env.state.engine.snapshot(), &id)?
+        .filter(|def| def.direction() == *direction);
+    let noun = match direction {
+        Direction::Sink => "Sink",
+        Direction::Source => "Source",
+    };
+    let (suffix, target) = (noun.to_uppercase(), id.to_string());
+    let outcome = match (action, stored) {
+        (
+            ConnectorAction::Create {
+                if_exists: IfExists::Ignore,
+                ..
+            },
+            Some(_),
+        ) => return Ok(env.message(format!("{noun} '{id}' already exists"))),
+        (ConnectorAction::Drop(IfExists::Ignore), None) => {
+            return Ok(env.message(format!("{noun} '{id}' not found")));
+        }
+        (ConnectorAction::Create { kind, options, .. }, _) => {
+            let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, name)?;
+            let creating = create(env, id, kind, options);
+            env.audited(&format!("CREATE_{suffix}"), &target, creating)
+                .await?;
+            "created"
+        }
+        (_, None) => {
+            return Err(kalam_engine::Error::NotFound {
+                kind: direction.as_str(),
+                name: id.to_string(),
+            }
+            .into());
+        }
+        (ConnectorAction::Alter(change), Some(def)) => {
+            let altering = alter(env, &def, change);
+            env.audited(&format!("ALTER_{suffix}"), &target, altering)
+                .await?;
+            "altered"
+        }
+        (ConnectorAction::Drop(_), Some(def)) => {
+            let dropping = env.state.engine.drop_connector(&def);
+            env.audited(&format!("DROP_{suffix}"), &target, dropping)
+                .await?;
+            "dropped"
+        }
+    };
+    Ok(env.message(format!("{noun} '{id}' {outcome}")))
+}
+
+async fn create(
+    env: &StatementEnv<'_>,
+    id: TableId,
+    kind: &NewConnector,
+    options: &ConnectorOptions,
+) -> Result<(), Error> {
+    let (engine, caller) = (&env.state.engine, env.caller.user.clone());
+    let (kind, owner) = match kind {
+        NewConnector::WebhookSink { topic } => (
+            ConnectorKind::WebhookSink {
+                topic: topics::existing(env, topic)?.id.clone(),
+            },
+            caller,
+        ),
+        NewConnector::KafkaSink { topic } => (
+            ConnectorKind::KafkaSink {
+                topic: topics::existing(env, topic)?.id.clone(),
+            },
+            caller,
+        ),
+        NewConnector::KafkaSource { table, owner } => {
+            let table = &tables::target_table(env, table)?.def;
+            if table.kind != TableKind::Shared {
+                return Err(Error::definition(
+                    &id,
+                    "a source can write only to a SHARED table",
+                ));
+            }
+            (
+                ConnectorKind::KafkaSource {
+                    table: table.number,
+                },
+                new_owner(env, owner)?,
+            )
+        }
+    };
+    let mut def = ConnectorDef {
+        number: ConnectorNumber::default(),
+        id,
+        kind,
+        endpoint: String::new(),
+        options: BTreeMap::new(),
+        sealed_secrets: Vec::new(),
+        owner,
+        state: ConnectorState::Active,
+        revision: 1,
+        created_at: env.now,
+    };
+    let positions = env
+        .with_deadline(kalam_connectors::configure_new(
+            engine, &mut def, &options.0,
+        ))
+        .await??;
+    Ok(engine.put_connector(def, positions).await?)
+}
+
+async fn alter(
+    env: &StatementEnv<'_>,
+    old: &ConnectorDef,
+    change: &AlterConnector,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    let (mut def, mut positions) = (old.revised(old.state.clone()), NewPositions::default());
+    match change {
+        AlterConnector::Pause => def.state = ConnectorState::Paused,
+        AlterConnector::Resume => def.state = ConnectorState::Active,
+        AlterConnector::Owner(name) => def.owner = new_owner(env, name)?,
+        AlterConnector::Set(options) => {
+            // Otherwise a dba could redirect the messages that only the role system may read.
+            if let Some(owner) = engine.users().get(&def.owner)? {
+                require_rank(env, owner.role)?;
+            }
+            env.with_deadline(kalam_connectors::configure(engine, &mut def, &options.0))
+                .await??;
+        }
+        AlterConnector::Replay { partition, from } => {
+            positions = env
+                .with_deadline(kalam_connectors::positions(engine, &def, *partition, *from))
+                .await??
+        }
+    }
+    Ok(engine.put_connector(def, positions).await?)
+}
+
+fn new_owner(env: &StatementEnv<'_>, name: &str) -> Result<UserId, Error> {
+    let id = user_id(name)?;
+    match env.state.engine.users().active(&id)? {
+        Some(account) if account.role >= Role::Service => {
+            require_rank(env, account.role).map(|()| id)
+        }
+        _ => Err(kalam_connectors::Error::UnfitOwner(id).into()),
+    }
+}
