@@ -1,5 +1,5 @@
 # Pushing a vX.Y.Z tag builds and tests every artifact, then publishes them all. A manual run publishes nothing.
-# See docs/releasing.md for the release steps and the required secrets.
+# See docs/internals/releasing.md for the release steps and the required secrets.
 name: release
 on:
   push:

@@ -1,4 +1,4 @@
-// The consumer loop that docs/reference/topics.md describes. It fetches one message per free handler slot, runs the
+// The consumer loop that docs/sql/topics.md describes. It fetches one message per free handler slot, runs the
 // handlers, and acknowledges or nacks each message.
 
 import { invalid } from "./build-statements.js";

@@ -1,4 +1,4 @@
-# Restores the newest backup in a bucket into the volume of the first node. See docs/guides/kubernetes.md.
+# Restores the newest backup in a bucket into the volume of the first node. See docs/operations/kubernetes.md.
 # The StatefulSet adopts this claim, so give it the size of the volume template.
 apiVersion: v1
 kind: PersistentVolumeClaim

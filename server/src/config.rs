@@ -159,7 +159,7 @@ settings! {
         /// How long a graceful shutdown waits for requests in flight. `docker stop` allows 10 s in total.
         drain_timeout_ms: u64 = 5_000,
     }
-    /// [TLS](../guides/tls.md) for HTTP and WebSocket. Without `certificate_file`, the server speaks plain HTTP.
+    /// [TLS](../operations/tls.md) for HTTP and WebSocket. Without `certificate_file`, the server speaks plain HTTP.
     tls: TlsConfig {
         /// PEM file with the server's certificate and its intermediate certificates. The file is reloaded when it
         /// changes.
@@ -170,7 +170,7 @@ settings! {
         /// Time limit for a client to complete the handshake after it connects.
         handshake_timeout_ms: u64 = 10_000,
     }
-    /// The listener for [PostgreSQL clients](postgres-protocol.md). Set `listen` to turn it on.
+    /// The listener for [PostgreSQL clients](../api/postgres-protocol.md). Set `listen` to turn it on.
     postgres: PostgresConfig {
         /// The `host:port` to listen on, such as `127.0.0.1:5432`. A non-loopback address needs a certificate or
         /// `postgres.allow_plaintext`.
@@ -243,10 +243,10 @@ settings! {
         keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,
         /// Free disk space at which writes that add data are rejected, so that deletes and sign-ins keep working. If
         /// unset, it is 5% of the file system, between 64 and 256 MiB, and less on a file system under 128 MiB. See
-        /// [disk space](../operations.md#disk-space).
+        /// [disk space](../operations/server.md#disk-space).
         reserve_bytes: Option<u64> = None,
         /// Storage quota of each account with the role `user`; 0 means no limit. `ALTER USER … SET QUOTA` overrides it.
-        /// See [storage quotas](users-and-permissions.md#storage-quotas).
+        /// See [storage quotas](../sql/users-and-permissions.md#storage-quotas).
         user_quota_bytes: u64 = 0,
         /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
         bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
@@ -256,7 +256,7 @@ settings! {
         /// `storage-key` in the data directory.
         key: Option<Secret> = None,
     }
-    /// Scheduled [backups](backups.md). Set `directory` or `storage` to turn them on. In a cluster, the leader creates them.
+    /// Scheduled [backups](../operations/backups.md). Set `directory` or `storage` to turn them on. In a cluster, the leader creates them.
     backup: BackupConfig {
         /// The absolute path of the directory that receives the backups. It must be outside the data directory.
         directory: String = String::new(),
@@ -276,7 +276,7 @@ settings! {
         /// How long a dropped user's rows are kept. The user can be restored during this period.
         user_days: u32 = kalam_engine::EngineOptions::default().user_retention_days,
     }
-    /// The files of [FILE columns](files.md).
+    /// The files of [FILE columns](../sql/files.md).
     files: FilesConfig {
         /// Maximum size of an uploaded file. It can be at most 5 GiB.
         bytes_max: u64 = kalam_engine::EngineOptions::default().upload_bytes_max,
@@ -318,7 +318,7 @@ settings! {
     /// Sign-in with tokens from OpenID Connect providers.
     oidc: OidcConfig {
         /// The trusted providers. Each has an `issuer`, an `audience` and the optional fields described in
-        /// [authentication](authentication.md#oidc-providers). In the environment variable, use a JSON array.
+        /// [authentication](../api/authentication.md#oidc-providers). In the environment variable, use a JSON array.
         providers: ProviderList = ProviderList::default(),
         /// How often a provider's signing keys are fetched. A key that the provider has withdrawn stays valid until the
         /// next fetch.

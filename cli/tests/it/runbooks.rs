@@ -1,4 +1,4 @@
-//! Runs the commands of each page in `docs/runbooks` against real servers. The scenario of a page is the script with
+//! Runs the commands of each page in `docs/operations/runbooks` against real servers. The scenario of a page is the script with
 //! its name in `tests/runbooks`.
 
 use std::fs::File;
@@ -38,7 +38,7 @@ fn check(page: &str) {
 #[test]
 fn every_runbook_has_a_scenario() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for entry in std::fs::read_dir(package.join("../docs/runbooks")).unwrap() {
+    for entry in std::fs::read_dir(package.join("../docs/operations/runbooks")).unwrap() {
         let name = entry.unwrap().file_name();
         let scenario = package
             .join("tests/runbooks")

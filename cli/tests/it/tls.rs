@@ -8,7 +8,7 @@ use crate::test_server::Server;
 
 /// Starts a server whose certificate, `server.crt` in `directory`, lists only `localhost`.
 fn start(directory: &Path) -> Server {
-    let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/tls.md");
+    let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/tls.md");
     let guide = std::fs::read_to_string(guide).unwrap();
     let (_, rest) = guide.split_once("```bash\n").unwrap();
     let (script, _) = rest.split_once("```").unwrap();

@@ -5,7 +5,7 @@
 # commands run unchanged, except for their paths, addresses and file owners. Functions stand in for systemd and sudo.
 set -Eeuo pipefail
 scenarios=$(dirname "$0")
-page=$scenarios/../../../docs/runbooks/$1.md
+page=$scenarios/../../../docs/operations/runbooks/$1.md
 work=$PWD
 backups=$work/backups
 # Each scenario has its own loopback address, so that it can use fixed ports.

@@ -1,4 +1,4 @@
-# A cluster of three nodes on one machine. See docs/guides/cluster.md.
+# A cluster of three nodes on one machine. See docs/operations/cluster.md.
 #
 # Start the cluster:       export KALAMDB_CLUSTER_SECRET=$(openssl rand -hex 32); docker compose up -d --wait
 # Show the root password:  docker exec kalamdb-1 cat /data/root-credential

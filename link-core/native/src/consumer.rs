@@ -1,4 +1,4 @@
-//! The topic consumer API. It runs the loop that `docs/reference/topics.md` describes over the client's WebSocket.
+//! The topic consumer API. It runs the loop that `docs/sql/topics.md` describes over the client's WebSocket.
 
 mod event;
 mod statements;

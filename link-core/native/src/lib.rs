@@ -34,7 +34,7 @@
 //! # }
 //! ```
 //!
-//! The guide is `docs/sdk/sdk.md` in the repository. The protocol itself is implemented by `kalam-link-core`, and this
+//! The guide is `docs/sdk/rust.md` in the repository. The protocol itself is implemented by `kalam-link-core`, and this
 //! crate provides its sockets, timers and credentials.
 
 mod auth;

@@ -1,4 +1,4 @@
-// Runs the code blocks of docs/sdk/users.md.
+// Runs the code blocks of docs/guides/users.md.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -9,7 +9,7 @@ import { Pages } from "../support/pages.js";
 import { binary, TestServer, until } from "../support/server.js";
 
 const page = readFileSync(
-  join(import.meta.dirname, "../../../docs/sdk/users.md"),
+  join(import.meta.dirname, "../../../docs/guides/users.md"),
   "utf8",
 );
 const block = (info: string) =>

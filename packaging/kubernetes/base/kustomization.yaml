@@ -1,4 +1,4 @@
-# A cluster of three nodes. Create the Secret `kalamdb` first: see docs/guides/kubernetes.md.
+# A cluster of three nodes. Create the Secret `kalamdb` first: see docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

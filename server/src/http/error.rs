@@ -196,10 +196,10 @@ mod tests {
     #[test]
     fn every_auth_error_code_is_documented() {
         let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-        let page = std::fs::read_to_string(package.join("../docs/api/api.md")).unwrap();
+        let page = std::fs::read_to_string(package.join("../docs/api/http.md")).unwrap();
         for code in ErrorCode::ALL {
             let row = format!("| `{}` | ", RequestError::new(*code, "").auth_code());
-            assert!(page.contains(&row), "docs/api/api.md lacks {row}");
+            assert!(page.contains(&row), "docs/api/http.md lacks {row}");
         }
     }
 }

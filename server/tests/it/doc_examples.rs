@@ -72,7 +72,7 @@ fn documents() -> Vec<(PathBuf, Vec<Block>)> {
         .collect()
 }
 
-/// Compares the names and types of the served metrics with those in `docs/operations.md`.
+/// Compares the names and types of the served metrics with those in `docs/operations/server.md`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn served_metrics_match_the_documentation() {
     let node = TestNode::start().await;
@@ -86,7 +86,7 @@ async fn served_metrics_match_the_documentation() {
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
         .collect();
-    let path = package_dir().join("../docs/operations.md");
+    let path = package_dir().join("../docs/operations/server.md");
     let page = fs::read_to_string(path).unwrap();
     let documented: BTreeSet<(&str, &str)> = page
         .lines()

@@ -254,7 +254,10 @@ async fn the_dashboard_and_the_alerts_use_only_exported_metrics_and_labels() {
 
 #[test]
 fn every_alert_is_documented_and_every_link_leads_to_a_page() {
-    let (alerts, guide) = (alert_fields("- alert: "), read("docs/guides/monitoring.md"));
+    let (alerts, guide) = (
+        alert_fields("- alert: "),
+        read("docs/operations/monitoring.md"),
+    );
     let documented = words(&guide).filter(|word| word.starts_with("KalamDB") && *word != "KalamDB");
     assert_eq!(Vec::from_iter(documented), alerts);
 

@@ -79,7 +79,7 @@ async fn generated_queries_match_postgres() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_allowed_difference_exists_and_is_in_the_manual() {
-    let manual = crate::package_dir().join("../docs/reference/postgresql-differences.md");
+    let manual = crate::package_dir().join("../docs/sql/postgresql-differences.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     let mut servers = Servers::start(&Generator::load(), 1).await;
     let mut client = servers.connect().await;

@@ -1,4 +1,4 @@
-//! Checks that every statement form in `docs/reference/sql.md` has a record in `tests/sql`, and that every error code
+//! Checks that every statement form in `docs/sql/statements.md` has a record in `tests/sql`, and that every error code
 //! has a test.
 //!
 //! In a form, `_` matches one word, string or number, and `…` matches anything. Matching is case-insensitive.

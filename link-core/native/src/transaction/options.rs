@@ -2,7 +2,7 @@
 
 use kalam_link_core::http::SqlRequest;
 
-/// The isolation level of a transaction. `docs/reference/transactions.md` states the guarantees of each level.
+/// The isolation level of a transaction. `docs/sql/transactions.md` states the guarantees of each level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
     ReadCommitted,

@@ -1,4 +1,4 @@
-//! Runs the examples of `docs/sdk/sdk.md`, and checks that each one appears here verbatim.
+//! Runs the examples of `docs/sdk/rust.md`, and checks that each one appears here verbatim.
 
 use std::time::Duration;
 
@@ -285,7 +285,7 @@ fn normalize(code: &str) -> String {
 #[test]
 fn every_example_in_the_guide_is_tested() {
     let source = normalize(include_str!("doc_examples.rs"));
-    let guide = include_str!("../../../../docs/sdk/sdk.md");
+    let guide = include_str!("../../../../docs/sdk/rust.md");
     let mut examples = 0;
     for block in guide.split("```rust\n").skip(1) {
         let (example, _) = block.split_once("```").expect("the code block is closed");

@@ -1,4 +1,4 @@
-//! Backups of the whole database: creating, listing, verifying and restoring them. `docs/reference/backups.md` describes
+//! Backups of the whole database: creating, listing, verifying and restoring them. `docs/operations/backups.md` describes
 //! the format.
 //!
 //! Everything here blocks. A running server uses [`Backups`], which runs the work as jobs. The commands `restore` and

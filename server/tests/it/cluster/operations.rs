@@ -1,4 +1,4 @@
-//! The tasks of `docs/guides/cluster.md`, and the mistakes that an operator can make in them.
+//! The tasks of `docs/operations/cluster.md`, and the mistakes that an operator can make in them.
 
 mod membership;
 mod mistakes;

@@ -49,7 +49,7 @@ fn assert_documented(metrics: &str) {
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE kalamdb_raft_")?.split_once(' '));
     let page =
-        std::fs::read_to_string(crate::package_dir().join("../docs/reference/cluster.md")).unwrap();
+        std::fs::read_to_string(crate::package_dir().join("../docs/sql/cluster.md")).unwrap();
     let documented = page.lines().filter_map(|line| {
         let (name, rest) = line.strip_prefix("| `kalamdb_raft_")?.split_once("` | ")?;
         Some((name, rest.split_once(" | ")?.0))

@@ -34,7 +34,7 @@ export function Page(): ReactNode {
               A cluster of three nodes stays available when one of them fails.
               To form one, set <code>cluster.address</code>,{" "}
               <code>cluster.peers</code> and <code>cluster.secret</code>. The
-              steps are in <code>docs/guides/cluster.md</code>.
+              steps are in <code>docs/operations/cluster.md</code>.
             </Empty>
           ) : (
             <Nodes nodes={items} />

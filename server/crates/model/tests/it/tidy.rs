@@ -1,5 +1,5 @@
-//! Repository checks: allowed imports, file lengths, required tests and required documentation. `docs/architecture.md`
-//! and `docs/style.md` give the reasons for the rules.
+//! Repository checks: allowed imports, file lengths, required tests and required documentation. `docs/internals/architecture.md`
+//! and `docs/internals/style.md` give the reasons for the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -94,14 +94,14 @@ fn check(violations: &[String]) {
 
 #[test]
 fn every_invariant_has_a_test_named_after_it() {
-    let stated: BTreeSet<u32> = read("docs/architecture.md")
+    let stated: BTreeSet<u32> = read("docs/internals/architecture.md")
         .lines()
         .filter_map(|line| line.strip_prefix("- **I")?.split_once("**")?.0.parse().ok())
         .collect();
     assert_eq!(
         stated,
         (1..=23).collect(),
-        "docs/architecture.md states each invariant as `- **In** …`"
+        "docs/internals/architecture.md states each invariant as `- **In** …`"
     );
 
     let mut tested = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Checks each crate's dependencies against the layers that `docs/architecture.md` describes.
+//! Checks each crate's dependencies against the layers that `docs/internals/architecture.md` describes.
 
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 

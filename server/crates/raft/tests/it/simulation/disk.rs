@@ -21,7 +21,7 @@ enum Owner {
 /// The key of the record that a split cluster has.
 const LAYOUT_KEY: [u8; 1] = [129];
 
-/// Returns the owner of a key that all replicas must agree on. It follows `docs/storage.md`, and not the store's code.
+/// Returns the owner of a key that all replicas must agree on. It follows `docs/internals/storage.md`, and not the store's code.
 fn owner(family: Family, key: &[u8]) -> Option<Owner> {
     match (family, key) {
         (Family::Raft, &[high, low, 1 | 5])
