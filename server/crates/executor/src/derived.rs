@@ -13,14 +13,13 @@ use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, 
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::{Caller, Change, Namespace, Timestamp};
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::names::query_sources;
+use kalam_planner::{Error, ResultBudget};
 use kalam_sql::{LiveSelect, ast};
 use kalam_store::Snapshot;
 use serde_json::Value as Json;
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::limits::ResultBudget;
-use crate::names::query_sources;
 use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use plan::LivePlan;
 

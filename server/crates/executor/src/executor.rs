@@ -23,32 +23,30 @@ use kalam_engine::cluster::{BoxFuture, UserRows};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp, UserId};
+use kalam_planner::cluster::overview::ClusterOverview;
+use kalam_planner::context::id_generator::IdGenerator;
+use kalam_planner::context::server_facts::ServerFacts;
+use kalam_planner::output::json_encoding;
+use kalam_planner::output::result::StatementResult;
+use kalam_planner::output::unsent_responses::{ResponseReservation, UnsentResponses};
+use kalam_planner::resources::ResourceUsage;
+use kalam_planner::resources::fair_budget::RequestReservation;
+use kalam_planner::resources::request_memory::RequestMemory;
+use kalam_planner::{Error, Limits, Planner, QueryStream, ResultBudget};
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::{ImpersonatedUser, Statement};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::overview::ClusterOverview;
-use crate::context::id_generator::IdGenerator;
-use crate::context::server_facts::ServerFacts;
-use crate::context::transaction_counters::{TransactionCounters, TransactionUsage};
-use crate::error::Error;
 use crate::exports::{ExportOptions, Exports};
-use crate::limits::{Limits, ResultBudget};
-use crate::output::json_encoding;
-use crate::output::result::StatementResult;
-use crate::output::unsent_responses::{ResponseReservation, UnsentResponses};
-use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::impersonation_audit::RecentImpersonations;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
-use crate::resources::ResourceUsage;
-use crate::resources::fair_budget::RequestReservation;
-use crate::resources::request_memory::RequestMemory;
+use crate::request::transaction_counters::{TransactionCounters, TransactionUsage};
 use crate::session::{Autocommit, OpenTransactions, Session};
 use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
@@ -95,7 +93,7 @@ impl Executor {
     pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
         let planner = Planner::new(Arc::clone(&engine), limits.clone(), facts);
         planner.serve_system_tables();
-        crate::cluster::node_tasks::serve(&engine, planner.facts());
+        kalam_planner::cluster::node_tasks::serve(&engine, planner.facts());
         let cache = StatementCache::new(limits.statement_cache_bytes);
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);

@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobStatus};
 use kalam_model::{Timestamp, UserId, UserRecord};
+use kalam_planner::Error;
+use kalam_planner::error::user_data::UserDataError;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -20,8 +22,6 @@ pub use self::access::Download;
 pub(crate) use self::inventory::{ExportFilter, ExportRecord};
 
 use self::inventory::Inventory;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// The number of exports that are written concurrently. A user has at most one unfinished export, so no user can take
 /// all turns.

@@ -12,15 +12,14 @@ use std::sync::Arc;
 
 use arrow::array::{RecordBatch, StringArray};
 use futures::{StreamExt as _, stream};
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::context::statement_context::StatementContext;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::{arrow_conversion, json_encoding};
+use kalam_planner::{Error, ExplainMode, QueryStream};
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
-use crate::context::read_view::ReadView;
-use crate::context::statement_context::StatementContext;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
-use crate::output::{arrow_conversion, json_encoding};
-use crate::planner::{ExplainMode, QueryStream};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 use cached_result::CacheableQuery;

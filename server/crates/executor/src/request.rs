@@ -7,3 +7,4 @@ pub(crate) mod journal;
 pub(crate) mod long_polls;
 pub(crate) mod rounded_parameters;
 pub(crate) mod statement_env;
+pub(crate) mod transaction_counters;

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_model::Caller;
+use kalam_planner::Error;
+use kalam_planner::error::transaction::TransactionError;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionControl, TransactionModes};
 use kalam_sql::statement::Statement;
 
-use crate::error::Error;
-use crate::error::transaction::TransactionError;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::{Prepared, StatementCache};
 use crate::request::statement_env::StatementEnv;
 use interactive::InteractiveTransaction;

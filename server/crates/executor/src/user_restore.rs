@@ -18,6 +18,9 @@ use std::sync::Arc;
 use kalam_backup::Backups;
 use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary};
 use kalam_model::{BackupSource, Timestamp, UserId};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_store::Snapshot;
 use kalam_store::system_records::USERS;
 use serde_json::json;
@@ -27,9 +30,6 @@ use tokio_util::task::TaskTracker;
 use self::plan_command::RowCounts;
 use self::serial_counters::UsedSerial;
 use self::write_differences::DifferenceWriter;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// The queue of a node's restores. They run one at a time, because each needs disk space for a copy of its backup.
 pub(crate) struct UserRestores {

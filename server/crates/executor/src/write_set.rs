@@ -19,11 +19,11 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
 };
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
 use kalam_store::index::IndexEntries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 pub(crate) use budget::WriteBudget;
 pub(crate) use dependencies::KeyDependency;
 pub(crate) use fold::FoldedWrites;

@@ -14,6 +14,9 @@ use kalam_link_core::{Field, SeqId, UserId, Value};
 use kalam_model::{
     Change, ChangeKind, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, Timestamp,
 };
+use kalam_planner::Error;
+use kalam_planner::context::id_generator::IdGenerator;
+use kalam_planner::context::read_view::ReadView;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
     SetExpr,
@@ -26,9 +29,6 @@ use serde_json::Value as Json;
 
 use super::plan::direct_plan;
 use super::result_columns::expression_of;
-use crate::context::id_generator::IdGenerator;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 

@@ -11,6 +11,9 @@ use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLay
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Field, Value};
 use kalam_model::{Change, Namespace, Row};
+use kalam_planner::Error;
+use kalam_planner::context::id_generator::IdGenerator;
+use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
 use kalam_store::arrow_types::SEQ_COLUMN;
 use kalam_store::key_encoding::encode_tuple;
@@ -19,9 +22,6 @@ use serde_json::Value as Json;
 use super::counters::Counters;
 use super::result_columns::unused_name;
 use super::row_identity::{self, RowIdentity};
-use crate::context::id_generator::IdGenerator;
-use crate::error::Error;
-use crate::output::{arrow_conversion, json_encoding};
 use crate::prepared::direct_plan::{DirectPlan, tables_of};
 use crate::request::statement_env::StatementEnv;
 

@@ -15,6 +15,7 @@ use kalam_dialect::{aggregate_functions, folded_name, is_rewritten_scalar};
 use kalam_engine::Catalog;
 use kalam_link_core::Field;
 use kalam_model::{Namespace, OrderColumn};
+use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
     SetExpr, TableFactor, Visitor,
@@ -24,7 +25,6 @@ use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::walk;
 
 use super::result_columns::ResultColumns;
-use crate::names::visibility;
 use crate::prepared::direct_plan::DirectPlan;
 
 /// The names of DataFusion's aggregate functions. With another aggregate, adding the primary key makes the query

@@ -8,13 +8,13 @@ use kalam_link_core::Field;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::parents_first::SelfReferences;
 use kalam_model::{Caller, ColumnId, DataType, Namespace, NamespaceDef, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::names::visibility;
 use kalam_sql::ParameterType;
 use kalam_sql::statement::Statement;
 use serde_json::Value as Json;
 
 use super::Executor;
-use crate::error::Error;
-use crate::names::visibility;
 use crate::request::statement_env::RequestMeta;
 use crate::statements::ddl::namespaces;
 use crate::statements::describe::{self, ParameterTypes};

@@ -7,15 +7,15 @@ use kalam_engine::NewUpload;
 use kalam_engine::cluster::UserRows;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, Namespace, Policy, PolicyCommand, Scope, TableDef, UploadId, UserId};
+use kalam_planner::Error;
+use kalam_planner::error::file::FileError;
+use kalam_planner::names::table_lookup;
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_store::{Lookup, uploads};
 use serde_json::Value as Json;
 
 use super::Executor;
-use crate::error::Error;
-use crate::error::file::FileError;
-use crate::names::table_lookup;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::{dml, users};
 

@@ -10,20 +10,19 @@ use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, RaftGroup, ServerError, TableId, UserId};
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result;
+use kalam_planner::{Error, system};
 use kalam_sql::RoundedParams;
 use kalam_sql::statement::Statement;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::{Executor, Outcome};
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result;
 use crate::prepared::statement_cache::{Prepared, Script};
 use crate::request::forwarded_call::ForwardedResponse;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::{dml, users};
-use crate::system;
 
 /// A request that its first node has authenticated.
 #[derive(Serialize, Deserialize)]

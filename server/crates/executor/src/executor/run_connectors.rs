@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use kalam_connectors::{RowWrite, SourceBatch, Supervisor, WriteBatch};
 use kalam_model::{ErrorCode, ServerError, TableDef};
+use kalam_planner::Error;
 
 use super::Executor;
-use crate::error::Error;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::commit::{self, CommitUnit};

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use kalam_engine::cluster::UserRows;
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::PublicSchema;
 use tokio::runtime::Handle;
 
 use super::Executor;
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };

@@ -2,12 +2,12 @@
 
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::statement::Statement;
 
 use super::slow_query_log::StatementTimer;
 use super::{Executor, Outcome};
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::RequestKey;
 use crate::request::long_polls;

@@ -16,14 +16,14 @@ use kalam_engine::cluster::{Call, Target};
 use kalam_engine::{JobStatus, Jobs};
 use kalam_link_core::ServerError;
 use kalam_model::{AuditRecord, Caller, MemberId, Timestamp, UserId};
+use kalam_planner::Error;
+use kalam_planner::cluster::replicas;
+use kalam_planner::error::user_data::UserDataError;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::archive::file_error;
 use super::{ExportFilter, ExportRecord, Exports};
-use crate::cluster::replicas;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 

@@ -9,6 +9,9 @@ use arrow::datatypes::{Schema, SchemaRef};
 use chrono::{Datelike as _, Timelike as _};
 use kalam_engine::{Engine, Job, Table};
 use kalam_model::{Scope, SeqRange, Timestamp, UserId};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{EncodedSegment, Writer, block_on};
 use kalam_store::arrow_types::{arrow_field, seq_field};
@@ -17,9 +20,6 @@ use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
 use super::portable_name::portable_name;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 const BATCH_ROWS: usize = 4_096;
 

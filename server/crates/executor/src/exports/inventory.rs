@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobKind, JobStatus};
 use kalam_model::{Timestamp, UserId, UserRecord};
+use kalam_planner::Error;
+use kalam_planner::error::user_data::UserDataError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::ExportOptions;
 use super::archive::file_error;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// The number of exports that are kept of one user. A further export replaces one of them.
 const PER_USER_MAX: usize = 3;

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::Field;
 use kalam_model::{Namespace, TableId};
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
 use kalam_sql::plain_query::{PlainQuery, QueryShape};
-
-use crate::names::table_lookup;
-use crate::output::result::EncodedColumns;
 
 /// A query compiled for one version of its tables. It holds no scope, user or time (I8).
 pub(crate) struct DirectPlan {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{TableDef, TableKind};
+use kalam_planner::Error;
+use kalam_planner::error::name_suggestions::nearest;
 use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{
     self, Assignment, Cell, ConflictAction, InsertSource, OnConflict, WriteSources,
@@ -15,8 +17,6 @@ use kalam_sql::{ColumnScope, Expr, Limit, walk};
 use super::on_conflict::Arbiters;
 use super::primary_key_filter::KeyFilter;
 use super::row_projection::{RowProjection, mentions_seq};
-use crate::error::Error;
-use crate::error::name_suggestions::nearest;
 
 /// A statement compiled for one version of its table.
 pub(crate) struct TablePlan {

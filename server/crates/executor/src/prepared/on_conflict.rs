@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{IndexDef, IndexState, IndexValues, Row, RowKey};
+use kalam_planner::Error;
 use kalam_sql::statement::OnConflict;
 use kalam_store::index::values_of;
 
-use crate::error::Error;
 use crate::write_set::{SliceId, WriteSet};
 
 /// The constraints that an ON CONFLICT clause checks, which PostgreSQL calls arbiters.

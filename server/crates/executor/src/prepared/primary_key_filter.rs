@@ -3,12 +3,12 @@
 use kalam_engine::Table;
 use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey};
+use kalam_planner::Error;
 use kalam_sql::ast;
 use kalam_sql::{ColumnScope, EvalContext, Expr, PointFilter, RowValues};
 use kalam_store::key_encoding;
 
 use super::row_projection::mentions_seq;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::FoundRow;
 

@@ -7,11 +7,11 @@ use kalam_dialect::folded_name;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Row, TableDef};
+use kalam_planner::Error;
+use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
 
-use crate::error::Error;
-use crate::output::result::EncodedColumns;
 use crate::request::idempotency::SEQ_PLACEHOLDER;
 use crate::request::statement_env::StatementEnv;
 

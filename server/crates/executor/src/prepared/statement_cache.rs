@@ -10,6 +10,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use kalam_engine::live::QuerySources;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
+use kalam_planner::names::{query_sources, table_lookup};
+use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
 use parking_lot::RwLock;
@@ -19,9 +21,6 @@ use serde_json::Value as Json;
 
 use super::direct_plan::{DirectPlan, tables_of};
 use super::dml_plan::TablePlan;
-use crate::error::Error;
-use crate::limits::CACHED_SQL_BYTES_MAX;
-use crate::names::{query_sources, table_lookup};
 
 /// The approximate size of a syntax tree per byte of SQL text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;

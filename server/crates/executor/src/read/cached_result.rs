@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use kalam_engine::live::QuerySources;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::context::result_cache::Key;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
 use kalam_sql::ast;
 
-use crate::context::read_view::ReadView;
-use crate::context::result_cache::Key;
-use crate::error::Error;
-use crate::limits::CACHED_SQL_BYTES_MAX;
-use crate::output::result::{self, StatementResult};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::plain_query::{BoundQuery, PlainQuery};
 use kalam_store::SliceReader;
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 use row_fetching::{FetchError, RowFetcher, Trace};

@@ -5,12 +5,11 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::StreamExt as _;
 use kalam_link_core::{Field, Value};
+use kalam_planner::output::{arrow_conversion, json_encoding};
+use kalam_planner::{Error, QueryStream};
 use kalam_sql::ast;
 
 use super::pending_seqs;
-use crate::error::Error;
-use crate::output::{arrow_conversion, json_encoding};
-use crate::planner::QueryStream;
 use crate::prepared::direct_plan::{DirectPlan, tables_of};
 use crate::request::statement_env::StatementEnv;
 

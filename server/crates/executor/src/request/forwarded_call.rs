@@ -7,6 +7,8 @@ use kalam_engine::cluster::Call;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{BytesEncoding, ServerError};
 use kalam_model::{Caller, IndexDef, Namespace, TableId, Timestamp};
+use kalam_planner::output::result::{EncodedRows, StatementResult};
+use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;
 use kalam_sql::parse::transaction::TransactionModes;
 use serde::{Deserialize, Serialize};
@@ -16,9 +18,6 @@ use serde_json::value::RawValue;
 use super::idempotency::RequestKey;
 use super::journal::Journal;
 use super::statement_env::StatementEnv;
-use crate::error::Error;
-use crate::limits::ResultBudget;
-use crate::output::result::{EncodedRows, StatementResult};
 
 /// A statement or transaction for another node, with the environment that it has on the sender.
 #[derive(Serialize, Deserialize)]
@@ -182,7 +181,7 @@ mod tests {
     use kalam_model::versioned_msgpack;
 
     use super::*;
-    use crate::output::result;
+    use kalam_planner::output::result;
 
     fn transfer(
         outcome: Result<Vec<StatementResult>, Error>,

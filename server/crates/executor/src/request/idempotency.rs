@@ -11,14 +11,13 @@ use kalam_engine::Engine;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{Field, SeqId, UserId};
 use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
+use kalam_planner::Error;
+use kalam_planner::output::json_encoding;
+use kalam_planner::output::result::StatementResult;
 use kalam_store::{Snapshot, idempotent_requests};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use twox_hash::XxHash64;
-
-use crate::error::Error;
-use crate::output::json_encoding;
-use crate::output::result::StatementResult;
 
 /// The placeholder byte for a sequence number. JSON text never contains this byte, because strings must escape it.
 pub(crate) const SEQ_PLACEHOLDER: u8 = 0;

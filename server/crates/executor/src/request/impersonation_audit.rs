@@ -8,11 +8,11 @@
 //! response is sent before the record is committed.
 
 use kalam_model::{AuditRecord, Timestamp, UserId};
+use kalam_planner::Error;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use super::statement_env::ExecutorState;
-use crate::error::Error;
 
 /// The time for which a record covers repetitions.
 const COVERED_MS: u64 = 60_000;

@@ -4,6 +4,9 @@ use std::hash::Hasher as _;
 
 use kalam_link_core::{BytesEncoding, ErrorCode};
 use kalam_model::{Caller, Namespace, Timestamp};
+use kalam_planner::context::id_generator::DrawnIds;
+use kalam_planner::output::result::StatementResult;
+use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;
 use kalam_sql::parse::transaction::TransactionModes;
 use serde::{Deserialize, Serialize};
@@ -11,10 +14,6 @@ use serde_json::Value as Json;
 use twox_hash::XxHash64;
 
 use super::statement_env::StatementEnv;
-use crate::context::id_generator::DrawnIds;
-use crate::error::Error;
-use crate::limits::ResultBudget;
-use crate::output::result::StatementResult;
 
 /// The size above which a journal is discarded. The first conflict is then final.
 const JOURNAL_BYTES_MAX: usize = 16 << 20;

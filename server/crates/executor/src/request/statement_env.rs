@@ -15,6 +15,14 @@ use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presen
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
+use kalam_planner::context::id_generator::IdGenerator;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::context::running_queries::SQL_CHARS_MAX;
+use kalam_planner::context::statement_context::StatementContext;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::unsent_responses::UnsentResponses;
+use kalam_planner::resources::fair_budget::RequestReservation;
+use kalam_planner::{Error, Limits, Planner, ResultBudget};
 use kalam_sql::statement::IfExists;
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 use serde_json::Value as Json;
@@ -22,18 +30,8 @@ use tokio_util::task::TaskTracker;
 
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
-use crate::context::id_generator::IdGenerator;
-use crate::context::read_view::ReadView;
-use crate::context::running_queries::SQL_CHARS_MAX;
-use crate::context::statement_context::StatementContext;
-use crate::context::transaction_counters::TransactionCounters;
-use crate::error::Error;
 use crate::exports::Exports;
-use crate::limits::{Limits, ResultBudget};
-use crate::output::result::{self, StatementResult};
-use crate::output::unsent_responses::UnsentResponses;
-use crate::planner::Planner;
-use crate::resources::fair_budget::RequestReservation;
+use crate::request::transaction_counters::TransactionCounters;
 use crate::user_restore::UserRestores;
 
 /// The context of a request that is not part of its body.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use kalam_engine::ConstraintChecks;
 use kalam_link_core::{Role, UserId};
+use kalam_planner::Error;
+use kalam_planner::context::id_generator::DrawnIds;
+use kalam_planner::error::transaction::TransactionError;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
 
 use super::open_transactions::Registration;
-use crate::context::id_generator::DrawnIds;
-use crate::error::Error;
-use crate::error::transaction::TransactionError;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::{Prepared, StatementCache};
 use crate::request::journal::{Journal, StatementOutcome};
 use crate::request::statement_env::StatementEnv;

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use kalam_engine::supervise;
 use kalam_link_core::UserId;
+use kalam_planner::Limits;
+use kalam_planner::error::transaction::TransactionError;
 use kalam_store::worker::Workers;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::interactive::InteractiveTransaction;
-use crate::context::transaction_counters::TransactionUsage;
-use crate::error::transaction::TransactionError;
-use crate::limits::Limits;
+use crate::request::transaction_counters::TransactionUsage;
 
 /// The memory that is counted for every transaction, which also limits their number.
 const TRANSACTION_BYTES: u64 = 4 << 10;

@@ -13,6 +13,9 @@ use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, GroupId, JobProgress, Rejection,
     Role, Timestamp, UserId,
 };
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast;
 use kalam_sql::statement::{Cell, InsertSource, Statement};
 use kalam_store::all_users_jobs::{self, JOBS};
@@ -21,9 +24,6 @@ use twox_hash::XxHash64;
 
 use super::dml::{self, Step};
 use super::users;
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;

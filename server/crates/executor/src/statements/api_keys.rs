@@ -6,13 +6,13 @@
 use kalam_engine::users::NewApiKey;
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::api_keys;
 use kalam_sql::parse::api_key::ApiKeyStatement;
 
 use super::users::{manageable_account, require_admin, require_rank};
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::api_keys;
 
 pub(super) const CREATED: &[(&str, DataType)] = &[
     ("name", DataType::Text),

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kalam_backup::{BackupInfo, BackupJob, Backups, ListedBackup};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupLocation, BackupSource};
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::unsigned;
 use kalam_sql::parse::backup::BackupStatement;
 
 use super::users;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::unsigned;
 
 /// The columns of BACKUP DATABASE. RESTORE DATABASE has the first four.
 pub(super) const JOB_COLUMNS: [(&str, DataType); 6] = [

@@ -8,15 +8,15 @@ mod split;
 use kalam_engine::Engine;
 use kalam_link_core::Value;
 use kalam_model::{DataType, Member, MemberId, MemberState};
+use kalam_planner::Error;
+use kalam_planner::cluster::overview::ClusterOverview;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::cluster::{COLUMNS, node_row};
 use kalam_sql::parse::cluster::ClusterStatement;
 use kalam_store::cluster_records::MEMBERS;
 
 use super::users::require_admin;
-use crate::cluster::overview::ClusterOverview;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::cluster::{COLUMNS, node_row};
 
 /// The columns of `system.cluster` that CLUSTER STATUS returns. They fit into a terminal.
 const STATUS_COLUMNS: [&str; 6] = [

@@ -9,17 +9,17 @@ use futures::TryFutureExt as _;
 use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllUsersJob, TableKind};
+use kalam_planner::Error;
+use kalam_planner::output::json_encoding;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::{manifest, unsigned};
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use serde_json::json;
 
 use super::ddl::{namespaces, storages, tables};
 use super::{all_users, users};
-use crate::error::Error;
-use crate::output::json_encoding;
-use crate::output::result::{self, StatementResult};
 use crate::read;
 use crate::request::statement_env::StatementEnv;
-use crate::system::{manifest, unsigned};
 
 const JOB_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),

@@ -28,11 +28,11 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     ApplyResult, ErrorCode, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp, WriteCommand,
 };
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_store::{LastSeqs, Slice};
 
 use super::forwarding;
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::idempotency::{RequestKey, WriteResult};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::{KeyDependency, OldRows};

@@ -7,6 +7,9 @@ use kalam_model::connector::{
     ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction,
 };
 use kalam_model::{Role, TableId, TableKind, UserId};
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::connector::{
     AlterConnector, ConnectorAction, ConnectorOptions, ConnectorStatement, NewConnector,
 };
@@ -16,9 +19,6 @@ use kalam_store::connectors::CONNECTORS;
 use super::ddl::tables;
 use super::topics;
 use super::users::{require_admin, require_rank, user_id};
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn run(

@@ -19,8 +19,8 @@ pub(crate) mod tables;
 pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};
+use kalam_planner::Error;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Error> {

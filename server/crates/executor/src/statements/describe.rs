@@ -9,6 +9,8 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::empty::EmptyTable;
 use kalam_link_core::Field;
 use kalam_model::DataType;
+use kalam_planner::Error;
+use kalam_planner::output::{arrow_conversion, result};
 use kalam_sql::parse::api_key::ApiKeyStatement;
 use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cluster::ClusterStatement;
@@ -20,8 +22,6 @@ use kalam_sql::parse::user_data::UserDataStatement;
 use kalam_sql::statement::{ImpersonatedUser, Statement};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, topics, user_data};
-use crate::error::Error;
-use crate::output::{arrow_conversion, result};
 use crate::request::statement_env::StatementEnv;
 pub(crate) use parameter_types::ParameterTypes;
 use write_probe::WriteProbe;

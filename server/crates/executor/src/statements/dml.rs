@@ -18,14 +18,14 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Row, Scope};
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::arrow_conversion::coerce_computed;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{Statement, TableRef, WriteLimit};
 use kalam_sql::{Expr, RowValues};
 
 use super::commit::{self, CommitUnit};
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::arrow_conversion::coerce_computed;
-use crate::output::result::StatementResult;
 use crate::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::RequestKey;

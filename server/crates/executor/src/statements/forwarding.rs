@@ -7,10 +7,10 @@ use std::time::Duration;
 use kalam_engine::Error::OutcomeUnknown;
 use kalam_engine::cluster::{Target, UserRows};
 use kalam_model::{ErrorCode, IndexDef, RaftGroup, TableId};
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 
 use super::commit::CommitUnit;
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
 };

@@ -1,7 +1,8 @@
 //! KILL QUERY. Administrators can cancel any query, and other users only their own.
 
-use crate::error::Error;
-use crate::output::result::StatementResult;
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
+
 use crate::request::statement_env::StatementEnv;
 
 /// Cancels a query. A query that the caller cannot see is reported as not found.

@@ -10,15 +10,14 @@ use kalam_engine::live::check_limit;
 use kalam_link_core::message::SubscriptionRequest;
 use kalam_link_core::{DataType, SubscriptionId, Value};
 use kalam_model::Action;
+use kalam_planner::cluster::node_ids::public_id;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::{Error, system};
 use kalam_sql::{IdSource as _, LiveSelect, Subscription};
 
-use crate::cluster::node_ids::public_id;
 use crate::derived;
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system;
 
 /// The path of the WebSocket endpoint.
 const PATH: &str = "/v1/ws";

@@ -9,17 +9,17 @@ use std::time::Duration;
 use kalam_engine::Engine;
 use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
 use kalam_model::{Caller, Namespace, UserId};
+use kalam_planner::Error;
+use kalam_planner::names::visibility;
+use kalam_planner::system::SYSTEM;
 use kalam_sql::ast;
 use kalam_sql::parse::cluster::ClusterStatement;
 use kalam_sql::parse::topic::TopicStatement;
 use kalam_sql::statement::{Cell, Insert, InsertSource, Statement, TableRef};
 
 use super::users;
-use crate::error::Error;
-use crate::names::visibility;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::{Freshness, StatementEnv};
-use crate::system::SYSTEM;
 
 /// How long a diagnostic request waits for the leader before it runs with the state that this node has.
 pub const DIAGNOSTIC_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -3,14 +3,14 @@
 use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
 use kalam_model::AllUsersJob;
+use kalam_planner::Error;
+use kalam_planner::cluster::node_ids::node_of;
 use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cold_tier::StorageStatement;
 use kalam_sql::parse::user_data::UserDataStatement;
 use kalam_sql::statement::Statement;
 use kalam_store::cluster_records::MEMBERS;
 
-use crate::cluster::node_ids::node_of;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// Returns the node to which a statement must be forwarded, or `None` if it runs here. A statement for a node that is

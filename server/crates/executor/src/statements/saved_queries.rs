@@ -1,10 +1,10 @@
 //! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY. Each account has its own saved queries and history.
 
 use kalam_model::{QueryList, SavedQuery};
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::saved_query::SavedQueryStatement;
 
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn run(

@@ -6,16 +6,16 @@ use kalam_engine::topics::{Consume, Delivery, Report, ReportOutcome, ReportTarge
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{Incarnation, Operation, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{Action, TableDef, TableKind};
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::{topics, unsigned};
 use kalam_sql::parse::topic::{AlterTopic, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, Statement, TableRef};
 
 use super::ddl::tables;
 use super::users::require_admin;
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::{topics, unsigned};
 
 /// The maximum number of attempts when the topic is altered concurrently.
 const ATTEMPTS_MAX: u32 = 8;

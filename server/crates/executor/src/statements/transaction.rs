@@ -11,6 +11,9 @@ pub(crate) mod schema_changes;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay};
 use kalam_link_core::{Role, SeqId};
 use kalam_model::{OnDelete, Policy, TableWrite};
+use kalam_planner::Error;
+use kalam_planner::error::transaction::TransactionError;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
@@ -20,9 +23,6 @@ use kalam_store::LastSeqs;
 use super::commit::{self, Attempt};
 use super::ddl;
 use super::dml::{self, PendingResult, Step};
-use crate::error::Error;
-use crate::error::transaction::TransactionError;
-use crate::output::result::StatementResult;
 use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::{FoldedWrites, WriteBudget, WriteSet};

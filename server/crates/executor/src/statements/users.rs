@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use kalam_engine::{Credential, NewUser, UserChange};
 use kalam_model::{Action, Caller, Role, UserId, UserRecord};
+use kalam_planner::Error;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{
     AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement,
 };
 
 use super::ddl::storages;
 use super::dml;
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::StatementResult;
 use crate::request::impersonation_audit::PendingAudit;
 use crate::request::statement_env::StatementEnv;
 

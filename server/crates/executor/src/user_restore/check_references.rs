@@ -3,13 +3,13 @@
 
 use kalam_engine::{ForeignKeyLink, Job};
 use kalam_model::{ConstraintState, SeqRange, UserId};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_store::Direction;
 
 use super::table_pair::{TablePair, reader};
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// Checks the validated foreign keys from and to the restored tables. Blocks.
 pub(super) fn check(

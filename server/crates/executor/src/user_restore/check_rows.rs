@@ -6,6 +6,8 @@ use std::hash::Hasher as _;
 
 use kalam_engine::Job;
 use kalam_model::{ConstraintState, SeqRange};
+use kalam_planner::Error;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::{Direction, Snapshot};
@@ -13,8 +15,6 @@ use twox_hash::XxHash64;
 
 use super::serial_counters::UsedSerial;
 use super::table_pair::TablePair;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// Reads and checks the rows of one table, records them in `serials`, and returns their number. Blocks.
 ///

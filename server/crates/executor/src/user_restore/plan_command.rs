@@ -12,14 +12,14 @@ use kalam_model::{
     IndexDef, IndexValues, Mutation, Row, RowKey, Scope, SeqId, TableDef, TableNumber,
     versioned_msgpack,
 };
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
 use kalam_segment::block_on;
 use kalam_sql::EvalContext;
 use kalam_store::index::{IndexEntries, values_of};
 use kalam_store::{Lookup, Slice, Snapshot, hot_tier};
 
 use super::table_pair::TablePair;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 
 /// The size at which a command takes no further rows. Small commands let other users' writes commit in between.
 pub(super) const COMMAND_ROWS: usize = 1_000;

@@ -8,14 +8,14 @@ use std::collections::btree_map::Entry;
 
 use kalam_engine::Catalog;
 use kalam_model::{RowKey, TableNumber};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
 use kalam_sql::EvalContext;
 
 use super::plan_command::{
     CommandPlan, CommandPlanner, RELATED_BYTES_MAX, RELATED_ROWS_MAX, Wanted,
 };
 use super::table_pair::TablePair;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 
 /// Sorts tables so that parents come before their children, as far as cycles allow.
 pub(super) fn sort_parents_first(mut pairs: Vec<TablePair>, catalog: &Catalog) -> Vec<TablePair> {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, NewUpload, UploadGuard};
 use kalam_model::{FileInfo, Row, Scope, UploadId, Value, upload};
+use kalam_planner::Error;
 use kalam_store::{Snapshot, uploads};
 use parking_lot::Mutex;
 
 use super::table_pair::TablePair;
-use crate::error::Error;
 
 /// The files that the restore of one table has uploaded. Dropping it releases those that no row refers to.
 pub(super) struct RestoredFiles {

@@ -3,12 +3,12 @@
 
 use kalam_engine::Engine;
 use kalam_model::{ColumnDef, ColumnId, Row, TableDef, TableNumber, Value};
+use kalam_planner::Error;
 use kalam_store::Snapshot;
 use kalam_store::system_records::SERIAL_COUNTERS;
 use tokio::runtime::Handle;
 
 use super::table_pair::TablePair;
-use crate::error::Error;
 
 /// The highest number of a serial column in the restored rows.
 pub(super) struct UsedSerial {

@@ -8,13 +8,13 @@ use kalam_model::{
     ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind,
     TableNumber, Timestamp, UserId, Value,
 };
+use kalam_planner::Error;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::system_records::{INDEXES, TABLES};
 use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
 
 use super::restored_files::RestoredFiles;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// A table, and the user's rows of the corresponding table in the backup.
 pub(super) struct TablePair {

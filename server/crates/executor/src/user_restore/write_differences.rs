@@ -8,6 +8,10 @@ use kalam_model::topic::Author;
 use kalam_model::{
     ApplyResult, Rejection, RowKey, Scope, SeqRange, TableWrite, Timestamp, WriteCommand,
 };
+use kalam_planner::Error;
+use kalam_planner::context::id_generator::IdGenerator;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_sql::{EvalContext, ScanBudget};
 use kalam_store::{Direction, Slice};
@@ -16,10 +20,6 @@ use tokio::runtime::Handle;
 use super::plan_command::{COMMAND_BYTES, COMMAND_ROWS, CommandPlan, RowCounts, Wanted};
 use super::related_rows;
 use super::table_pair::TablePair;
-use crate::context::id_generator::IdGenerator;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::user_data::UserDataError;
 
 /// The maximum number of attempts for a command whose rows the user changes concurrently.
 const ATTEMPTS_MAX: usize = 64;

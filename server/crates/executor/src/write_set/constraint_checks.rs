@@ -3,9 +3,9 @@
 
 use kalam_engine::Table;
 use kalam_model::{ForeignKeyViolation, Row, TableNumber};
+use kalam_planner::Error;
+use kalam_planner::error::constraint::ConstraintError;
 
-use crate::error::Error;
-use crate::error::constraint::ConstraintError;
 use crate::request::statement_env::StatementEnv;
 
 /// Fails if a row violates a CHECK constraint. `number` is its 1-based position among the rows of an INSERT.

@@ -1,10 +1,10 @@
 //! Lists and checks the row versions that a write set replaces, before the write set is proposed (I10).
 
 use kalam_model::RowKey;
+use kalam_planner::Error;
 use kalam_store::{Slice, Snapshot};
 
 use super::{Entry, SliceWrites, WriteSet};
-use crate::error::Error;
 
 /// A key whose current version the write set depends on.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::SeqId;
 use kalam_model::topic::Author;
 use kalam_model::{Mutation, RowKey, Scope, TableKind, TableNumber, TableWrite, is_provisional};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
 
 use super::{Entry, PendingRowId, SliceId, WriteBudget, WriteSet, key_of};
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 
 /// The write set of a whole transaction, while it is built.
 pub(crate) struct FoldedWrites {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
+use kalam_planner::Error;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 const INSERTED_ROW_HINT: &str =

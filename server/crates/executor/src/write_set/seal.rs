@@ -2,9 +2,9 @@
 
 use kalam_model::topic::{TopicDef, TopicRejection};
 use kalam_model::{Mutation, Row, TableWrite};
+use kalam_planner::Error;
 
 use super::{PendingRowId, WriteSet};
-use crate::error::Error;
 
 /// The maximum size of the old rows that one command includes, in addition to its own size limit. Beyond that,
 /// subscriptions catch up from storage.

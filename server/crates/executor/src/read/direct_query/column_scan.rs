@@ -2,10 +2,10 @@
 //! or computed, so no row has to be decoded.
 
 use kalam_model::SeqRange;
+use kalam_planner::output::result::{self, StatementResult};
 
 use super::BoundRead;
 use super::row_fetching::{BYTES_MAX, FetchError, SCAN_BATCH_ROWS};
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 
 /// The initial capacity of the result.

@@ -11,12 +11,12 @@ use std::collections::hash_map::Entry;
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Restriction, Row, RowKey, SeqRange};
+use kalam_planner::Error;
 use kalam_sql::plain_query::{BoundQuery, RequiredRows, RowOrder};
 use kalam_store::{
     AccessMethod, Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy, key_encoding,
 };
 
-use crate::error::Error;
 use crate::prepared::direct_plan::RowCaching;
 
 /// The memory limit for the fetched rows.

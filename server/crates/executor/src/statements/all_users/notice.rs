@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::{Namespace, Scope, TableId, TableKind};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{Cell, ColumnSource, InsertSource, Statement, TableRef, WriteSources};
 use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader};
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 

@@ -12,14 +12,13 @@ use kalam_engine::cluster::UserRows;
 use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::{Error, ResultBudget};
 use kalam_sql::statement::Statement;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 
 use super::propose;
 use super::stored_statement::StoredStatement;
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::limits::ResultBudget;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};

@@ -1,11 +1,11 @@
 //! The statement of an unfinished EXECUTE FOR ALL USERS, with everything that any node needs to continue it.
 
 use kalam_model::{Namespace, Role, TableNumber, Timestamp, versioned_msgpack};
+use kalam_planner::Error;
 use kalam_sql::RoundedParams;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// The maximum size of the text and the parameters together.

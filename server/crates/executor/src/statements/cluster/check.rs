@@ -3,16 +3,16 @@
 use futures::future::join_all;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{MemberCommand, MemberId, RaftGroup};
+use kalam_planner::Error;
+use kalam_planner::cluster::node_ids::own_id;
+use kalam_planner::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
+use kalam_planner::cluster::replicas;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::{optional_text, unsigned};
 use kalam_store::raft_groups;
 
 use super::membership::propose;
-use crate::cluster::node_ids::own_id;
-use crate::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
-use crate::cluster::replicas;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::{optional_text, unsigned};
 
 pub(super) const COLUMNS: &[(&str, DataType)] = &[
     ("group_id", DataType::BigInt),

@@ -8,16 +8,16 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::Cluster;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AuditRecord, MemberId, Placement, RaftGroup};
+use kalam_planner::Error;
+use kalam_planner::cluster::node_ids::own_id;
+use kalam_planner::cluster::node_tasks::{HandOver, PurgeLog, run_on};
+use kalam_planner::cluster::replicas;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::optional_text;
 use kalam_store::raft_groups;
 
 use super::{has_left, members, node_not_found};
-use crate::cluster::node_ids::own_id;
-use crate::cluster::node_tasks::{HandOver, PurgeLog, run_on};
-use crate::cluster::replicas;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::optional_text;
 
 /// How long REBALANCE waits for moves, which continue afterwards.
 const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use kalam_link_core::{DataType, Value};
 use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
 use kalam_model::{ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCommand, Rejection};
+use kalam_planner::Error;
+use kalam_planner::cluster::node_ids::own_id;
+use kalam_planner::cluster::overview::{ClusterOverview, NodeStatus};
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::optional_text;
 
 use super::group_actions::{confirmed_leader, hand_over};
 use super::{members, node_not_found, overview};
-use crate::cluster::node_ids::own_id;
-use crate::cluster::overview::{ClusterOverview, NodeStatus};
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
-use crate::system::optional_text;
 
 /// How long a statement waits for a change that is in progress.
 const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
 use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_store::system_records::STORAGES;
 
 use super::membership::propose;
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(

@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use kalam_engine::JobRequest;
 use kalam_link_core::{DataType, Value};
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::{optional_text, unsigned};
 use kalam_sql::parse::cold_tier::Tables;
 
 use super::run_job;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::storages;
-use crate::system::{optional_text, unsigned};
 
 pub(super) const COLUMNS: &[(&str, DataType)] = &[
     ("storage_id", DataType::Text),

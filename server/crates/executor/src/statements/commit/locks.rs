@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use kalam_engine::KeyGuard;
 use kalam_model::RowKey;
+use kalam_planner::Error;
 use kalam_store::Slice;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{Step, limit_of, table_of, target};
 use crate::write_set::KeyDependency;

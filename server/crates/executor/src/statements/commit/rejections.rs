@@ -1,9 +1,9 @@
 //! Decides whether a rejected write is retried, and which error the client receives otherwise.
 
 use kalam_model::{ApplyResult, Rejection};
+use kalam_planner::Error;
+use kalam_planner::error::file::FileError;
 
-use crate::error::Error;
-use crate::error::file::FileError;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::foreign_key_rejection;

@@ -1,9 +1,9 @@
 //! Chooses the idempotency key of a write, and the slots in which its response is stored.
 
+use kalam_planner::Error;
 use kalam_sql::statement::Statement;
 
 use super::CommitUnit;
-use crate::error::Error;
 use crate::request::idempotency::{RequestKey, RequestSlots};
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{Step, table_of, target};

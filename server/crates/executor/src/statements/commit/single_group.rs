@@ -4,11 +4,11 @@
 //! hash to the same group.
 
 use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
+use kalam_planner::Error;
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
 use super::CommitUnit;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{table_of, target};
 

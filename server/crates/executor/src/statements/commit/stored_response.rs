@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp};
+use kalam_planner::names::{table_lookup, visibility};
 use kalam_sql::statement::Statement;
 
 use super::CommitUnit;
-use crate::names::{table_lookup, visibility};
 use crate::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{Step, table_of};

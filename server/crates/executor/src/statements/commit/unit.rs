@@ -2,13 +2,13 @@
 
 use kalam_model::connector::SourceStep;
 use kalam_model::{JobStep, Read, TableDef};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::StatementCache;
 use crate::request::idempotency::WriteResult;
 use crate::request::journal::Journal;

@@ -9,6 +9,8 @@ use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
@@ -19,8 +21,6 @@ use super::views::dependents;
 use super::{
     column_definition, constraints, rename_table, require_permission, show_tables, tables,
 };
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 

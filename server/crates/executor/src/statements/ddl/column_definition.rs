@@ -2,11 +2,11 @@
 
 use kalam_link_core::Value;
 use kalam_model::{ColumnDef, ColumnId, DataType, TableKind};
+use kalam_planner::Error;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// Returns the definition of a new column, after validating its default.

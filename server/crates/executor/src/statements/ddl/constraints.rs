@@ -19,6 +19,7 @@ use kalam_model::constraint::CONSTRAINTS_MAX;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, IndexDef, IndexOrigin, IndexState, TableDef,
 };
+use kalam_planner::Error;
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
 
@@ -29,7 +30,6 @@ pub(super) use self::remove::{check_unreferenced, release_tables};
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// The cluster level at which every node enforces constraints.

@@ -9,15 +9,15 @@ use kalam_engine::{Engine, Table};
 use kalam_link_core::Field;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableDef, TableKind};
+use kalam_planner::Error;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast::{Query, SelectItem, SetExpr, TableFactor};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
 
 use super::rollback::Rollback;
 use super::{require_permission, tables};
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Action, TableDef, TableId, TableKind};
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
 
 use super::views::dependents;
 use super::{constraints, policies, require_permission, tables};
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn tables(

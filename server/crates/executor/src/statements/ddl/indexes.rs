@@ -8,19 +8,19 @@ use kalam_model::{
     Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
     IndexOrigin, IndexState, TableId, TableKind, Timestamp,
 };
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::indexes;
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
 use kalam_store::index::supported_analyzer;
 
 use super::alter_table::ATTEMPTS_MAX;
 use super::{require_permission, tables};
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::{self, StatementResult};
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::forwarding;
-use crate::system::indexes;
 
 const COLUMNS_MAX: usize = 16;
 

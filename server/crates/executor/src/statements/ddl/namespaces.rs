@@ -5,13 +5,13 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Action, Caller, Namespace};
+use kalam_planner::Error;
+use kalam_planner::names::visibility;
+use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::statement::IfExists;
 
 use super::require_permission;
 use super::views::dependents;
-use crate::error::Error;
-use crate::names::visibility;
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn create(

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::system::policies;
 use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, UpdatePrivilege};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
-use crate::error::Error;
-use crate::output::result::{self, StatementResult};
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
-use crate::system::policies;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,

@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 
 use kalam_engine::Table;
 use kalam_model::{IndexState, TableDef, TableId};
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast::{Expr, Ident, Query, VisitorMut};
 use kalam_sql::fold;
 use kalam_sql::plain_query::QueryShape;
@@ -14,8 +16,6 @@ use kalam_sql::walk;
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
 use super::views::{dependents, table_rename};
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(

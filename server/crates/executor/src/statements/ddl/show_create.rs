@@ -13,14 +13,14 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified, string};
 use super::views::dependents;
 use super::{namespaces, require_permission};
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 
 /// The rows of the result, and the notes for its message.

@@ -3,18 +3,17 @@
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::{Error, system};
 use kalam_sql::statement::TableRef;
 use kalam_store::Slice;
 use kalam_store::cold_tier::ColdSummary;
 
 use super::namespaces;
 use super::views::dependents;
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::{self, StatementResult};
 use crate::read::source_rows::single_row;
 use crate::request::statement_env::StatementEnv;
-use crate::system;
 
 /// Lists the tables, views and system tables of one namespace that the caller may see.
 pub(crate) fn tables(

@@ -8,13 +8,13 @@ use kalam_model::object_name::check_new_identifier;
 use kalam_model::{
     Action, ColumnDef, ColumnId, DataType, TableDef, TableId, TableKind, TableNumber, TableOptions,
 };
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
 use super::{column_definition, constraints, require_permission, storages};
-use crate::error::Error;
-use crate::names::table_lookup;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of columns in a primary key.

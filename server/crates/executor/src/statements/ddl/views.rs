@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::context::statement_context::StatementContext;
+use kalam_planner::names::{table_lookup, visibility};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::CreateView;
 
 use super::require_permission;
-use crate::context::statement_context::StatementContext;
-use crate::error::Error;
-use crate::names::{table_lookup, visibility};
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 /// Creates a view, after validating it by planning its query with the caller's permissions.

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
 use kalam_model::DataType;
+use kalam_planner::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
 use kalam_sql::{ParameterType, cast_type, metric_of_function, metric_of_operator, walk};
 use serde_json::Value as Json;
 
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// The protocol has no dimension for a parameter.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::Field;
 use kalam_model::DataType;
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
 use kalam_sql::ast::{self, Expr, SelectItem};
 use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement};
 use kalam_sql::{Limit, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
-use crate::error::Error;
-use crate::names::table_lookup;
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::generated_query::{numbered, quoted, select_of};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use kalam_engine::{ForeignKeyLink, Table};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::constraint::ConstraintError;
 use kalam_store::Slice;
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::constraint::ConstraintError;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::check_row;
 use crate::write_set::{SliceId, WriteBudget, WriteSet};

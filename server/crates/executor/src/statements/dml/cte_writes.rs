@@ -14,12 +14,12 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::{BytesEncoding, Field, Value};
 use kalam_model::{Scope, TableNumber};
+use kalam_planner::Error;
+use kalam_planner::output::arrow_conversion::batch_of;
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
 use super::{PendingResult, Step, cascade, evaluate_write, table_of, target};
-use crate::error::Error;
-use crate::output::arrow_conversion::batch_of;
 use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::WriteSet;

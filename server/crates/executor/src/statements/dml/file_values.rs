@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
 use kalam_model::{ColumnDef, DataType, Row, TableDef, UploadId, UploadState, Value, upload};
+use kalam_planner::Error;
+use kalam_planner::error::file::FileError;
 use kalam_store::{Slice, uploads};
 
-use crate::error::Error;
-use crate::error::file::FileError;
 use crate::prepared::dml_plan::ValueSource;
 use crate::request::statement_env::StatementEnv;
 

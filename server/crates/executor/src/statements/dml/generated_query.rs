@@ -1,8 +1,7 @@
 //! Builds the syntax trees of the queries that writes send to the planner.
 
+use kalam_planner::Error;
 use kalam_sql::ast::{self, Expr, Ident, SelectItem};
-
-use crate::error::Error;
 
 /// Builds `WITH with SELECT projection FROM from`.
 pub(crate) fn select_from(

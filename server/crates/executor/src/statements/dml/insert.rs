@@ -6,14 +6,14 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
 use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row};
+use kalam_planner::Error;
+use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::generated_query::{numbered, select_from};
 use super::{ComputedValues, PendingResult, apply_assignments, file_values, serials};
-use crate::error::Error;
-use crate::output::arrow_conversion::coerce_computed;
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use crate::prepared::on_conflict::ConflictDetector;
 use crate::read::source_rows::{PlannedRows, single_row};

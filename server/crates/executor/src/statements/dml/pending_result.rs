@@ -2,10 +2,9 @@
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{Row, is_provisional};
+use kalam_planner::output::result::StatementResult;
+use kalam_planner::{Error, ResultBudget};
 
-use crate::error::Error;
-use crate::limits::ResultBudget;
-use crate::output::result::StatementResult;
 use crate::prepared::row_projection::{RowProjection, RowSeq};
 use crate::request::idempotency::WriteResult;
 use crate::request::statement_env::StatementEnv;

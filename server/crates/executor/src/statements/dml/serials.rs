@@ -5,9 +5,9 @@
 
 use kalam_link_core::Value;
 use kalam_model::{ColumnDef, Row, TableDef};
+use kalam_planner::Error;
 use kalam_sql::coerce;
 
-use crate::error::Error;
 use crate::prepared::dml_plan::{Insert, ValueSource};
 use crate::request::statement_env::StatementEnv;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, TableKind};
+use kalam_planner::Error;
 use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
 
 use super::generated_query::{column, numbered, select_of};
 use super::joined_returning::JoinedReturning;
-use crate::error::Error;
 use crate::prepared::row_projection::{RowProjection, SEQ};
 use crate::read::source_rows::SourceRows;
 use crate::request::statement_env::StatementEnv;

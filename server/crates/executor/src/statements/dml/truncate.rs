@@ -1,9 +1,9 @@
 //! Evaluates TRUNCATE. It reads no rows, so it is rejected wherever a delete depends on the row.
 
 use kalam_engine::Table;
+use kalam_planner::Error;
 
 use super::PendingResult;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::{SliceId, WriteSet};
 

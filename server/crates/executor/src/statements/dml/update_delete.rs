@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, is_provisional};
+use kalam_planner::Error;
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
@@ -12,7 +13,6 @@ use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{ComputedValues, PendingResult, apply_assignments, file_values};
-use crate::error::Error;
 use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::RowProjection;

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Engine, Overlay};
+use kalam_planner::context::read_view::ReadView;
 use kalam_store::{ReadLog, ReadTracking, Snapshot};
-
-use crate::context::read_view::ReadView;
 
 /// The state of the database that the statements of a transaction share.
 pub(super) struct KeptView {

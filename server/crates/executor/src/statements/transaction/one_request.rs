@@ -5,12 +5,12 @@ use kalam_engine::ConstraintChecks;
 use kalam_link_core::SeqId;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
 
 use super::{StepResult, Transaction, check_kind};
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::commit::{self, CommitUnit};

@@ -6,12 +6,12 @@
 use kalam_engine::{ConstraintChecks, InjectedBug};
 use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
+use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
 
 use super::{StepResult, Transaction};
-use crate::error::Error;
-use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::StatementCache;
 use crate::request::journal::{Journal, StatementOutcome};
 use crate::request::statement_env::{RequestMeta, StatementEnv};

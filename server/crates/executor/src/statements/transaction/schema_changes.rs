@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::{Caller, TableId};
-
-use crate::names::visibility;
+use kalam_planner::names::visibility;
 
 /// Returns whether `sql` may use a table or view that was created, changed or dropped between the two catalogs. Every
 /// word of the text counts as a name, so that no clause can be overlooked.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 use kalam_engine::Table;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
+use kalam_planner::Error;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
 use kalam_store::RowSearch;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::{Outcome, apply};
-use crate::error::Error;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::tables;

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, Table};
 use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
 use kalam_store::RowSearch;
 
 use super::{ATTEMPTS_MAX, next_version};
-use crate::context::read_view::ReadView;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 

@@ -17,6 +17,8 @@ use kalam_link_core::ErrorCode;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
 };
+use kalam_planner::Error;
+use kalam_planner::error::constraint::ConstraintError;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
 
@@ -25,8 +27,6 @@ use super::{
     CLUSTER_LEVEL, check_count, check_index_count, definition, existing_rows, not_found, remove,
     unique_constraints,
 };
-use crate::error::Error;
-use crate::error::constraint::ConstraintError;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};

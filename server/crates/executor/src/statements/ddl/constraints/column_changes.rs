@@ -3,10 +3,10 @@
 
 use kalam_engine::Table;
 use kalam_model::{ColumnId, ConstraintRule, DataType, TableDef};
+use kalam_planner::Error;
 use kalam_sql::CheckCondition;
 
 use super::unique_constraints;
-use crate::error::Error;
 
 /// Fails if a constraint uses the column.
 pub(crate) fn check_drop_column(table: &Table, column: ColumnId) -> Result<(), Error> {

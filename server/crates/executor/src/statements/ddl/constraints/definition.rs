@@ -5,14 +5,14 @@ use kalam_model::{
     ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete, TableDef,
     TableKind,
 };
+use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
 use kalam_sql::CheckCondition;
 use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
 use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::names::Names;
-use crate::error::Error;
-use crate::names::table_lookup;
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::indexes;

@@ -7,13 +7,13 @@ use std::time::Instant;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Constraint, ConstraintRule, Row, Scope, TableDef, TableNumber};
+use kalam_planner::Error;
+use kalam_planner::context::read_view::ReadView;
+use kalam_planner::error::constraint::ConstraintError;
 use kalam_sql::CheckCondition;
 use kalam_store::foreign_key::ParentLookup;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot, hot_tier};
 
-use crate::context::read_view::ReadView;
-use crate::error::Error;
-use crate::error::constraint::ConstraintError;
 use crate::request::statement_env::StatementEnv;
 
 /// Fails if a row of `table` violates the constraint, or with the engine's `Conflict` if the table has been altered.

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use kalam_engine::{Catalog, Table};
 use kalam_model::constraint::default_name;
 use kalam_model::{ColumnId, ConstraintRule, TableDef};
+use kalam_planner::Error;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 
 use super::unique_constraints;
-use crate::error::Error;
 
 /// The names that are taken for one table.
 pub(super) struct Names<'a> {

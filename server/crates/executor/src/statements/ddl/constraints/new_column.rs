@@ -6,10 +6,10 @@ use std::sync::Arc;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, Table};
 use kalam_model::{ColumnId, Constraint, TableDef, TableNumber, Timestamp};
+use kalam_planner::Error;
 use kalam_sql::statement::{NewColumn, TableRef};
 
 use super::{add, remove};
-use crate::error::Error;
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::ATTEMPTS_MAX;

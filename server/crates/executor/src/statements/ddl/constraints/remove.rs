@@ -7,10 +7,10 @@ use kalam_engine::{Catalog, Engine, ForeignKeyLink, Table};
 use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp,
 };
+use kalam_planner::Error;
 use kalam_sql::statement::TableRef;
 
 use super::unique_constraints;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, KEY_CHANGE_HINT};
 use crate::statements::ddl::tables;

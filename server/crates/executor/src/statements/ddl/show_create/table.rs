@@ -7,13 +7,13 @@ use kalam_model::{
     AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
     TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
+use kalam_planner::Error;
+use kalam_planner::system::constraints;
 use kalam_sql::ast::{Ident, ObjectName};
 use kalam_sql::walk;
 
 use super::sql_text::{identifier, qualified, string};
-use crate::error::Error;
 use crate::statements::ddl::show_tables::shown_type;
-use crate::system::constraints;
 
 /// The statements of one table, without semicolons.
 pub(super) struct TableStatements {

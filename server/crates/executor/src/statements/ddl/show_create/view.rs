@@ -9,6 +9,8 @@ use std::ops::ControlFlow;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::{Namespace, TableBinding, TableId, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
@@ -17,8 +19,6 @@ use kalam_sql::fold;
 use kalam_sql::walk;
 
 use super::sql_text::{identifier, qualified};
-use crate::error::Error;
-use crate::names::visibility;
 
 const SEQ: &str = "_seq";
 

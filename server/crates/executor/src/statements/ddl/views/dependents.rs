@@ -6,11 +6,11 @@ use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
 use kalam_link_core::{ErrorCode, Field};
 use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::names::visibility;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast::Query;
 
-use crate::error::Error;
-use crate::names::visibility;
-use crate::output::result::StatementResult;
 use crate::request::statement_env::StatementEnv;
 
 /// Binds a query to the current columns of each table that it names.

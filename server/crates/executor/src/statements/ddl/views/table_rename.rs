@@ -8,14 +8,13 @@ use std::ops::ControlFlow;
 use kalam_dialect::{folded_name, visit_table_references};
 use kalam_engine::{Catalog, Table};
 use kalam_model::{TableId, ViewDef};
+use kalam_planner::Error;
+use kalam_planner::names::visibility::relation_id;
 use kalam_sql::ast::{
     Expr, Ident, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias,
     VisitorMut,
 };
 use kalam_sql::walk;
-
-use crate::error::Error;
-use crate::names::visibility::relation_id;
 
 /// Returns the stored and the new definition of each view that changes when the table gets the name `to`.
 pub(crate) fn changed_views(

@@ -3,12 +3,12 @@
 
 use datafusion::common::{Column, TableReference};
 use kalam_dialect::{folded_name, name_subqueries};
+use kalam_planner::Error;
+use kalam_planner::context::statement_context::StatementContext;
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
 
-use crate::context::statement_context::StatementContext;
-use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 /// Expands every wildcard that contributes to the query's result columns.

@@ -1,0 +1,61 @@
+//! The report in which a node describes itself to the other nodes.
+
+use std::collections::BTreeMap;
+
+use kalam_engine::Engine;
+use kalam_engine::cluster::{Call, ReplicaStatus};
+use kalam_model::{RaftGroup, Timestamp, clock};
+use serde::{Deserialize, Serialize};
+
+use crate::context::server_facts::ServerFacts;
+
+/// A request for a [`NodeReport`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DescribeNode {}
+
+impl Call for DescribeNode {
+    const NAME: &'static str = "describe_node";
+
+    type Response = NodeReport;
+}
+
+/// The state of one node's process.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The Raft state in the main group, or `None` on a single node.
+    pub replica: Option<ReplicaStatus>,
+    #[serde(default)]
+    pub user_groups: BTreeMap<RaftGroup, ReplicaStatus>,
+    /// The time on the node's system clock.
+    pub now: Timestamp,
+    pub hostname: Option<String>,
+    pub version: String,
+    pub uptime_seconds: u64,
+    pub machine_memory_bytes: Option<u64>,
+    pub process_memory_bytes: Option<u64>,
+    pub cpu_percent: Option<f64>,
+}
+
+impl NodeReport {
+    pub fn new(engine: &Engine, facts: &ServerFacts) -> Self {
+        let now = Timestamp::now();
+        let mut samples = facts
+            .metrics
+            .map(|_, sample| (sample.memory_bytes, sample.cpu_percent));
+        let (process_memory_bytes, cpu_percent) = samples.pop().unwrap_or_default();
+        Self {
+            replica: engine.cluster().map(|cluster| cluster.status()),
+            user_groups: engine
+                .cluster()
+                .map(|cluster| cluster.user_group_statuses())
+                .unwrap_or_default(),
+            now: clock::system_time(),
+            hostname: facts.hostname.clone(),
+            version: facts.version.clone(),
+            uptime_seconds: now.unix_ms().saturating_sub(facts.started_at.unix_ms()) / 1_000,
+            machine_memory_bytes: facts.machine_memory_bytes,
+            process_memory_bytes,
+            cpu_percent,
+        }
+    }
+}

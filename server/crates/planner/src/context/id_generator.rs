@@ -1,0 +1,170 @@
+//! Generates ids. They are the only source of randomness in a statement, and are fixed before a write is proposed (I2).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kalam_engine::Engine;
+use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, Timestamp};
+use kalam_sql::IdSource;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a journal.
+const RECORDED_IDS_MAX: usize = 1 << 20;
+
+/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()`, `ULID()` and serial columns on this server.
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct IdGenerator {
+    engine: Arc<Engine>,
+    /// Present for a statement that may be replayed.
+    recording: Option<Arc<Mutex<Recording>>>,
+}
+
+/// The kinds of generated ids.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum IdKind {
+    Snowflake,
+    UuidV7,
+    Ulid,
+    RandomUuid,
+    Serial(TableNumber, ColumnId),
+}
+
+/// The ids that a statement has drawn. Its replay draws the same ids, because the client may have seen them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct DrawnIds(BTreeMap<IdKind, Vec<u128>>);
+
+/// The ids of one run of a statement.
+struct Recording {
+    ids: DrawnIds,
+    /// The number of ids of each kind that this run has drawn.
+    drawn: BTreeMap<IdKind, usize>,
+}
+
+impl DrawnIds {
+    pub fn memory_bytes(&self) -> usize {
+        self.0.values().map(|ids| size_of_val(&ids[..])).sum()
+    }
+}
+
+impl IdGenerator {
+    pub fn new(engine: Arc<Engine>) -> Self {
+        Self {
+            engine,
+            recording: None,
+        }
+    }
+
+    /// Returns a generator that first repeats `ids`, and then records the new ids that it generates.
+    pub fn recording(&self, ids: DrawnIds) -> Self {
+        let drawn = BTreeMap::new();
+        Self {
+            engine: Arc::clone(&self.engine),
+            recording: Some(Arc::new(Mutex::new(Recording { ids, drawn }))),
+        }
+    }
+
+    /// Ends the recording and returns its ids.
+    pub fn take_drawn(&self) -> DrawnIds {
+        let recording = self.recording.as_ref();
+        recording.map_or_else(DrawnIds::default, |one| std::mem::take(&mut one.lock().ids))
+    }
+
+    /// Returns the next `count` numbers of a serial column.
+    pub async fn serials(
+        &self,
+        table: &TableDef,
+        column: &ColumnDef,
+        count: usize,
+    ) -> Result<Vec<i64>, kalam_engine::Error> {
+        let kind = IdKind::Serial(table.number, column.id);
+        let missing = count.saturating_sub(self.recorded_left(kind));
+        let mut new = self
+            .engine
+            .next_serials(table, column, missing)
+            .await?
+            .into_iter();
+        let draw = |_| {
+            let generate = || u128::from(new.next().expect("each number is recorded or new"));
+            i64::try_from(self.draw(kind, generate)).expect("a serial number fits its column")
+        };
+        Ok((0..count).map(draw).collect())
+    }
+
+    /// Returns the number of recorded ids of this kind that this run has not drawn yet.
+    fn recorded_left(&self, kind: IdKind) -> usize {
+        let Some(recording) = &self.recording else {
+            return 0;
+        };
+        let Recording { ids, drawn } = &*recording.lock();
+        let recorded = ids.0.get(&kind).map_or(0, Vec::len);
+        recorded.saturating_sub(drawn.get(&kind).copied().unwrap_or_default())
+    }
+
+    /// Returns the next recorded id of this kind, or else an id from `generate`.
+    fn draw(&self, kind: IdKind, generate: impl FnOnce() -> u128) -> u128 {
+        let Some(recording) = &self.recording else {
+            return generate();
+        };
+        let Recording { ids, drawn } = &mut *recording.lock();
+        let (ids, drawn) = (
+            ids.0.entry(kind).or_default(),
+            drawn.entry(kind).or_default(),
+        );
+        *drawn += 1;
+        if let Some(id) = ids.get(*drawn - 1) {
+            return *id;
+        }
+        let id = generate();
+        if ids.len() < RECORDED_IDS_MAX {
+            ids.push(id);
+        }
+        id
+    }
+
+    fn new_uuid_v7(&self, now: Timestamp) -> u128 {
+        let mut random = random();
+        // The first 48 bits are the time. The snowflake generator supplies a counter that increases within a
+        // millisecond.
+        let counter = self.engine.snowflakes().next(now) & 0xfff;
+        random[0..2].copy_from_slice(&u16::try_from(counter).unwrap_or_default().to_be_bytes());
+        let tail: [u8; 10] = random[..10].try_into().expect("10 of 16 bytes");
+        uuid::Builder::from_unix_timestamp_millis(now.unix_ms(), &tail)
+            .into_uuid()
+            .as_u128()
+    }
+}
+
+impl IdSource for IdGenerator {
+    fn snowflake(&self, now: Timestamp) -> i64 {
+        let generate = || u128::from(self.engine.snowflakes().next(now).cast_unsigned());
+        let id = u64::try_from(self.draw(IdKind::Snowflake, generate));
+        id.expect("a snowflake id has 64 bits").cast_signed()
+    }
+
+    fn uuid_v7(&self, now: Timestamp) -> [u8; 16] {
+        self.draw(IdKind::UuidV7, || self.new_uuid_v7(now))
+            .to_be_bytes()
+    }
+
+    fn random_uuid(&self) -> [u8; 16] {
+        let generate = || {
+            uuid::Builder::from_random_bytes(random())
+                .into_uuid()
+                .as_u128()
+        };
+        self.draw(IdKind::RandomUuid, generate).to_be_bytes()
+    }
+
+    fn ulid(&self, now: Timestamp) -> String {
+        let generate = || ulid::Ulid::from_parts(now.unix_ms(), u128::from_be_bytes(random())).0;
+        ulid::Ulid(self.draw(IdKind::Ulid, generate)).to_string()
+    }
+}
+
+fn random() -> [u8; 16] {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("the system's random source worked at startup");
+    bytes
+}

@@ -1,0 +1,39 @@
+//! A consistent view of the database: a storage snapshot together with the catalog.
+
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Engine, Permissions, PolicyCache};
+use kalam_model::Caller;
+use kalam_store::Snapshot;
+
+/// The rows and the catalog at one point in time. Cheap to clone.
+#[derive(Clone)]
+pub struct ReadView {
+    /// The rows. The snapshot is taken before the catalog, so that the catalog knows the schema version of every row.
+    pub snapshot: Snapshot,
+    pub catalog: Arc<Catalog>,
+}
+
+impl ReadView {
+    pub fn now(engine: &Engine) -> Self {
+        let snapshot = engine.snapshot();
+        Self {
+            snapshot,
+            catalog: engine.catalog(),
+        }
+    }
+
+    /// Returns the caller's permissions in this view.
+    pub fn permissions<'a>(
+        &'a self,
+        policy_cache: &'a PolicyCache,
+        caller: &'a Caller,
+    ) -> Permissions<'a> {
+        Permissions {
+            policy_cache,
+            caller,
+            catalog: &self.catalog,
+            snapshot: &self.snapshot,
+        }
+    }
+}

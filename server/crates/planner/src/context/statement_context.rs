@@ -1,0 +1,56 @@
+//! The inputs of a statement that are fixed before it is planned.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use datafusion::catalog::TableProvider;
+use kalam_model::{Namespace, Timestamp, UserId};
+use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
+
+use super::id_generator::IdGenerator;
+use super::read_view::ReadView;
+use crate::resources::fair_budget::RequestReservation;
+
+/// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
+#[derive(Clone)]
+pub struct StatementContext {
+    /// The namespace of unqualified names.
+    pub namespace: Namespace,
+    /// The first characters of the statement's text, for `system.queries`.
+    pub sql: String,
+    /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
+    pub x_request_id: Option<String>,
+    /// The client's address, for the audit log.
+    pub client_ip: Option<IpAddr>,
+    /// The values of `$1`, `$2`, …
+    pub params: Vec<serde_json::Value>,
+    /// The numeric parameters that lost precision when the request's JSON was parsed.
+    pub rounded: Option<RoundedParams>,
+    /// The value of `NOW()`.
+    pub now: Timestamp,
+    /// The source of generated ids.
+    pub ids: IdGenerator,
+    /// The state of the database that the statement reads.
+    pub read_view: ReadView,
+    /// The rows that the earlier writes of the statement's WITH clause have returned.
+    pub cte_results: Vec<Arc<dyn TableProvider>>,
+    /// The memory of the request's syntax trees and plans.
+    pub memory: Option<Arc<RequestReservation>>,
+    /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
+    pub deadline: Instant,
+}
+
+impl StatementContext {
+    /// Returns the context for evaluating the statement's constants without DataFusion.
+    pub fn eval<'a>(&'a self, user: &'a UserId) -> EvalContext<'a> {
+        EvalContext {
+            now: self.now,
+            user,
+            params: &self.params,
+            rounded: self.rounded.as_ref(),
+            ids: &self.ids,
+            budget: ScanBudget::new(ScanBudget::TINY),
+        }
+    }
+}

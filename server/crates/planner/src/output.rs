@@ -1,0 +1,6 @@
+//! Encodes results for the client.
+
+pub mod arrow_conversion;
+pub mod json_encoding;
+pub mod result;
+pub mod unsent_responses;

@@ -1,0 +1,193 @@
+//! The result of a statement, encoded as it is sent to the client.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use kalam_link_core::http::QueryResult;
+use kalam_link_core::{DataType, Field, UserId, Value};
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use super::json_encoding;
+use super::unsent_responses::{ResponseReservation, UnsentResponses};
+use crate::error::Error;
+
+/// The result of one statement.
+pub type StatementResult = QueryResult<EncodedRows, EncodedColumns>;
+
+/// The columns of a result, with their JSON encoding. A cached statement encodes its columns once, and all of its
+/// results share them.
+#[derive(Clone, Debug, Default)]
+pub struct EncodedColumns(Option<Arc<ColumnsWithJson>>);
+
+/// The shared contents of [`EncodedColumns`].
+#[derive(Debug)]
+struct ColumnsWithJson {
+    fields: Vec<Field>,
+    json: Box<RawValue>,
+}
+
+impl From<Vec<Field>> for EncodedColumns {
+    fn from(fields: Vec<Field>) -> Self {
+        if fields.is_empty() {
+            return Self::default();
+        }
+        let json = serde_json::value::to_raw_value(&fields).expect("columns are plain data");
+        Self(Some(Arc::new(ColumnsWithJson { fields, json })))
+    }
+}
+
+impl Deref for EncodedColumns {
+    type Target = [Field];
+
+    #[inline]
+    fn deref(&self) -> &[Field] {
+        self.0.as_ref().map_or(&[], |columns| &columns.fields)
+    }
+}
+
+impl AsRef<[Field]> for EncodedColumns {
+    fn as_ref(&self) -> &[Field] {
+        self
+    }
+}
+
+/// Serializes the cached JSON, so this only works with a JSON serializer. Other formats must serialize the fields.
+impl Serialize for EncodedColumns {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            Some(columns) => columns.json.serialize(serializer),
+            None => [(); 0].serialize(serializer),
+        }
+    }
+}
+
+/// The JSON-encoded rows of a result. They count towards the limit on unsent responses until they are dropped.
+#[derive(Debug)]
+pub struct EncodedRows {
+    json: Box<RawValue>,
+    unsent: Option<ResponseReservation>,
+}
+
+impl EncodedRows {
+    #[must_use]
+    pub fn get(&self) -> &str {
+        self.json.get()
+    }
+
+    /// Returns a copy of the JSON.
+    pub(crate) fn to_raw(&self) -> Box<RawValue> {
+        self.json.clone()
+    }
+
+    /// Takes the memory reservation of the rows, for a caller that sends them in another format.
+    pub fn take_unsent(&mut self) -> Option<ResponseReservation> {
+        self.unsent.take()
+    }
+}
+
+impl From<Box<RawValue>> for EncodedRows {
+    fn from(json: Box<RawValue>) -> Self {
+        Self { json, unsent: None }
+    }
+}
+
+impl From<EncodedRows> for Box<RawValue> {
+    fn from(rows: EncodedRows) -> Self {
+        rows.json
+    }
+}
+
+impl Serialize for EncodedRows {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.json.serialize(serializer)
+    }
+}
+
+/// Reserves memory for the result of a read until it is sent. Fails if too many response bytes are already waiting.
+#[inline]
+pub fn try_reserve_unsent(
+    mut result: StatementResult,
+    unsent: &UnsentResponses,
+) -> Result<StatementResult, Error> {
+    if let Some(rows) = &mut result.rows {
+        rows.unsent = unsent.try_reserve(&result.as_user, rows.get().len())?;
+    }
+    Ok(result)
+}
+
+/// Reserves memory for a result that has no reservation yet, even if that exceeds the limit.
+#[inline]
+pub fn reserve_unsent(result: &mut StatementResult, unsent: &UnsentResponses) {
+    if let Some(rows) = &mut result.rows
+        && rows.unsent.is_none()
+    {
+        rows.unsent = unsent.reserve(&result.as_user, rows.get().len());
+    }
+}
+
+/// Returns a result that has a message and no rows.
+pub fn message(as_user: &UserId, text: impl Into<String>) -> StatementResult {
+    QueryResult {
+        schema: EncodedColumns::default(),
+        rows: None,
+        row_count: 0,
+        message: Some(text.into()),
+        as_user: as_user.clone(),
+        truncated: false,
+    }
+}
+
+/// Returns a result with rows. `encoded` contains them as comma-separated JSON arrays.
+pub fn encoded_rows(
+    as_user: &UserId,
+    columns: impl Into<EncodedColumns>,
+    encoded: Vec<u8>,
+    row_count: u64,
+) -> StatementResult {
+    raw_rows(
+        as_user,
+        columns.into(),
+        json_encoding::raw_rows(encoded),
+        row_count,
+    )
+}
+
+/// Returns a result whose rows are a complete JSON array.
+#[inline]
+pub(crate) fn raw_rows(
+    as_user: &UserId,
+    schema: EncodedColumns,
+    rows: Box<RawValue>,
+    row_count: u64,
+) -> StatementResult {
+    QueryResult {
+        rows: (!schema.is_empty()).then(|| rows.into()),
+        schema,
+        row_count,
+        message: None,
+        as_user: as_user.clone(),
+        truncated: false,
+    }
+}
+
+/// Encodes rows of values as a result.
+pub fn rows(as_user: &UserId, fields: Vec<Field>, rows: &[Vec<Value>]) -> StatementResult {
+    let mut encoded = Vec::new();
+    json_encoding::json_value_rows(rows, &mut encoded);
+    encoded_rows(as_user, fields, encoded, rows.len() as u64)
+}
+
+/// Builds result columns from names and types, for statements such as SHOW and DESCRIBE.
+pub fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
+    columns
+        .iter()
+        .enumerate()
+        .map(|(index, (name, data_type))| Field {
+            name: (*name).to_owned(),
+            data_type: *data_type,
+            index,
+            flags: Vec::new(),
+        })
+        .collect()
+}
