@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use kalam_functions::PARAMETERS_MAX;
 use kalam_link_core::statements::{Piece, parameter_number, pieces};
 use serde_json::Value as Json;
 
 use crate::error::Error;
 use crate::parse::CODE_BYTES_MAX;
-use crate::tokenize::PARAMETERS_MAX;
 
 /// The SQL text and parameters of a request after its array parameters have been expanded.
 #[derive(Debug)]

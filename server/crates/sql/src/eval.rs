@@ -3,6 +3,9 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::cast::{self, join, wrong_type};
+use kalam_functions::json_operators::json_concat;
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 
 use crate::error::Error;
@@ -10,22 +13,15 @@ use crate::expr::concat::json_operands;
 use crate::expr::{
     Arithmetic, CaseSensitivity, Comparison, EvalContext, Node, RowValues, TypedNode,
 };
-use crate::json_operators::json_concat;
 use crate::params;
 
 pub(crate) mod arithmetic;
-pub(crate) mod cast;
 pub(crate) mod compare;
 pub(crate) mod like;
-pub(crate) mod scan_budget;
 
 use compare::compare;
-use scan_budget::ScanBudget;
 
 static NULL: Value = Value::Null;
-
-/// The maximum size in bytes of a string that one operation may produce.
-pub const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// The inputs of an evaluation other than the row.
 #[derive(Clone, Copy)]
@@ -323,15 +319,6 @@ pub(crate) fn text_of(value: Cow<'_, Value>) -> Result<Option<Cow<'_, str>>, Err
     }))
 }
 
-pub(crate) fn wrong_type(expected: &str, given: &Value) -> Error {
-    let given = given
-        .data_type()
-        .map_or_else(|| "NULL".to_owned(), |data_type| data_type.to_string());
-    Error::Type {
-        message: format!("expected {expected}, got {given}"),
-    }
-}
-
 fn concat(
     operands: &[TypedNode; 2],
     rows: &RowValues<'_>,
@@ -351,27 +338,6 @@ fn concat(
     join(&mut text, &left, "||")?;
     join(&mut text, &right, "||")?;
     Ok(Value::Text(text))
-}
-
-/// Appends `value` as text, or fails if the result would exceed [`TEXT_BYTES_MAX`].
-pub(crate) fn join(
-    joined: &mut String,
-    value: &Value,
-    operation: &'static str,
-) -> Result<(), Error> {
-    let more = match value {
-        Value::Text(text) | Value::Json(text) => Cow::Borrowed(text.as_str()),
-        Value::Timestamp(micros) => Cow::Owned(cast::timestamp_in_text(*micros)?),
-        other => Cow::Owned(cast::to_text(other)?),
-    };
-    if joined.len() + more.len() > TEXT_BYTES_MAX {
-        return Err(Error::TextBytes {
-            operation,
-            bytes_max: TEXT_BYTES_MAX,
-        });
-    }
-    joined.push_str(&more);
-    Ok(())
 }
 
 fn case<'a>(

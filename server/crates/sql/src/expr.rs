@@ -3,17 +3,17 @@
 //! They are used for VALUES, DEFAULT, SET, RETURNING and plain queries. An expression that is not fully supported here
 //! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
+use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
+use kalam_functions::coerce::coerce;
+use kalam_functions::decimal_arithmetic;
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
-use crate::coerce::assignment_cast::{coerce_literal, coerce_written};
-use crate::coerce::coerce;
-use crate::decimal_arithmetic;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::ScanBudget;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
@@ -31,11 +31,12 @@ pub(crate) mod literal;
 pub(crate) mod operand_types;
 mod operators;
 mod origin;
-pub(crate) mod result_types;
 pub(crate) mod shared_call;
 mod vector_operators;
 
-pub(crate) use result_types::Ty;
+pub(crate) use kalam_functions::cast::OnFailure;
+pub(crate) use kalam_functions::decimal_arithmetic::Arithmetic;
+pub(crate) use kalam_functions::result_types::Ty;
 
 /// The columns that an expression may reference.
 #[derive(Clone, Copy, Debug)]
@@ -473,25 +474,6 @@ impl Node {
             _ => None,
         }
     }
-}
-
-/// The behaviour of a cast when a value cannot be converted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OnFailure {
-    /// CAST.
-    Error,
-    /// TRY_CAST.
-    Null,
-}
-
-/// An arithmetic operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Arithmetic {
-    Add,
-    Subtract,
-    Multiply,
-    Divide,
-    Remainder,
 }
 
 /// A comparison operator.

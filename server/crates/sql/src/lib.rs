@@ -4,20 +4,15 @@
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
 mod array_params;
-pub mod bytea;
 mod check_constraint;
-mod coerce;
 mod column_defaults;
 mod column_restrictions;
-pub mod decimal_arithmetic;
-pub mod error;
 mod eval;
 mod expr;
 mod expression_rules;
 mod extended_functions;
 mod file_placeholders;
 pub mod functions;
-mod json_operators;
 mod limit_clause;
 mod namespace_alias;
 mod params;
@@ -43,14 +38,9 @@ pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
-pub use coerce::assignment_cast::{coerce_literal, coerce_written};
-pub use coerce::time::{with_seconds, without_time};
-pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;
+pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
-pub use eval::TEXT_BYTES_MAX;
-pub use eval::cast::timestamp_in_text;
-pub use eval::scan_budget::ScanBudget;
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
@@ -59,9 +49,16 @@ pub use extended_functions::{
     table_is_extended,
 };
 pub use file_placeholders::replace_file_placeholders;
-pub use json_operators::{
+pub use kalam_functions::array_literal::parse_array_literal;
+pub use kalam_functions::cast::timestamp_in_text;
+pub use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
+pub use kalam_functions::coerce::time::{with_seconds, without_time};
+pub use kalam_functions::coerce::{check_json, coerce};
+pub use kalam_functions::json_operators::{
     JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,
 };
+pub use kalam_functions::scan_budget::ScanBudget;
+pub use kalam_functions::{PARAMETERS_MAX, TEXT_BYTES_MAX, bytea, decimal_arithmetic, error};
 pub use limit_clause::Limit;
 pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};
 pub use params::{
@@ -77,7 +74,6 @@ pub use parser_dialect::{NESTING_MAX, balanced, call};
 pub use predicate::Predicate;
 pub use primary_key_filter::{PointFilter, primary_key_lookup};
 pub use query_allowlist::RELATIONS_MAX;
-pub use query_allowlist::array_literal::parse_array_literal;
 pub use redact::redact_literals;
 pub use rounded_params::RoundedParams;
 pub use scalar_functions::upper;
@@ -87,8 +83,6 @@ pub use subscribe::live_select::{LiveSelect, check_deterministic};
 pub use subscribe::projection::Projection;
 pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription, parse_subscription};
 pub use token_reader::fold;
-pub use tokenize::{EXPRESSION_DEPTH_MAX, PARAMETERS_MAX, SET_OPERATIONS_MAX};
-pub use type_names::{
-    cast_type, is_unconstrained_decimal, is_unsized_vector, unconstrained_decimal,
-};
+pub use tokenize::{EXPRESSION_DEPTH_MAX, SET_OPERATIONS_MAX};
+pub use type_names::{cast_type, is_unconstrained_decimal, is_unsized_vector};
 pub use vector_distance::{metric_of_function, metric_of_operator, parse_vector};

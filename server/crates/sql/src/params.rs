@@ -2,18 +2,20 @@
 
 use std::ops::ControlFlow;
 
+use kalam_functions::cast::invalid;
+use kalam_functions::coerce::{
+    check_length, in_column, normalize_f32, normalize_f64, time_from_text,
+};
+use kalam_functions::result_types::{is_integer, is_numeric};
 use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::{DataType, Decimal, DecimalError, Value};
 use kalam_model::ColumnDef;
 use serde_json::{Number, Value as Json};
 use sqlparser::ast::{self, Visit};
 
-use crate::coerce::{check_length, in_column, normalize_f32, normalize_f64, time_from_text};
 use crate::error::Error;
-use crate::eval::cast::invalid;
 use crate::expr::EvalContext;
 use crate::expr::literal::{DecimalRecovery, recover_decimal};
-use crate::expr::result_types::{is_integer, is_numeric};
 use crate::walk;
 
 mod time_units;

@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{AllowedValues, Restriction, TableDef, Timestamp};
@@ -16,7 +17,6 @@ use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::compare::compare;
-use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
 use crate::expr::compile::compile_with;
 use crate::expr::shared_call::compile_patterns;

@@ -2,13 +2,13 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::cast::is_nonstandard_time;
+use kalam_functions::coerce::{normalize_f32, normalize_f64, time};
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::TableDef;
 use sqlparser::ast::{self, BinaryOperator};
 
-use crate::coerce::{normalize_f32, normalize_f64, time};
 use crate::error::Error;
-use crate::eval::cast::is_nonstandard_time;
 use crate::expr::columns::qualifies;
 use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
@@ -237,9 +237,9 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
             }
         }
         (D::Double, Value::Double(number)) => KeyPart::Equals(Value::Double(normalize_f64(number))),
-        (D::Double, Value::Decimal(number)) => {
-            KeyPart::Equals(Value::Double(crate::decimal_arithmetic::to_double(number)))
-        }
+        (D::Double, Value::Decimal(number)) => KeyPart::Equals(Value::Double(
+            kalam_functions::decimal_arithmetic::to_double(number),
+        )),
         (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(normalize_f32(number))),
         (D::Decimal { precision, scale }, constant) => equals_or_scan(
             decimal(&constant)

@@ -4,7 +4,6 @@
 //! caller can see. Every accepted node is destructured without `..`, so a field that a parser upgrade adds is a compile
 //! error. A field that is bound to `_` is known to work.
 
-pub(crate) mod array_literal;
 mod expr;
 mod rewrite;
 

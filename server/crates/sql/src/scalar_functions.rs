@@ -4,17 +4,19 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::cast::{join, wrong_type};
+use kalam_functions::coerce::time::DAY_MICROS;
+use kalam_functions::json_operators::{JsonKey, json_text, json_value};
+use kalam_functions::result_types::{comparison_type, is_integer, is_numeric, is_text};
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
 use kalam_search::Metric;
 use sqlparser::ast;
 
-use crate::coerce::time::DAY_MICROS;
 use crate::error::Error;
-use crate::eval::{Context, arithmetic, compare::compare, join, text_of, wrong_type};
-use crate::expr::result_types::{comparison_type, is_integer, is_numeric, is_text};
+use crate::eval::compare::compare;
+use crate::eval::{Context, arithmetic, text_of};
 use crate::expr::{RowValues, Ty, TypedNode};
-use crate::json_operators::{JsonKey, json_text, json_value};
 
 /// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

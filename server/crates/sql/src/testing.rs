@@ -1,5 +1,6 @@
 //! Fixtures for expression tests: a table with a column of each type, one row, and a fixed time and ids.
 
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, SeqId, UserId, Value};
 use kalam_model::{
     ColumnDef, ColumnId, Namespace, TableDef, TableId, TableKind, TableNumber, TableOptions,
@@ -8,7 +9,6 @@ use kalam_model::{
 use serde_json::Value as Json;
 
 use crate::error::Error;
-use crate::eval::scan_budget::ScanBudget;
 use crate::expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 
 pub(crate) fn column(name: &str, data_type: DataType) -> ColumnDef {

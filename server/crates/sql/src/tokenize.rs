@@ -5,6 +5,7 @@
 mod json_syntax;
 pub(crate) mod standard_syntax;
 
+use kalam_functions::PARAMETERS_MAX;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 
@@ -17,9 +18,6 @@ pub const EXPRESSION_DEPTH_MAX: usize = 256;
 
 /// The maximum number of UNION, EXCEPT and INTERSECT operators in a statement. Each adds a level to the tree.
 pub const SET_OPERATIONS_MAX: usize = 256;
-
-/// The highest allowed parameter number.
-pub const PARAMETERS_MAX: usize = 65_535;
 
 /// The limit on backtracking. `FROM ((SELECT` can start a subquery or a parenthesized join, and the parser tries both,
 /// so each level multiplies the work. This bounds the product.

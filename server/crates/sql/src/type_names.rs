@@ -1,6 +1,7 @@
 //! Maps SQL type names to column types.
 
-use kalam_link_core::{DataType, Decimal, Value};
+use kalam_functions::decimal_arithmetic::{DECIMAL_PRECISION_DEFAULT, DECIMAL_SCALE_DEFAULT};
+use kalam_link_core::{DataType, Decimal};
 use sqlparser::ast::{CharacterLength, DataType as Written, ExactNumberInfo, TimezoneInfo};
 
 use crate::error::Error;
@@ -20,10 +21,6 @@ impl From<DataType> for ColumnType {
         }
     }
 }
-
-/// The precision and scale of a DECIMAL that declares neither.
-const DECIMAL_PRECISION_DEFAULT: u8 = Decimal::PRECISION_MAX;
-const DECIMAL_SCALE_DEFAULT: u8 = 10;
 
 const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
                     TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
@@ -98,22 +95,6 @@ pub const fn is_unconstrained_decimal(written: &Written) -> bool {
             | Written::Numeric(ExactNumberInfo::None)
             | Written::Dec(ExactNumberInfo::None)
     )
-}
-
-/// Returns the result type of a cast to DECIMAL without a precision. The scale grows to keep every digit of a decimal, or
-/// of a `literal`, which may also be a parameter.
-#[must_use]
-pub fn unconstrained_decimal(input: Option<DataType>, literal: Option<&Value>) -> DataType {
-    let scale = match (input, literal) {
-        (Some(DataType::Decimal { scale, .. }), _) => scale,
-        (_, Some(Value::Text(text))) => text.trim().parse().map_or(0, Decimal::scale),
-        (_, Some(Value::Double(number))) => format!("{number:e}").parse().map_or(0, Decimal::scale),
-        _ => 0,
-    };
-    DataType::Decimal {
-        precision: DECIMAL_PRECISION_DEFAULT,
-        scale: scale.max(DECIMAL_SCALE_DEFAULT),
-    }
 }
 
 /// Returns whether the type is pgvector's `vector` without a dimension, which only a cast accepts.

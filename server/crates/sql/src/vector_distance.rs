@@ -1,9 +1,9 @@
 //! The SQL syntax of vectors and their distances.
 
+use kalam_functions::coerce::embedding_from_json;
 use kalam_search::Metric;
 use sqlparser::ast::BinaryOperator;
 
-use crate::coerce::embedding_from_json;
 use crate::error::Error;
 
 /// Parses a string such as `[1, 0.5]` into an EMBEDDING of as many dimensions as it has numbers.

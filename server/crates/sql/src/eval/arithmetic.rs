@@ -1,11 +1,11 @@
 //! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors for integers and decimals. Floats
 //! follow IEEE 754.
 
+use kalam_functions::cast::{date_of, wrong_type};
+use kalam_functions::coerce::{normalize_f32, normalize_f64};
+use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 
-use super::wrong_type;
-use crate::coerce::{normalize_f32, normalize_f64};
-use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 use crate::functions::Interval;
@@ -152,7 +152,7 @@ fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Err
         _ => return Err(wrong_type("a number", left)),
     };
     days.and_then(|days| i32::try_from(days).ok())
-        .filter(|days| super::cast::date_of(*days).is_some())
+        .filter(|days| date_of(*days).is_some())
         .map(Value::Date)
         .ok_or(Error::OutOfRange {
             data_type: DataType::Date,

@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::cast::cast;
+use kalam_functions::result_types::comparison_type;
 use kalam_link_core::cell::UuidText;
 use kalam_link_core::value::compare_floats;
 use kalam_link_core::{Decimal, Value};
 
-use super::cast::cast;
 use super::type_of;
 use crate::error::Error;
 use crate::expr::OnFailure;
-use crate::expr::result_types::comparison_type;
 
 const DAY_MICROS: i128 = 86_400_000_000;
 

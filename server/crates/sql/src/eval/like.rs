@@ -3,7 +3,8 @@
 
 use std::borrow::Cow;
 
-use super::scan_budget::ScanBudget;
+use kalam_functions::scan_budget::ScanBudget;
+
 use crate::error::Error;
 use crate::expr::CaseSensitivity;
 

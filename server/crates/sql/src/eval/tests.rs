@@ -1,3 +1,4 @@
+use kalam_functions::TEXT_BYTES_MAX;
 use kalam_link_core::{DataType as D, SeqId, Value as V};
 use proptest::prelude::*;
 

@@ -3,6 +3,8 @@
 //! Parameters and CURRENT_USER() become constants, and the types that depended on them are resolved by the same rules
 //! as in compilation. The bound expression depends only on the row.
 
+use kalam_functions::result_types::{arithmetic_type, is_numeric, union_type};
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{UserId, Value};
 use kalam_model::Timestamp;
 use serde_json::Value as Json;
@@ -11,11 +13,9 @@ use sqlparser::ast;
 use super::compile::{cast_to, constant, fold, is_foldable, needs_planner};
 use super::concat::concatenation;
 use super::operand_types::{to_comparable, unify_branches, unify_compared};
-use super::result_types::{arithmetic_type, is_numeric, union_type};
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::ScanBudget;
 use crate::params;
 use crate::scalar_functions::{Function, date_of};
 

@@ -1,5 +1,6 @@
 //! Compiles function calls, including those that SQL writes with keywords, such as `EXTRACT(year FROM day)`.
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, BinaryOperator};
@@ -7,7 +8,6 @@ use sqlparser::ast::{self, BinaryOperator};
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::operand_types::Purpose;
 use super::origin::Origin;
-use super::result_types::is_integer;
 use super::shared_call::SharedCall;
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;

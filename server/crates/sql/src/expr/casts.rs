@@ -1,23 +1,21 @@
 //! Compiles explicit casts, and reads a string literal as the type that it is cast to or compared with.
 
+use kalam_functions::bytea;
+use kalam_functions::cast::local_date;
+use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
+use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, TimezoneInfo};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
-use super::result_types::{is_decimal, is_integer};
 use super::{Node, OnFailure, Ty, TypedNode};
-use crate::bytea;
-use crate::decimal_arithmetic::with_exponent;
 use crate::error::Error;
-use crate::eval::cast::local_date;
 use crate::functions::casts::TO_DECIMAL;
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
 use crate::functions::syntax::string_literal;
-use crate::type_names::{
-    column_type, is_unconstrained_decimal, is_unsized_vector, unconstrained_decimal,
-};
+use crate::type_names::{column_type, is_unconstrained_decimal, is_unsized_vector};
 use crate::vector_distance::parse_vector;
 
 impl Compiler<'_> {

@@ -1,12 +1,12 @@
 //! Compiles CASE, and finds the type of the expressions that return one of their operands.
 
+use kalam_functions::result_types::union_type;
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::{Compiler, constant, needs_planner};
 use super::json_operands::JSON;
 use super::operand_types::{Purpose, UUID, unify_branches, unify_compared};
-use super::result_types::union_type;
 use super::{Node, Ty, TypedNode};
 use crate::error::Error;
 

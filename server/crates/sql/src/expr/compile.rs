@@ -1,6 +1,10 @@
 //! Compiles an AST into an [`Expr`]. This file has the traversal, literals and constant folding. The sibling
 //! modules add columns, casts, operators, conditions and calls.
 
+use kalam_functions::cast::{completed_time, is_castable, is_nonstandard_time};
+use kalam_functions::coerce::time::with_seconds;
+use kalam_functions::decimal_arithmetic;
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, UnaryOperator};
@@ -8,12 +12,8 @@ use sqlparser::ast::{self, UnaryOperator};
 use super::literal::{self, Sign};
 use super::origin::Origin;
 use super::{ColumnScope, Expr, Node, OnFailure, Ty, TypedNode, Usage};
-use crate::coerce::time::with_seconds;
-use crate::decimal_arithmetic;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::cast::{completed_time, is_castable, is_nonstandard_time};
-use crate::eval::scan_budget::ScanBudget;
 use crate::functions::operators::INTERVAL_TEXT;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.

@@ -1,5 +1,6 @@
 //! Compiles `||`, which merges JSON documents and concatenates everything else as text.
 
+use kalam_functions::json_operators::is_json_container;
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
@@ -7,7 +8,6 @@ use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
 use super::json_operands::JSON;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::json_operators::is_json_container;
 use crate::scalar_functions::simple_call;
 
 impl Compiler<'_> {

@@ -1,9 +1,9 @@
 //! Converts AST literals to values.
 
+use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
 
-use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 
 /// The sign of a numeric literal.

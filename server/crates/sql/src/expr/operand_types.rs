@@ -1,16 +1,16 @@
 //! Infers the types of constants and parameters from the other operands of a comparison, an arithmetic operator or a
 //! conditional expression.
 
+use kalam_functions::cast::invalid;
+use kalam_functions::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::literal::{self, DecimalRecovery};
-use super::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::eval::cast::invalid;
 
 pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
 

@@ -1,5 +1,7 @@
 //! Compiles unary and binary operators.
 
+use kalam_functions::decimal_arithmetic::PrecisionScale;
+use kalam_functions::result_types::{arithmetic_type, is_integer, is_numeric};
 use kalam_link_core::DataType;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
@@ -8,9 +10,7 @@ use super::conditions::negate;
 use super::literal::{self, Sign};
 use super::operand_types::{Purpose, infer_numeric_parameter};
 use super::origin::Origin;
-use super::result_types::{arithmetic_type, is_integer, is_numeric};
 use super::{Arithmetic, Comparison, Node, OnFailure, Ty, TypedNode};
-use crate::decimal_arithmetic::PrecisionScale;
 use crate::error::Error;
 use crate::functions::{self, Type};
 use crate::scalar_functions::Function;

@@ -1,11 +1,11 @@
 //! Tracks where a number comes from. Some numbers that are floats or integers here are decimals in PostgreSQL, and so
 //! are rounded and divided as decimals. The planner applies the same rules.
 
+use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
 use kalam_link_core::DataType;
 use sqlparser::ast;
 
 use super::compile::{Compiler, numeric_literal};
-use super::result_types::{is_decimal, is_integer, is_numeric};
 use super::{Node, Ty, TypedNode};
 use crate::error::Error;
 

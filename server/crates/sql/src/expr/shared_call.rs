@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast;
@@ -14,7 +15,6 @@ use super::compile::needs_planner;
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::ScanBudget;
 use crate::functions::{
     Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, text_search,
 };

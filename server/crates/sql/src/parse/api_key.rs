@@ -1,8 +1,8 @@
 //! Parses CREATE API KEY, DROP API KEY and SHOW API KEYS.
 
+use kalam_functions::coerce::time::parse_date_time;
 use kalam_model::{ApiKey, Timestamp};
 
-use crate::coerce::time::parse_date_time;
 use crate::error::Error;
 use crate::statement::IfExists;
 use crate::token_reader::TokenReader;

@@ -2,12 +2,12 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::arithmetic;
-use crate::expr::result_types::is_integer;
 use crate::expr::{Arithmetic, Ty};
 use crate::scalar_functions::simple_call;
 

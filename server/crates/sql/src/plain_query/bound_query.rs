@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::{AllowedValues, OrderColumn, Restriction, Row, TableDef};
 use kalam_search::{Analyzer, TextQuery};
@@ -13,7 +14,6 @@ use super::{Aggregate, CompiledExpr, JoinKind, PlainQuery};
 use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
 use crate::expr::{EvalContext, Node, RowValues, TypedNode};
 use crate::functions::text_search::ANALYSIS_COST;

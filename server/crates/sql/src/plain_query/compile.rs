@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use kalam_functions::result_types::is_decimal;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{OrderColumn, TableDef, TableKind};
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::expr::columns::{SEQ, qualifies};
 use crate::expr::compile::constant;
-use crate::expr::result_types::is_decimal;
 use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
 use crate::functions::operators::INTERVAL_TEXT;
 use crate::functions::text_search::TEXT_HIGHLIGHTS;

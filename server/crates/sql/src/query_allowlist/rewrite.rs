@@ -2,17 +2,17 @@
 
 use std::ops::ControlFlow;
 
+use kalam_functions::PARAMETERS_MAX;
+use kalam_functions::array_literal::parse_array_literal;
 use sqlparser::ast::{
     self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Ident, Query, SelectItem, SetExpr,
     TableAlias, TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 
-use super::array_literal::parse_array_literal;
 use super::{finish, flow, single_part};
 use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::token_reader::fold;
-use crate::tokenize::PARAMETERS_MAX;
 use crate::walk;
 
 /// Applies the rewrites. Applying them again changes nothing.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
+use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, SeqId, UserId, Value};
 use kalam_model::TableDef;
 use serde_json::Value as Json;
@@ -15,7 +16,6 @@ use super::compile::{SelectedColumn, resolve_column};
 use super::{ColumnName, SelectedName, in_subscription, unsupported_clause};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
 use crate::expr::columns::{SEQ, qualifies};
 use crate::expr::compile::{cast_to, shorten};

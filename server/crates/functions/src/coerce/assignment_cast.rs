@@ -1,0 +1,73 @@
+//! The casts that INSERT and UPDATE apply to a value without being asked, as PostgreSQL does.
+//!
+//! Defaults do not get them, because every node of a cluster must be able to evaluate a stored default.
+
+use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::ColumnDef;
+
+use super::coerce;
+use super::time::{DAY_MICROS, parse_date_time, parse_time};
+use crate::bytea;
+use crate::cast::{to_boolean, to_text};
+use crate::decimal_arithmetic::{PrecisionScale, from_float, round};
+use crate::error::Error;
+use crate::result_types::is_integer;
+
+/// Like [`coerce`], for a value that INSERT or UPDATE has computed for `column`. A number is rounded to the column's scale.
+pub fn coerce_written(value: Value, column: &ColumnDef) -> Result<Value, Error> {
+    let rounded = rounded(&value, column.data_type);
+    coerce_literal(rounded.map_or(value, Value::Decimal), column)
+}
+
+/// Like [`coerce_written`], for a literal, which is never rounded.
+pub fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
+    coerce(cast(&value, column.data_type).unwrap_or(value), column)
+}
+
+/// Returns a number with the scale of `target`. [`coerce`] checks its range.
+fn rounded(value: &Value, target: DataType) -> Option<Decimal> {
+    let digits = PrecisionScale {
+        precision: Decimal::PRECISION_MAX,
+        ..PrecisionScale::of_type(target)?
+    };
+    // A DOUBLE has only 15 reliable digits, so a longer result would store digits that are noise.
+    let reliable = PrecisionScale {
+        precision: f64::DIGITS as u8,
+        ..digits
+    };
+    match value {
+        Value::Decimal(number) => round(*number, digits).ok(),
+        _ if is_integer(target) => None,
+        Value::Float(number) => from_float(number, reliable).ok(),
+        Value::Double(number) => from_float(number, reliable).ok(),
+        _ => None,
+    }
+}
+
+/// Returns the value as `target`, if an assignment cast applies and succeeds.
+fn cast(value: &Value, target: DataType) -> Option<Value> {
+    match (value, target) {
+        (
+            Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) | Value::Decimal(_),
+            DataType::Text,
+        ) => to_text(value).ok().map(Value::Text),
+        // Any other string could be meant as UTF-8 or as base64.
+        (Value::Text(text), DataType::Bytes) if text.starts_with("\\x") => {
+            bytea::parse(text).map(Value::Bytes)
+        }
+        (Value::Text(_), DataType::Boolean) => to_boolean(value).ok().map(Value::Boolean),
+        (Value::Timestamp(micros) | Value::DateTime(micros), DataType::Date) => date_of(*micros),
+        (Value::Text(text), DataType::Date) => date_of(parse_date_time(text)?.local_micros),
+        (Value::Text(text), DataType::Time) if text.as_bytes().get(1) == Some(&b':') => {
+            let padded = format!("0{text}");
+            parse_time(&padded).map(|_| Value::Text(padded))
+        }
+        _ => None,
+    }
+}
+
+fn date_of(micros: i64) -> Option<Value> {
+    i32::try_from(micros.div_euclid(DAY_MICROS))
+        .ok()
+        .map(Value::Date)
+}

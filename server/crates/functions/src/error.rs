@@ -1,0 +1,244 @@
+//! Errors in statements, expressions and parameters.
+
+use kalam_link_core::{DataType, DecimalError, ErrorCode, ServerError};
+use kalam_model::NameError;
+
+/// The advice for a number in the place of a timestamp.
+pub(crate) const EPOCH_HINT: &str = "convert milliseconds since 1970 with to_timestamp_millis(n) and seconds with to_timestamp(n), or write '2026-01-31 18:30:00'";
+
+/// An error from parsing, compiling or evaluating SQL. No variant ever contains a password.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    // Statements.
+    #[error("the request contains no statement")]
+    Empty,
+    /// A syntax error. Line and column are 1-based positions in the request's SQL text.
+    #[error("{message} at line {line}, column {column}")]
+    Syntax {
+        message: String,
+        line: u64,
+        column: u64,
+    },
+    /// Valid SQL that KalamDB does not support.
+    #[error("{clause} is not supported")]
+    UnsupportedClause {
+        clause: String,
+        hint: Option<&'static str>,
+    },
+    /// Syntax from an earlier KalamDB version. `hint` names the replacement.
+    #[error("{what} is no longer supported")]
+    Replaced {
+        what: &'static str,
+        hint: &'static str,
+    },
+    /// A statement that parses, but contradicts itself or violates a rule of the language.
+    #[error("{message}")]
+    Invalid {
+        message: String,
+        hint: Option<&'static str>,
+    },
+    /// An unknown option in WITH or TBLPROPERTIES.
+    #[error("unknown option `{option}` for {of}")]
+    UnknownOption { option: String, of: &'static str },
+    /// An option with a malformed value.
+    #[error("invalid value for option `{option}`: {reason}")]
+    OptionValue { option: String, reason: String },
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error("the statement is nested too deeply: at most {max} levels")]
+    TooDeep { max: usize },
+    #[error("too many {what}: at most {max}")]
+    TooMany { what: &'static str, max: usize },
+    #[error("the statement is longer than {max} bytes")]
+    TooLong { max: usize },
+    /// An error in one statement of a batch. `index` is 1-based.
+    #[error("Statement {index} failed: {source}")]
+    Batch { index: usize, source: Box<Error> },
+
+    // Expressions.
+    /// The expression needs the planner, so the caller should fall back to DataFusion. Users see this error only where
+    /// there is no fallback, such as where a constant is required.
+    #[error("{0} cannot be evaluated here")]
+    NeedsPlanner(String),
+    /// A live query cannot be evaluated one changed row at a time, so the caller should re-execute it instead.
+    #[error("{0}")]
+    NotRowByRow(String),
+    #[error("column not found: `{column}`")]
+    UnknownColumn { column: String },
+    #[error("function not found: `{function}`")]
+    UnknownFunction { function: String },
+    #[error("{function} does not take {given} argument(s)")]
+    ArgumentCount { function: String, given: usize },
+    /// Incompatible operand or argument types.
+    #[error("{message}")]
+    Type { message: String },
+    #[error("value out of range for {data_type}")]
+    OutOfRange { data_type: DataType },
+    /// A value that a function does not accept, although it has the right type.
+    #[error("{message}")]
+    Argument { message: String },
+    #[error("arithmetic overflow")]
+    Overflow,
+    #[error("division by zero")]
+    DivisionByZero,
+    #[error("the result of {operation} exceeds {bytes_max} bytes")]
+    TextBytes {
+        operation: &'static str,
+        bytes_max: usize,
+    },
+    /// The evaluation exhausted its [`ScanBudget`](crate::scan_budget::ScanBudget).
+    #[error(
+        "the expression scans too much text: it compares long values many times, or matches them against long patterns that contain `_`"
+    )]
+    TooMuchText,
+    /// A value that cannot be converted to the type.
+    #[error("'{shown}' is not a valid {data_type}")]
+    InvalidValue { shown: String, data_type: DataType },
+    #[error("value of column '{column}' is longer than {max} characters")]
+    TextTooLong { column: String, max: u32 },
+    #[error("column '{column}': {source}")]
+    Column { column: String, source: Box<Error> },
+    #[error(transparent)]
+    Decimal(#[from] DecimalError),
+
+    // Parameters.
+    #[error("parameter ${index} is missing")]
+    MissingParameter { index: usize },
+    #[error("{given} parameters were given, but the statement uses {used}")]
+    SuperfluousParameters { given: usize, used: usize },
+    #[error("{shown} looks like {likely}, but a numeric {data_type} is in {unit}")]
+    TimeUnit {
+        shown: String,
+        likely: &'static str,
+        data_type: DataType,
+        unit: &'static str,
+    },
+    #[error("parameter ${index}: {source}")]
+    Parameter { index: usize, source: Box<Error> },
+}
+
+impl Error {
+    /// Returns whether the caller should retry the evaluation with the planner.
+    #[must_use]
+    pub const fn needs_planner(&self) -> bool {
+        matches!(self, Self::NeedsPlanner(_) | Self::TooMuchText)
+    }
+
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Empty => ErrorCode::EmptySql,
+            Self::UnsupportedClause { .. } => ErrorCode::Unsupported,
+            Self::Syntax { .. }
+            | Self::Replaced { .. }
+            | Self::Invalid { .. }
+            | Self::TooDeep { .. }
+            | Self::TooMany { .. }
+            | Self::NeedsPlanner(_)
+            | Self::NotRowByRow(_)
+            | Self::UnknownColumn { .. }
+            | Self::UnknownFunction { .. }
+            | Self::ArgumentCount { .. }
+            | Self::Type { .. } => ErrorCode::InvalidSql,
+            Self::UnknownOption { .. } | Self::OptionValue { .. } | Self::Name(_) => {
+                ErrorCode::InvalidInput
+            }
+            Self::TooLong { .. } => ErrorCode::StatementTooLarge,
+            Self::Batch { source, .. } => match source.code() {
+                ErrorCode::InvalidSql => ErrorCode::BatchParseError,
+                other => other,
+            },
+            Self::OutOfRange { .. }
+            | Self::Argument { .. }
+            | Self::Overflow
+            | Self::DivisionByZero
+            | Self::TextBytes { .. }
+            | Self::TooMuchText
+            | Self::InvalidValue { .. }
+            | Self::Decimal(_) => ErrorCode::SqlExecutionError,
+            Self::TextTooLong { .. } => ErrorCode::ConstraintViolation,
+            Self::Column { source, .. } => source.code(),
+            Self::MissingParameter { .. }
+            | Self::SuperfluousParameters { .. }
+            | Self::TimeUnit { .. }
+            | Self::Parameter { .. } => ErrorCode::InvalidParameter,
+        }
+    }
+
+    /// Returns advice on how to fix the error, if there is any.
+    #[must_use]
+    pub fn hint(&self) -> Option<&'static str> {
+        match self {
+            Self::UnsupportedClause { hint, .. } | Self::Invalid { hint, .. } => *hint,
+            Self::Replaced { hint, .. } => Some(hint),
+            Self::UnknownColumn { column } => local_time_hint(column),
+            Self::Batch { source, .. }
+            | Self::Column { source, .. }
+            | Self::Parameter { source, .. } => source.hint(),
+            Self::Decimal(DecimalError::Rounded) => {
+                Some("pass the number as a string: '12345678901234567.89'")
+            }
+            Self::Decimal(DecimalError::ScaleTooSmall { .. }) => {
+                Some("numbers are not rounded implicitly: use round(value, digits)")
+            }
+            Self::InvalidValue {
+                shown,
+                data_type: DataType::Timestamp | DataType::DateTime,
+            } if shown.parse::<u64>().is_ok() => Some(EPOCH_HINT),
+            Self::InvalidValue {
+                data_type: DataType::Date,
+                ..
+            } => Some("write a date as '2026-01-31'"),
+            Self::InvalidValue {
+                data_type: DataType::Timestamp,
+                ..
+            } => Some(
+                "write a TIMESTAMP as '2026-01-31 18:30:00'; a value with a UTC offset needs the type TIMESTAMPTZ",
+            ),
+            Self::TimeUnit { .. } => Some(
+                "convert the number, or send an ISO 8601 string: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
+            ),
+            _ => None,
+        }
+    }
+
+    pub fn unsupported(clause: impl Into<String>) -> Self {
+        Self::UnsupportedClause {
+            clause: clause.into(),
+            hint: None,
+        }
+    }
+
+    pub fn argument(message: impl Into<String>) -> Self {
+        Self::Argument {
+            message: message.into(),
+        }
+    }
+
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::Invalid {
+            message: message.into(),
+            hint: None,
+        }
+    }
+}
+
+/// Returns the replacement for LOCALTIMESTAMP or LOCALTIME. Both are parsed as column names, which tables may use.
+#[must_use]
+pub fn local_time_hint(name: &str) -> Option<&'static str> {
+    match name.to_ascii_lowercase().as_str() {
+        "localtimestamp" => Some("use NOW() for the current date and time"),
+        "localtime" => Some("use CAST(NOW() AS TIME) for the current time of day"),
+        _ => None,
+    }
+}
+
+impl From<Error> for ServerError {
+    fn from(error: Error) -> Self {
+        let server_error = Self::new(error.code(), error.to_string());
+        match error.hint() {
+            Some(hint) => server_error.with_hint(hint),
+            None => server_error,
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The casts that are evaluated as functions.
+
+use std::borrow::Cow;
+
+use kalam_link_core::{DataType, Value};
+
+use super::Kind::{Any, Bytes, Text, Timestamp};
+use super::signature::{BYTES, DATE, INTERVAL, Returns};
+use super::{Argument, Call, Datum, Function, Interval, Type};
+use crate::bytea;
+use crate::cast::{OnFailure, cast, invalid};
+use crate::coerce::time::{DAY_MICROS, parse_date_time};
+use crate::decimal_arithmetic::{unconstrained_decimal, with_exponent};
+use crate::error::Error;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new("bytea", &[Bytes], BYTES, to_bytea).revised(),
+    Function::new("date", &[Timestamp], DATE, to_date).revised(),
+];
+
+/// A cast to DECIMAL without a precision, whose scale depends on a parameter.
+pub static TO_DECIMAL: Function = Function::new(
+    "numeric",
+    &[Any],
+    Returns::Computed(decimal_type),
+    to_decimal,
+);
+
+/// A cast of a string to INTERVAL under the original expression rules.
+pub static BASIC_INTERVAL: Function = Function::new("basic_interval", &[Text], INTERVAL, |call| {
+    let interval = Interval::parse_basic(call.text(0)?);
+    interval
+        .map(Datum::Interval)
+        .ok_or_else(|| call.unsupported())
+});
+
+fn to_bytea<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    Ok(Datum::Bytes(match &call.arguments[0] {
+        Datum::Text(text) => Cow::Owned(bytea::decode(text)?),
+        _ => Cow::Borrowed(call.bytes(0)?),
+    }))
+}
+
+fn to_date<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let micros = match &call.arguments[0] {
+        Datum::Text(text) => {
+            parse_date_time(text)
+                .ok_or_else(|| invalid(text, DataType::Date))?
+                .local_micros
+        }
+        _ => call.timestamp(0)?,
+    };
+    Ok(Datum::Date(micros.div_euclid(DAY_MICROS) as i32))
+}
+
+fn decimal_type(arguments: &[Argument<'_>]) -> Option<Type> {
+    let Argument { ty, constant } = arguments[0].clone();
+    let literal = constant.and_then(|datum| datum.into_value(ty).ok());
+    Some(match ty {
+        Type::Of(own) => Type::Of(unconstrained_decimal(Some(own), literal.as_ref())),
+        _ if literal.is_some() => Type::Of(unconstrained_decimal(None, None)),
+        _ => Type::Unknown,
+    })
+}
+
+fn to_decimal<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let value = match &call.arguments[0] {
+        Datum::Text(text) if let Some(number) = with_exponent(text) => Value::Decimal(number),
+        other => other.clone().into_value(Type::Unknown)?,
+    };
+    if let Type::Of(target) = call.result
+        && let Value::Decimal(number) = cast(Cow::Owned(value), target, OnFailure::Error)?
+    {
+        return Ok(Datum::Decimal(number));
+    }
+    Err(call.unsupported())
+}

@@ -1,0 +1,226 @@
+//! Computes result types and common types by DataFusion's rules.
+//!
+//! DataFusion represents JSON and UUID as text, so they are treated as text here whenever two types are combined.
+
+use kalam_link_core::{DataType, Value};
+
+use crate::decimal_arithmetic::{Arithmetic, PrecisionScale};
+
+/// The static type of an expression node.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Ty {
+    /// The type of a bare NULL.
+    Null,
+    /// A type that depends on a parameter.
+    Unknown,
+    Known(DataType),
+}
+
+impl Ty {
+    pub const fn known(self) -> Option<DataType> {
+        match self {
+            Self::Known(data_type) => Some(data_type),
+            Self::Null | Self::Unknown => None,
+        }
+    }
+
+    pub fn of(value: &Value) -> Self {
+        match value {
+            Value::Decimal(number) => Self::Known(PrecisionScale::of(*number).data_type()),
+            other => other.data_type().map_or(Self::Null, Self::Known),
+        }
+    }
+
+    /// Returns whether the value can be a boolean.
+    pub const fn may_be_boolean(self) -> bool {
+        matches!(
+            self,
+            Self::Null | Self::Unknown | Self::Known(DataType::Boolean)
+        )
+    }
+
+    /// Returns whether the value can be text.
+    pub const fn may_be_text(self) -> bool {
+        match self {
+            Self::Null | Self::Unknown => true,
+            Self::Known(data_type) => is_text(data_type),
+        }
+    }
+}
+
+pub const fn is_text(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid)
+}
+
+/// Ranks integer types by width. Returns `None` for other types.
+#[inline]
+const fn integer_rank(data_type: DataType) -> Option<u8> {
+    match data_type {
+        DataType::SmallInt => Some(1),
+        DataType::Int => Some(2),
+        DataType::BigInt => Some(3),
+        _ => None,
+    }
+}
+
+#[inline]
+pub const fn is_integer(data_type: DataType) -> bool {
+    integer_rank(data_type).is_some()
+}
+
+#[inline]
+pub const fn is_numeric(data_type: DataType) -> bool {
+    is_integer(data_type)
+        || matches!(
+            data_type,
+            DataType::Float | DataType::Double | DataType::Decimal { .. }
+        )
+}
+
+pub const fn is_decimal(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Decimal { .. })
+}
+
+const fn is_point_in_time(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Timestamp | DataType::DateTime)
+}
+
+/// Returns the wider of two numeric types, if both are integers or either is a float.
+fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
+    if !is_numeric(left) || !is_numeric(right) {
+        return None;
+    }
+    let either = |wanted| left == wanted || right == wanted;
+    if either(DataType::Double) {
+        return Some(DataType::Double);
+    }
+    if either(DataType::Float) {
+        let has_decimal = is_decimal(left) || is_decimal(right);
+        return Some(if has_decimal {
+            DataType::Double
+        } else {
+            DataType::Float
+        });
+    }
+    match (integer_rank(left), integer_rank(right)) {
+        (Some(a), Some(b)) => Some(if a >= b { left } else { right }),
+        _ => None,
+    }
+}
+
+/// Returns the common type of two numeric types in comparisons and branches. Floats take precedence over decimals, as
+/// in PostgreSQL.
+fn common_number(left: DataType, right: DataType) -> Option<DataType> {
+    wider_number(left, right).or_else(|| {
+        Some(
+            PrecisionScale::of_type(left)?
+                .common(PrecisionScale::of_type(right)?)
+                .data_type(),
+        )
+    })
+}
+
+/// Returns the type in which two values are compared, or `None` if they are incomparable or follow special rules.
+pub fn comparison_type(left: DataType, right: DataType) -> Option<DataType> {
+    use DataType as D;
+    if matches!(left, D::Embedding(_)) || matches!(right, D::Embedding(_)) {
+        return None;
+    }
+    if left == right {
+        return Some(left);
+    }
+    if let Some(number) = common_number(left, right) {
+        return Some(number);
+    }
+    match (left, right) {
+        _ if is_text(left) && is_text(right) => Some(D::Text),
+        (D::Uuid, _) | (_, D::Uuid) => None,
+        // Casting the string to the type of a literal such as `0.5` would round it to one decimal place.
+        (text, D::Decimal { .. }) | (D::Decimal { .. }, text) if is_text(text) => Some(D::Double),
+        (text, other) | (other, text)
+            if is_text(text)
+                && (is_numeric(other)
+                    || is_point_in_time(other)
+                    || matches!(other, D::Date | D::Time | D::Bytes)) =>
+        {
+            Some(other)
+        }
+        _ if is_point_in_time(left) && is_point_in_time(right) => Some(D::DateTime),
+        (D::Date, other) | (other, D::Date) if is_point_in_time(other) => Some(D::Timestamp),
+        _ => None,
+    }
+}
+
+/// Returns the common type of two CASE branches.
+pub fn union_type(left: DataType, right: DataType) -> Option<DataType> {
+    use DataType as D;
+    if matches!(left, D::Embedding(_)) || matches!(right, D::Embedding(_)) {
+        return (left == right).then_some(left);
+    }
+    if is_text(left) && is_text(right) {
+        return Some(D::Text);
+    }
+    if left == right {
+        return Some(left);
+    }
+    if let Some(number) = common_number(left, right) {
+        return Some(number);
+    }
+    let text_and_number =
+        (is_text(left) && is_numeric(right)) || (is_text(right) && is_numeric(left));
+    if text_and_number {
+        return Some(D::Text);
+    }
+    (is_point_in_time(left) && is_point_in_time(right)).then_some(D::DateTime)
+}
+
+/// Reduces `types` with `common`. Returns `None` if two of them have no common type.
+pub fn fold_types(
+    types: impl IntoIterator<Item = Ty>,
+    common: fn(DataType, DataType) -> Option<DataType>,
+) -> Option<Ty> {
+    let mut folded = Ty::Null;
+    for ty in types {
+        folded = match (folded, ty) {
+            (Ty::Unknown, _) | (_, Ty::Unknown) => Ty::Unknown,
+            (Ty::Null, other) | (other, Ty::Null) => other,
+            (Ty::Known(left), Ty::Known(right)) => Ty::Known(common(left, right)?),
+        };
+    }
+    Some(folded)
+}
+
+/// Returns the result type of an arithmetic operator, or `None` if it needs the planner.
+pub fn arithmetic_type(operator: Arithmetic, left: Ty, right: Ty) -> Option<Ty> {
+    let (left, right) = match (left, right) {
+        (Ty::Null, Ty::Null) => return Some(Ty::Known(DataType::BigInt)),
+        (Ty::Null, Ty::Known(other)) | (Ty::Known(other), Ty::Null) if is_numeric(other) => {
+            (other, other)
+        }
+        (Ty::Known(left), Ty::Known(right)) => (left, right),
+        (Ty::Unknown, _) | (_, Ty::Unknown) => return Some(Ty::Unknown),
+        (Ty::Null, _) | (_, Ty::Null) => return None,
+    };
+    arithmetic_of_known(operator, left, right).map(Ty::Known)
+}
+
+fn arithmetic_of_known(operator: Arithmetic, left: DataType, right: DataType) -> Option<DataType> {
+    match (operator, left, right) {
+        (Arithmetic::Subtract, DataType::Date, DataType::Date) => return Some(DataType::BigInt),
+        (Arithmetic::Add | Arithmetic::Subtract, DataType::Date, days) if is_integer(days) => {
+            return Some(DataType::Date);
+        }
+        (Arithmetic::Add, days, DataType::Date) if is_integer(days) => return Some(DataType::Date),
+        _ => {}
+    }
+    if let Some(number) = wider_number(left, right) {
+        // As in PostgreSQL, only two FLOATs are computed with 32 bits.
+        let is_mixed = number == DataType::Float && left != right;
+        return Some(if is_mixed { DataType::Double } else { number });
+    }
+    Some(
+        PrecisionScale::of_type(left)?
+            .result(operator, PrecisionScale::of_type(right)?)
+            .data_type(),
+    )
+}

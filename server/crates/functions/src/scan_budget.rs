@@ -1,0 +1,83 @@
+//! Limits the amount of text that one evaluation may scan.
+//!
+//! Primary key lookups and live query filters run on shared threads. Without a limit, a short statement that compares a
+//! long string a hundred times could block them.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+
+use kalam_link_core::Value;
+use kalam_model::topic::ExpressionRules;
+
+use crate::error::Error;
+use crate::json_operators::replace_unpaired_surrogates;
+
+/// The number of bytes of text that an evaluation may still scan.
+#[derive(Debug)]
+pub struct ScanBudget {
+    bytes: Cell<usize>,
+    /// Under the original rules, deep nesting and unpaired surrogates in JSON are errors. A topic source must fail on the
+    /// same rows on every member of a cluster (I2).
+    rules: ExpressionRules,
+}
+
+impl ScanBudget {
+    /// The budget for evaluations that cannot fall back to the planner. Using it up takes a fraction of a second.
+    pub const LARGE: usize = 256 << 20;
+
+    /// The budget for the constants of a statement.
+    pub const TINY: usize = 4 << 20;
+
+    /// The budget for evaluations that fall back to the planner's own threads when it runs out, and for each row that a
+    /// live query filters. Using it up takes a few milliseconds.
+    pub const SMALL: usize = 32 << 20;
+
+    #[must_use]
+    #[inline]
+    pub const fn new(bytes: usize) -> Self {
+        Self::with_rules(bytes, ExpressionRules::Revised)
+    }
+
+    pub const fn with_rules(bytes: usize, rules: ExpressionRules) -> Self {
+        Self {
+            bytes: Cell::new(bytes),
+            rules,
+        }
+    }
+
+    pub(crate) const fn has_original_rules(&self) -> bool {
+        self.rules.is_original()
+    }
+
+    /// Returns JSON in the form in which this evaluation reads it.
+    #[inline]
+    pub fn readable_json<'j>(&self, json: &'j str) -> Cow<'j, str> {
+        if self.has_original_rules() {
+            Cow::Borrowed(json)
+        } else {
+            replace_unpaired_surrogates(json)
+        }
+    }
+
+    #[must_use]
+    pub const fn remaining(&self) -> usize {
+        self.bytes.get()
+    }
+
+    #[inline]
+    pub fn spend(&self, bytes: usize) -> Result<(), Error> {
+        let left = self.bytes.get().checked_sub(bytes);
+        self.bytes.set(left.ok_or(Error::TooMuchText)?);
+        Ok(())
+    }
+
+    /// Charges the budget for scanning `value`.
+    #[inline]
+    pub fn charge_for(&self, value: &Value) -> Result<(), Error> {
+        match value {
+            Value::Text(text) | Value::Json(text) => self.spend(text.len()),
+            Value::Bytes(bytes) => self.spend(bytes.len()),
+            _ => Ok(()),
+        }
+    }
+}
