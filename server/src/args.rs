@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::config::Overrides;
+use kalam_serving::config::Overrides;
 
 /// Starts a KalamDB server.
 #[derive(Debug, clap::Parser)]

@@ -3,10 +3,10 @@
 use kalam_backup::{Repository, Verified};
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, Timestamp};
 use kalam_segment::{FileOptions, StorageRegistry};
+use kalam_serving::config::Config;
 use serde_json::json;
 
 use crate::args::{BackupArgs, Command};
-use crate::config::Config;
 use crate::error::Error;
 
 /// Runs a command, and passes each line of its output to `print`.

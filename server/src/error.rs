@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Config(#[from] crate::config::ConfigError),
+    Config(#[from] kalam_serving::config::ConfigError),
     #[error("cannot listen on {address}: {source}")]
     Listen {
         address: String,
@@ -15,7 +15,7 @@ pub enum Error {
         source: io::Error,
     },
     #[error(transparent)]
-    Certificate(#[from] crate::tls::CertificateError),
+    Certificate(#[from] kalam_serving::tls::CertificateError),
     #[error("cannot use the data directory {}: {source}", path.display())]
     DataDirectory {
         path: PathBuf,

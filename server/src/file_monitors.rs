@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use kalam_engine::Engine;
 use kalam_executor::Exports;
 use kalam_segment::{block_on, file_names};
+use kalam_serving::metrics::Metrics;
 use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, cold_tier};
 use metrics::Gauge;
 
 use crate::error::Error;
-use crate::metrics::Metrics;
 
 const EXPORT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -3,11 +3,9 @@
 mod accept_header;
 pub(crate) mod auth;
 mod client_ip;
-pub(crate) mod client_stream;
 mod cluster_health;
 pub(crate) mod cors;
 mod drain_body;
-mod error;
 mod exports;
 mod files;
 mod health;
@@ -36,19 +34,19 @@ use axum::response::Response;
 use kalam_engine::Engine;
 use kalam_executor::{Executor, Exports};
 use kalam_link_core::{ErrorCode, ServerError};
+use kalam_serving::auth::Auth;
+use kalam_serving::auth::rate_limit::RateLimit;
+use kalam_serving::config::{Config, Secret};
+use kalam_serving::metrics::Metrics;
+use kalam_serving::response::RequestError;
+use kalam_serving::shutdown::Lifecycle;
+use kalam_serving::statement_runner::StatementRunner;
+use kalam_serving::tls::Tls;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::auth::Auth;
-use crate::auth::rate_limit::RateLimit;
-use crate::config::{Config, Secret};
-use crate::metrics::Metrics;
-use crate::shutdown::Lifecycle;
-use crate::statement_runner::StatementRunner;
-use crate::tls::Tls;
 use crate::ws::{self, SocketContext};
 
-pub(crate) use error::RequestError;
 pub(crate) use sql_fast_path::Dispatcher;
 
 pub(crate) use read_body::BodyLimits;

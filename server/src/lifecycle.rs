@@ -16,6 +16,7 @@ use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
 use kalam_executor::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_model::Timestamp;
 use kalam_raft::Host;
+use kalam_serving::statement_runner::StatementRunner;
 use kalam_store::worker::{Worker, Workers};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -23,21 +24,21 @@ use tokio::task::JoinHandle;
 pub use database::recover;
 pub use recover_single::{IfDamaged, recover_single};
 
-use crate::auth::Auth;
-use crate::auth::jwt::TokenSigner;
-use crate::auth::oidc::Providers;
-use crate::auth::rate_limit::RateLimit;
-use crate::config::Config;
+use crate::cluster_contact;
 use crate::error::Error;
 use crate::file_monitors::FileMonitors;
-use crate::http::client_stream::Listener;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
-use crate::metrics::{Metrics, Sampler, system_info};
 use crate::secret_files;
-use crate::shutdown::Lifecycle;
-use crate::tls::{CertificateSource, Tls};
-use crate::{cluster_contact, postgres};
+use kalam_serving::auth::Auth;
+use kalam_serving::auth::jwt::TokenSigner;
+use kalam_serving::auth::oidc::Providers;
+use kalam_serving::auth::rate_limit::RateLimit;
+use kalam_serving::client_stream::Listener;
+use kalam_serving::config::Config;
+use kalam_serving::metrics::{Metrics, Sampler, system_info};
+use kalam_serving::shutdown::Lifecycle;
+use kalam_serving::tls::{CertificateSource, Tls};
 
 /// How often caches and histograms are cleaned up and the load is sampled.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,17 +88,10 @@ impl Node {
         config.check()?;
         let started_at = Timestamp::now();
         // Bind first, so that a second server on the same port exits before it touches any data.
-        let address = config.listen_address();
-        let listen = |source| Error::Listen {
-            address: address.clone(),
-            source,
-        };
-        let listener = Listener {
-            tls: Tls::start(CertificateSource::for_http(&config), &config)?,
-            tcp: TcpListener::bind(&address).await.map_err(listen)?,
-        };
-        let local = listener.tcp.local_addr().map_err(listen)?;
-        let postgres = postgres::Listener::bind(&config).await?;
+        let tls = Tls::start(CertificateSource::for_http(&config), &config)?;
+        let (tcp, local) = bind(&config.listen_address()).await?;
+        let listener = Listener { tcp, tls };
+        let postgres = bind_postgres(&config).await?;
         let exposure = exposure_of(local, &config);
 
         let (engine, host, first_password) = if config.is_cluster_member() {
@@ -132,7 +126,7 @@ impl Node {
         config: &Config,
         extra: Router,
         engine: Arc<Engine>,
-        (listener, postgres): (Listener, Option<postgres::Listener>),
+        (listener, postgres): (Listener, Option<kalam_postgres::Listener>),
         (address, exposure): (SocketAddr, Exposure),
         started_at: Timestamp,
     ) -> Result<Self, Error> {
@@ -141,7 +135,7 @@ impl Node {
         if engine.cluster().is_none() {
             engine.expire_presence_rows().await.map_err(Error::Engine)?;
         }
-        let providers = Providers::new(&config.oidc)?;
+        let providers = Providers::new(&config.oidc).map_err(Error::ProviderClient)?;
         let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
         let rate = NonZeroU32::new(config.limits.statements_per_second)
             .map(RateLimit::new)
@@ -175,7 +169,7 @@ impl Node {
         let postgres_rate =
             postgres_address.and_then(|address| rate_for(exposure_of(address, config)));
         // A node without the listener can still be the leader, which keeps the advisory locks.
-        let context = postgres::Context::new(&parts, postgres_rate, config);
+        let context = postgres_context(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);
         let disk_monitor = DiskMonitor::start(&engine);
         let all_users_runner = executor.spawn_all_users_runner();
@@ -270,6 +264,41 @@ impl Node {
         });
         let _ = stopping.await;
     }
+}
+
+async fn bind(address: &str) -> Result<(TcpListener, SocketAddr), Error> {
+    let failed = |source| Error::Listen {
+        address: address.to_owned(),
+        source,
+    };
+    let tcp = TcpListener::bind(address).await.map_err(failed)?;
+    let local = tcp.local_addr().map_err(failed)?;
+    Ok((tcp, local))
+}
+
+/// Returns `None` if the PostgreSQL listener is turned off.
+async fn bind_postgres(config: &Config) -> Result<Option<kalam_postgres::Listener>, Error> {
+    if config.postgres.listen.is_empty() {
+        return Ok(None);
+    }
+    let tls = Tls::start(CertificateSource::for_postgres(config), config)?;
+    let (tcp, address) = bind(&config.postgres.listen).await?;
+    let listener = kalam_postgres::Listener::new(tcp, address, tls, config)?;
+    Ok(Some(listener))
+}
+
+fn postgres_context(
+    parts: &http::RouteDependencies,
+    rate: Option<Arc<RateLimit>>,
+    config: &Config,
+) -> Arc<kalam_postgres::Context> {
+    let runner = StatementRunner {
+        executor: parts.executor.clone(),
+        rate,
+        metrics: Arc::clone(&parts.metrics),
+    };
+    let (auth, lifecycle) = (Arc::clone(&parts.auth), parts.lifecycle.clone());
+    kalam_postgres::Context::new(&parts.engine, auth, runner, lifecycle, config)
 }
 
 fn exposure_of(address: SocketAddr, config: &Config) -> Exposure {
@@ -395,7 +424,7 @@ fn limits(config: &Config) -> Limits {
 /// Collects the server information that system tables such as `system.settings` show. The entries' secrets are already
 /// redacted.
 fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> ServerFacts {
-    let row = |entry: crate::config::Entry| SettingRow {
+    let row = |entry: kalam_serving::config::Entry| SettingRow {
         name: entry.path.to_owned(),
         value: entry.value.unwrap_or_default(),
         description: entry.description,

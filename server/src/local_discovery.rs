@@ -8,9 +8,8 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use kalam_serving::config::{Config, Scheme};
 use serde::Serialize;
-
-use crate::config::{Config, Scheme};
 
 const DISCOVERY_DIR: &str = "kalamdb/servers";
 

@@ -8,14 +8,13 @@ use std::sync::LazyLock;
 
 use kalam_executor::{LogLine, RingBuffer};
 use kalam_model::Timestamp;
+use kalam_serving::config::{LogConfig, LogFormat, LogLevel};
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, fmt};
-
-use crate::config::{LogConfig, LogFormat, LogLevel};
 
 /// The recent log lines that `system.server_logs` shows. Like the logger, the buffer is process-wide.
 pub(crate) static RECENT: LazyLock<RingBuffer<LogLine>> = LazyLock::new(RingBuffer::default);
@@ -83,7 +82,7 @@ impl<S: Subscriber> Layer<S> for RecentLogLayer {
 }
 
 /// The log targets of this workspace's crates.
-const WORKSPACE_TARGETS: [&str; 9] = [
+const WORKSPACE_TARGETS: [&str; 11] = [
     "kalam_link_core",
     "kalam_model",
     "kalam_sql",
@@ -92,6 +91,8 @@ const WORKSPACE_TARGETS: [&str; 9] = [
     "kalam_raft",
     "kalam_dialect",
     "kalam_executor",
+    "kalam_serving",
+    "kalam_postgres",
     "kalam_server",
 ];
 

@@ -9,8 +9,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use kalam_server::args::Args;
 use kalam_server::config::{Config, Scheme};
-use kalam_server::shutdown::Signals;
 use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, backup_commands, logging};
+use kalam_serving::shutdown::Signals;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -97,7 +97,7 @@ fn run(args: &Args) -> Result<(), Error> {
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     let unknown = Config::unknown_variables(names);
     if args.check_config {
-        kalam_server::check_certificate(&config)?;
+        kalam_serving::tls::check_certificate(&config)?;
         for name in unknown {
             print_line(&format!(
                 "the environment variable {name} is not a known setting"

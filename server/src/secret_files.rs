@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use kalam_backup::{JWT_SECRET, STORAGE_KEY};
 
-use crate::config::Secret;
 use crate::error::Error;
+use kalam_serving::config::Secret;
 
 /// The file with the initial root password.
 const ROOT_CREDENTIAL: &str = "root-credential";

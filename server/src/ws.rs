@@ -24,14 +24,13 @@ use std::time::Duration;
 
 use kalam_engine::Engine;
 use kalam_engine::live::ConnOptions;
+use kalam_serving::auth::Auth;
+use kalam_serving::config::{Config, Origins, Scheme};
+use kalam_serving::metrics::Metrics;
+use kalam_serving::shutdown::Lifecycle;
+use kalam_serving::statement_runner::StatementRunner;
 
-use crate::auth::Auth;
-use crate::config::{Config, Origins, Scheme};
 use crate::http::Exposure;
-use crate::metrics::Metrics;
-use crate::shutdown::Lifecycle;
-use crate::statement_runner::StatementRunner;
-
 use background_tasks::LoadLimiter;
 pub(crate) use socket::relay::serve_relayed;
 pub(crate) use upgrade::PendingSocket;

@@ -4,8 +4,7 @@
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use kalam_link_core::{BytesEncoding, ErrorCode};
-
-use super::RequestError;
+use kalam_serving::response::RequestError;
 
 /// Returns each media range with its parameters, in order.
 pub(super) fn media_ranges(headers: &HeaderMap) -> impl Iterator<Item = &str> {

@@ -14,19 +14,19 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::{LoginRequest, LoginResponse, MeResponse, RefreshRequest, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
+use kalam_serving::auth::credentials::{Authorization, authorization, cookie};
+use kalam_serving::auth::jwt::IssuedToken;
+use kalam_serving::auth::rate_limit::RateLimit;
+use kalam_serving::auth::{Auth, Authenticated, Session};
+use kalam_serving::config::{Origins, Scheme};
+use kalam_serving::metrics::Metrics;
+use kalam_serving::response::{RequestError, json};
 use serde_json::json as object;
 
 use super::cors::check_browser_origin;
-use super::error::{RequestError, json};
 use super::read_body::BodyLimits;
 use super::serve::Peer;
 use super::{Exposure, openapi};
-use crate::auth::credentials::{Authorization, authorization, cookie};
-use crate::auth::jwt::IssuedToken;
-use crate::auth::rate_limit::RateLimit;
-use crate::auth::{Auth, Authenticated, Session};
-use crate::config::{Origins, Scheme};
-use crate::metrics::Metrics;
 
 pub(super) const ACCESS_COOKIE: &str = "kalamdb_access";
 pub(super) const REFRESH_COOKIE: &str = "kalamdb_refresh";

@@ -6,13 +6,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use kalam_executor::{ClusterOverview, NodeOverview};
 use kalam_link_core::ErrorCode;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::response::{RequestError, json};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::error::{RequestError, json};
 use super::serve::Peer;
 use super::sql::SqlState;
-use crate::auth::credentials::authorization;
 
 /// The health of the cluster, as the node that was asked sees it.
 #[derive(Serialize, ToSchema)]

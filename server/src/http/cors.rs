@@ -10,11 +10,12 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use kalam_link_core::ErrorCode;
+use kalam_serving::config::{Origins, without_port};
+use kalam_serving::response::RequestError;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
+use super::Exposure;
 use super::middleware::REQUEST_ID;
-use super::{Exposure, RequestError};
-use crate::config::{Origins, without_port};
 
 const PREFLIGHT_SECONDS: u64 = 600;
 

@@ -12,15 +12,15 @@ use axum::response::{IntoResponse as _, Response};
 use futures::stream;
 use kalam_executor::{Download, Exports};
 use kalam_link_core::{ErrorCode, ServerError};
+use kalam_serving::auth::Auth;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::auth::rate_limit::RateLimit;
+use kalam_serving::response::RequestError;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::RouteDependencies;
-use super::error::RequestError;
 use super::serve::Peer;
-use crate::auth::Auth;
-use crate::auth::credentials::authorization;
-use crate::auth::rate_limit::RateLimit;
 
 /// The state of the download route.
 #[derive(Clone)]

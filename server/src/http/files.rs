@@ -13,16 +13,16 @@ use axum::routing::get;
 use kalam_executor::{FileRequest, RequestMeta};
 use kalam_link_core::ErrorCode;
 use kalam_model::Caller;
+use kalam_serving::auth::Authenticated;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::response::RequestError;
 use serde::Deserialize;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::error::RequestError;
 use super::middleware::RequestId;
 use super::serve::Peer;
 use super::sql::SqlState;
-use crate::auth::Authenticated;
-use crate::auth::credentials::authorization;
 
 pub(super) fn routes(state: &SqlState) -> OpenApiRouter {
     OpenApiRouter::new()

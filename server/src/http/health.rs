@@ -8,13 +8,13 @@ use axum::response::Response;
 use kalam_engine::Engine;
 use kalam_link_core::http::HealthResponse;
 use kalam_model::member::Member;
+use kalam_serving::response::json;
+use kalam_serving::shutdown::Lifecycle;
 use kalam_store::cluster_records::MEMBERS;
 use serde_json::json as object;
 
-use super::error::json;
 use super::openapi;
 use crate::cluster_contact::READY_AGE_MAX;
-use crate::shutdown::Lifecycle;
 
 /// The state of the health routes.
 #[derive(Clone)]

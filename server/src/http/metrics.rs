@@ -12,16 +12,16 @@ use axum::response::{IntoResponse as _, Response};
 use kalam_engine::Engine;
 use kalam_executor::Executor;
 use kalam_link_core::ErrorCode;
+use kalam_serving::auth::Auth;
+use kalam_serving::auth::credentials::{Authorization, authorization};
+use kalam_serving::metrics::{EngineMetrics, Metrics};
+use kalam_serving::response::RequestError;
+use kalam_serving::tls::Tls;
 use subtle::ConstantTimeEq as _;
 
 use super::Exposure;
 use super::client_ip::FORWARDED_FOR;
-use super::error::RequestError;
 use super::serve::Peer;
-use crate::auth::Auth;
-use crate::auth::credentials::{Authorization, authorization};
-use crate::metrics::{EngineMetrics, Metrics};
-use crate::tls::Tls;
 
 /// The state of the metrics route.
 #[derive(Clone)]

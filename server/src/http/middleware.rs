@@ -14,12 +14,12 @@ use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
 use kalam_link_core::ErrorCode;
+use kalam_serving::metrics::Metrics;
+use kalam_serving::response::RequestError;
+use kalam_serving::shutdown::Lifecycle;
 
 use super::drain_body::SharedBody;
-use super::error::RequestError;
 use super::read_body::BodyLimits;
-use crate::metrics::Metrics;
-use crate::shutdown::Lifecycle;
 
 /// `X-Request-ID`.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");

@@ -8,13 +8,13 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use kalam_serving::response::json;
 use serde_json::Value as Json;
 use utoipa::ToSchema;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{ComponentsBuilder, InfoBuilder, OpenApi, OpenApiBuilder};
 
 use super::auth::{ACCESS_COOKIE, REFRESH_COOKIE};
-use super::error::json;
 
 /// The OpenAPI document, set once the router is complete.
 pub(crate) type Description = Arc<OnceLock<OpenApi>>;

@@ -14,9 +14,8 @@ use kalam_executor::{RequestMemory, RequestReservation};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::Serialization;
 use kalam_model::UserId;
+use kalam_serving::response::RequestError;
 use serde::de::DeserializeOwned;
-
-use super::error::RequestError;
 
 /// The size and time limits of a request body.
 #[derive(Clone, Copy, Debug)]

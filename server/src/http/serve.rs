@@ -17,32 +17,25 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::{OnUpgrade, Parts};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kalam_serving::admission::{ACCEPT_PAUSE, Admission, ConnectionGuard, set_tcp_options};
+use kalam_serving::client_stream::{AllowedRoutes, ClientStream, Listener};
+use kalam_serving::config::ServerConfig;
+use kalam_serving::metrics::Metrics;
+use kalam_serving::shutdown::{Lifecycle, Signal};
+use kalam_serving::tls::Tls;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::config::ServerConfig;
 use crate::http::Dispatcher;
-use crate::http::client_stream::{AllowedRoutes, ClientStream, Listener};
 use crate::http::repoll::repoll;
-use crate::metrics::Metrics;
 use crate::open_file_limit::connections_max;
-use crate::shutdown::{Lifecycle, Signal};
-use crate::tls::Tls;
 use crate::ws::{PendingSocket, serve_relayed};
-
-/// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
-/// a client that stops reading would keep its result in memory forever.
-#[cfg(target_os = "linux")]
-const TCP_USER_TIMEOUT_MS: libc::c_uint = 60_000;
 
 /// How long connections accepted during shutdown get to read their 503.
 const LATE_GRACE: Duration = Duration::from_secs(1);
-
-/// The pause after a failed accept, which usually means that the process has run out of file descriptors.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The client's address: the remote end of the connection, or the address that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
@@ -147,22 +140,6 @@ fn protocol(config: &ServerConfig) -> http1::Builder {
     builder
 }
 
-/// The limit `server.connections_max`, which the connections of all protocols share.
-#[derive(Clone)]
-pub(crate) struct Admission {
-    permits: Arc<Semaphore>,
-    metrics: Arc<Metrics>,
-    /// The tasks that a shutdown waits for.
-    pub tasks: TaskTracker,
-}
-
-impl Admission {
-    pub(crate) fn try_admit(&self) -> Option<ConnectionGuard> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
-        Some(ConnectionGuard::new(Arc::clone(&self.metrics), permit))
-    }
-}
-
 /// The accept loop.
 struct Acceptor {
     listener: Listener,
@@ -220,31 +197,6 @@ impl Acceptor {
                 sockets.spawn(upgraded.run(open));
             }
         });
-    }
-}
-
-/// A guard that counts an open connection in the metrics and against the connection limit.
-pub(crate) struct ConnectionGuard {
-    metrics: Arc<Metrics>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl ConnectionGuard {
-    fn new(metrics: Arc<Metrics>, permit: OwnedSemaphorePermit) -> Self {
-        metrics.connection_opened();
-        Self {
-            metrics,
-            _permit: permit,
-        }
-    }
-}
-
-impl Drop for ConnectionGuard {
-    fn drop(&mut self) {
-        self.metrics.connection_closed();
-        if std::thread::panicking() {
-            self.metrics.panicked();
-        }
     }
 }
 
@@ -349,36 +301,3 @@ async fn upgraded((on_upgrade, pending): (OnUpgrade, PendingSocket)) -> Option<U
         read: read_buf,
     })
 }
-
-/// Sets the TCP options that send responses without delay and detect peers that are dead or not reading.
-pub(crate) fn set_tcp_options(stream: &TcpStream) {
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "failed to set TCP_NODELAY");
-    }
-    bound_unread(stream);
-}
-
-#[cfg(target_os = "linux")]
-fn bound_unread(stream: &TcpStream) {
-    use std::os::fd::AsRawFd as _;
-
-    let size = libc::socklen_t::try_from(size_of::<libc::c_uint>())
-        .expect("the size of an integer fits in `socklen_t`");
-    // SAFETY: the descriptor stays open while `stream` is borrowed, and the pointer refers to an integer of the given
-    // size.
-    let result = unsafe {
-        libc::setsockopt(
-            stream.as_raw_fd(),
-            libc::IPPROTO_TCP,
-            libc::TCP_USER_TIMEOUT,
-            std::ptr::from_ref(&TCP_USER_TIMEOUT_MS).cast(),
-            size,
-        )
-    };
-    if result != 0 {
-        tracing::debug!("failed to set TCP_USER_TIMEOUT");
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn bound_unread(_: &TcpStream) {}

@@ -20,24 +20,24 @@ use kalam_executor::{
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
-
-use super::accept_header::bytes_encoding;
-use super::error::{
+use kalam_serving::auth::Auth;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::config::Scheme;
+use kalam_serving::metrics::RunningSql;
+use kalam_serving::response::{
     RequestError, default_retry_after_s, json_response, json_text, status_of, with_headers,
 };
+use kalam_serving::statement_runner::{
+    EncodedResponse, StatementRunner, milliseconds, rows_bytes, take_unsent,
+};
+
+use super::accept_header::bytes_encoding;
 use super::middleware::RequestId;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
 use super::staleness::{self, StaleResponse};
 use super::stream_result::{self, Format};
 use super::{openapi, sql_multipart};
-use crate::auth::Auth;
-use crate::auth::credentials::authorization;
-use crate::config::Scheme;
-use crate::metrics::RunningSql;
-use crate::statement_runner::{
-    EncodedResponse, StatementRunner, milliseconds, rows_bytes, take_unsent,
-};
 
 pub(super) const PATH: &str = "/v1/api/sql";
 

@@ -14,6 +14,7 @@ use axum::http::header::{EXPECT, ORIGIN};
 use axum::http::{Method, Request};
 use axum::response::Response;
 use hyper::body::Incoming;
+use kalam_serving::config::Proxies;
 use tower::ServiceExt as _;
 
 use super::client_ip::client_address;
@@ -22,7 +23,6 @@ use super::middleware::Middleware;
 use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
 use super::sql_multipart;
-use crate::config::Proxies;
 use crate::ws::SocketContext;
 
 /// The service that sends each request to the SQL fast path or to the router.

@@ -22,20 +22,20 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::Serialization;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::UserId;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::metrics::RunningSql;
+use kalam_serving::response::RequestError;
+use kalam_serving::statement_runner::EncodedResponse;
 use multer::{Field, Multipart};
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use super::accept_header::bytes_encoding;
-use super::error::RequestError;
 use super::files::upload::{chunks_of, store};
 use super::middleware::RequestId;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
 use super::sql::{self, SqlState};
-use crate::auth::credentials::authorization;
-use crate::metrics::RunningSql;
-use crate::statement_runner::EncodedResponse;
 
 const FILES_MAX: usize = 20;
 

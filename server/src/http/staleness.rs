@@ -5,10 +5,9 @@
 use std::time::Duration;
 
 use kalam_link_core::{ErrorCode, http as wire};
+use kalam_serving::response::RequestError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-
-use super::error::RequestError;
 
 /// The highest value of `max_staleness_ms`. It bounds how long revoked credentials can read on a node that is cut off.
 const STALENESS_MS_MAX: u64 = 60_000;

@@ -12,13 +12,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kalam_link_core::ErrorCode;
+use kalam_serving::client_stream::{ClientStream, Listener};
+use kalam_serving::response::{RequestError, json};
+use kalam_serving::tls::Tls;
 use serde_json::json as object;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-
-use super::client_stream::{ClientStream, Listener};
-use super::error::{RequestError, json};
-use crate::tls::Tls;
 
 /// The time limit for a connection, which carries a single request.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use kalam_executor::{RowStream, ndjson_rows};
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
+use kalam_serving::metrics::{Metrics, RunningSql};
 
 use super::accept_header::media_ranges;
-use crate::metrics::{Metrics, RunningSql};
 
 /// The encoding of a streamed result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,17 +20,17 @@ use kalam_model::topic::{
     self, AckedOffsets, GroupName, Incarnation, Message, Operation, TopicDef,
 };
 use kalam_model::{Action, Caller, Namespace, TableId, Timestamp};
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::response::{RequestError, TopicError, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::error::{RequestError, TopicError, json};
 use super::read_body::parse;
 use super::serve::Peer;
 use super::sql::SqlState;
-use crate::auth::credentials::authorization;
 
 /// The state of the topic routes.
 #[derive(Clone)]

@@ -7,16 +7,16 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kalam_link_core::http::UserInfo;
 use kalam_link_core::{ErrorCode, UserId};
+use kalam_serving::auth::UserTokenRequest;
+use kalam_serving::auth::credentials::authorization;
+use kalam_serving::response::{RequestError, json};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::auth::{AuthState, rfc3339, user_info};
-use super::error::{RequestError, json};
 use super::middleware::RequestId;
 use super::openapi;
 use super::serve::Peer;
-use crate::auth::UserTokenRequest;
-use crate::auth::credentials::authorization;
 
 /// A request for a user's access token.
 #[derive(Deserialize, ToSchema)]

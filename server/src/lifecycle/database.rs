@@ -10,9 +10,9 @@ use kalam_segment::FileOptions;
 use kalam_store::cold_tier::rebuild_database as segments;
 use kalam_store::{Store, StoreOptions};
 
-use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::secret_files;
+use kalam_serving::config::{Config, DurabilitySetting};
 
 pub(super) fn engine_options(config: &Config) -> EngineOptions {
     EngineOptions {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kalam_engine::{Engine, EngineOptions};
 use kalam_model::GroupLayout;
 use kalam_raft::{ClusterOptions, Discovery, Host, Secrets};
+use kalam_serving::client_stream::Listener;
+use kalam_serving::config::{Config, Secret, parse_address, without_port};
 use kalam_store::Store;
 
 use super::database::{engine_options, open_database, with_storages};
 use super::{FirstPassword, blocking, close, first_start};
-use crate::config::{Config, Secret, parse_address, without_port};
 use crate::error::Error;
-use crate::http::client_stream::Listener;
 use crate::http::starting::reject_requests_during;
 use crate::secret_files::{self, JWT_SECRET, STORAGE_KEY};
 

@@ -2,10 +2,10 @@
 
 use kalam_raft::{Host, Recovered};
 use kalam_segment::{FileOptions, block_on, file_names};
+use kalam_serving::config::Config;
 use kalam_store::{Store, cold_tier};
 
 use super::database::{DATABASE_DIR, open_database, prepare_data_dir, repair};
-use crate::config::Config;
 use crate::error::Error;
 
 /// The choice of what happens if the database is damaged.

@@ -12,13 +12,13 @@ use kalam_engine::cluster::UserRows;
 use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_executor::{RequestMemory, Session};
 use kalam_model::Timestamp;
+use kalam_serving::auth::ConnectionAuth;
+use kalam_serving::response::RequestError;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 
 use super::query_result::QueryResultFrame;
-use crate::auth::ConnectionAuth;
-use crate::http::RequestError;
 
 /// Maximum concurrent statements per socket. At the limit, the socket reads no further messages.
 const QUERIES_MAX: usize = 128;

@@ -16,14 +16,14 @@ use kalam_link_core::http::{QueryResult, SqlRequest, Status};
 use kalam_link_core::message::{Serialization, TransactionState};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
+use kalam_serving::auth::SocketCredentials;
+use kalam_serving::metrics::RunningSql;
+use kalam_serving::response::RequestError;
+use kalam_serving::statement_runner::{EncodedResponse, StatementRunner, rows_bytes, take_unsent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::auth::SocketCredentials;
-use crate::http::RequestError;
 use crate::http::middleware::is_valid_request_id;
-use crate::metrics::RunningSql;
-use crate::statement_runner::{EncodedResponse, StatementRunner, rows_bytes, take_unsent};
 
 /// An encoded `query_result`, with the guards that count its memory until it is sent.
 pub(super) struct QueryResultFrame {

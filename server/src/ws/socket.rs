@@ -24,6 +24,9 @@ use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{Compression, Protocol};
 use kalam_model::{RaftGroup, Timestamp};
+use kalam_serving::auth::Grantor;
+use kalam_serving::client_stream::ClientStream;
+use kalam_serving::shutdown::Lifecycle;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
@@ -34,9 +37,6 @@ use super::gzip;
 use super::send_queue::{Outbox, SLICES_MAX};
 use super::transactions::Transactions;
 use super::{PendingSocket, SocketContext};
-use crate::auth::Grantor;
-use crate::http::client_stream::ClientStream;
-use crate::shutdown::Lifecycle;
 
 /// The outbox size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
 /// itself (I7).

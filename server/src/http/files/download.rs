@@ -12,11 +12,11 @@ use kalam_link_core::file::{FileInfo, FileLink};
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::{Caller, UploadId};
 use kalam_segment::uploaded_file::UploadedFile;
+use kalam_serving::response::{RequestError, json};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 use super::{Failure, FilePath, RequestHead, byte_range};
 use crate::http::auth::rfc3339;
-use crate::http::error::{RequestError, json};
 use crate::http::openapi;
 
 const LINK_SECONDS_DEFAULT: u64 = 3_600;

@@ -13,9 +13,9 @@ use kalam_engine::{Engine, NewUpload, UploadGuard};
 use kalam_executor::{Error, UploadTarget};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::file::{FileInfo, UploadLimits};
+use kalam_serving::response::{RequestError, json};
 
 use super::{Failure, RequestHead};
-use crate::http::error::{RequestError, json};
 use crate::http::read_body::{BodyLimits, next_data};
 use crate::http::{openapi, sql_multipart};
 

@@ -6,10 +6,10 @@ use kalam_engine::live::Identity;
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::Credentials;
 use kalam_model::UserId;
+use kalam_serving::auth::ConnectionAuth;
+use kalam_serving::response::RequestError;
 
 use super::Socket;
-use crate::auth::ConnectionAuth;
-use crate::http::RequestError;
 use crate::ws::frames::close;
 
 impl Socket {

@@ -8,10 +8,10 @@ use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::{Query, TransactionState};
+use kalam_serving::auth::SocketCredentials;
 use tokio::runtime::Handle;
 
 use super::{CONGESTED_BYTES, Socket};
-use crate::auth::SocketCredentials;
 use crate::ws::background_tasks::FinishedTurn;
 use crate::ws::query_result::{QueryJob, QueryResultFrame, reject_query};
 use crate::ws::transactions::{Request, Turn};

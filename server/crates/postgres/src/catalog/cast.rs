@@ -1,0 +1,187 @@
+//! Converts values between types, and from and to PostgreSQL's text format.
+
+use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
+
+use crate::catalog::execute::Execution;
+use crate::catalog::value::Value;
+use crate::catalog::{Result, identifiers, reject_if, types, unsupported};
+use crate::protocol::error::sqlstate;
+use crate::protocol::{Error, Type};
+
+pub(crate) fn cast(run: &mut Execution<'_>, value: Value, from: &Type, to: &Type) -> Result<Value> {
+    let result = match (&value, types::element(from).zip(types::element(to))) {
+        _ if value.is_null() || from == to => return Ok(value),
+        (_, Some((from, to))) => {
+            let items = value
+                .items()
+                .iter()
+                .map(|item| cast(run, item.clone(), from, to));
+            Value::array_from(value.subscripts().start, items.collect::<Result<_>>()?)
+        }
+        (Value::Int(number), _) if types::is_number(to) => return in_range(Some(*number), to),
+        (Value::Int(number), _) if *to == Type::BOOL => (*number != 0).into(),
+        (Value::Bool(truth), _) if *to == Type::INT4 => i64::from(*truth).into(),
+        (Value::Bool(truth), _) if types::is_string(to) => input(run, &truth.to_string(), to)?,
+        _ if types::is_string(from) || types::is_string(to) => {
+            input(run, &output(run, &value, from), to)?
+        }
+        _ => return Err(unsupported(format_args!("a cast from {from} to {to}"))),
+    };
+    run.admit(result)
+}
+
+/// Checks that a number fits its type. `None` stands for an overflow.
+pub(crate) fn in_range(number: Option<i64>, pg_type: &Type) -> Result<Value> {
+    let fits = |number: &i64| match *pg_type {
+        Type::INT2 => i16::try_from(*number).is_ok(),
+        Type::INT4 => i32::try_from(*number).is_ok(),
+        Type::OID | Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE => {
+            u32::try_from(*number).is_ok()
+        }
+        _ => true,
+    };
+    number.filter(fits).map(Value::Int).ok_or_else(|| {
+        let message = format!("{} out of range", types::name(pg_type));
+        Error::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
+    })
+}
+
+/// Returns the text format of a value, which is empty for NULL.
+pub(crate) fn output(run: &Execution<'_>, value: &Value, pg_type: &Type) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Bool(truth) => if *truth { "t" } else { "f" }.to_owned(),
+        Value::Text(text) => text.to_string(),
+        Value::Int(number) => {
+            object_name(run, *number, pg_type).unwrap_or_else(|| number.to_string())
+        }
+        Value::Array(_) => array_output(run, value, pg_type),
+    }
+}
+
+/// Returns the oid of the visible object that a `regclass`, `regtype` or `regnamespace` names.
+pub(crate) fn find_object(run: &Execution<'_>, name: &str, pg_type: &Type) -> Option<i64> {
+    match *pg_type {
+        Type::REGCLASS => run.catalog().find(&identifiers::split(name)?),
+        Type::REGNAMESPACE => run
+            .catalog()
+            .namespace_oid(&identifiers::split(name)?.join(".")),
+        _ => types::by_name(name).map(|found| found.oid().into()),
+    }
+}
+
+pub(crate) fn missing_object(name: &str, pg_type: &Type) -> Error {
+    let (code, kind) = match *pg_type {
+        Type::REGCLASS => (sqlstate::UNDEFINED_TABLE, "relation"),
+        Type::REGNAMESPACE => (sqlstate::INVALID_SCHEMA_NAME, "schema"),
+        _ => (sqlstate::UNDEFINED_OBJECT, "type"),
+    };
+    Error::new(code, format!("{kind} \"{name}\" does not exist"))
+}
+
+fn object_name(run: &Execution<'_>, oid: i64, pg_type: &Type) -> Option<String> {
+    match *pg_type {
+        Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE if oid == 0 => Some("-".to_owned()),
+        Type::REGCLASS => run.catalog().shortest_name(oid),
+        Type::REGTYPE => types::by_oid(oid).as_ref().map(types::name),
+        Type::REGNAMESPACE => run
+            .catalog()
+            .namespaces
+            .get(&oid)
+            .map(|one| identifiers::quote(one.name)),
+        _ => None,
+    }
+}
+
+fn input(run: &mut Execution<'_>, text: &str, to: &Type) -> Result<Value> {
+    let invalid = || {
+        let message = format!(
+            "invalid input syntax for type {}: \"{text}\"",
+            types::name(to)
+        );
+        Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, message)
+    };
+    if let Some(element) = types::element(to) {
+        let items = if types::is_vector(to) {
+            Value::array_from(0, text.split_whitespace().map(Value::from).collect())
+        } else {
+            reject_if(text.starts_with("{{"), "a multidimensional array")?;
+            Value::array(array_items(text).ok_or_else(invalid)?)
+        };
+        return cast(run, items, &Type::TEXT_ARRAY, &types::array_of(element)?);
+    }
+    if types::is_number(to)
+        && let Ok(number) = text.trim().parse()
+    {
+        return in_range(Some(number), to);
+    }
+    match *to {
+        Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE => find_object(run, text, to)
+            .map(Value::Int)
+            .ok_or_else(|| missing_object(text, to)),
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => Err(invalid()),
+        Type::BOOL => match text.trim().to_ascii_lowercase().as_str() {
+            "t" | "true" | "y" | "yes" | "on" | "1" => Ok(true.into()),
+            "f" | "false" | "n" | "no" | "off" | "0" => Ok(false.into()),
+            _ => Err(invalid()),
+        },
+        Type::NAME => Ok(text[..text.floor_char_boundary(IDENTIFIER_BYTES_MAX)].into()),
+        Type::CHAR => Ok(String::from_iter(text.chars().next()).into()),
+        Type::REGPROC => Ok(text.trim_start_matches("pg_catalog.").into()),
+        _ if types::is_string(to) => Ok(text.into()),
+        _ => Err(unsupported(format_args!("this value of type {to}"))),
+    }
+}
+
+fn array_items(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
+    let mut items = Vec::new();
+    while !rest.is_empty() {
+        if !items.is_empty() {
+            rest = rest.strip_prefix(',')?.trim_start();
+        }
+        if let Some(quoted) = rest.strip_prefix('"') {
+            let (mut item, mut characters) = (String::new(), quoted.chars());
+            loop {
+                match characters.next()? {
+                    '"' => break,
+                    '\\' => item.push(characters.next()?),
+                    other => item.push(other),
+                }
+            }
+            items.push(Some(item));
+            rest = characters.as_str().trim_start();
+        } else {
+            let (item, after) =
+                rest.split_at(rest.find([',', '{', '}', '"', '\\']).unwrap_or(rest.len()));
+            let item = Some(item.trim_end()).filter(|item| !item.is_empty())?;
+            items.push((!item.eq_ignore_ascii_case("null")).then(|| item.to_owned()));
+            rest = after;
+        }
+    }
+    Some(items)
+}
+
+fn array_output(run: &Execution<'_>, array: &Value, pg_type: &Type) -> String {
+    let element = types::element(pg_type).unwrap_or(&Type::INT4);
+    let items = Vec::from_iter(array.items().iter().map(|item| {
+        let text = output(run, item, element);
+        let is_special = |c: char| c.is_ascii_whitespace() || "{},\"\\".contains(c);
+        if item.is_null() {
+            "NULL".to_owned()
+        } else if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special)
+        {
+            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+        } else {
+            text
+        }
+    }));
+    match *pg_type {
+        Type::INT2_VECTOR | Type::OID_VECTOR => items.join(" "),
+        Type::RECORD => format!("({})", items.join(",")),
+        _ if array.subscripts().contains(&0) => {
+            format!("[0:{}]={{{}}}", items.len() - 1, items.join(","))
+        }
+        _ => format!("{{{}}}", items.join(",")),
+    }
+}

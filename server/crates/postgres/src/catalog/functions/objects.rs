@@ -1,0 +1,183 @@
+//! Functions that look up and describe catalog objects. An unknown oid results in NULL.
+
+use super::{Call, Definition, null};
+use crate::catalog::relations::definitions::Style;
+use crate::catalog::relations::{OWNER_OID, Relation, RelationKind, role_oid};
+use crate::catalog::value::Value;
+use crate::catalog::{Result, cast, identifiers, types};
+use crate::protocol::error::sqlstate;
+use crate::protocol::{Error, Type};
+
+pub(super) const FUNCTIONS: &[Definition] = &[
+    ("to_regclass(text) regclass", |call| {
+        find(call, &Type::REGCLASS)
+    }),
+    ("to_regtype(text) regtype", |call| {
+        find(call, &Type::REGTYPE)
+    }),
+    ("to_regnamespace(text) regnamespace", |call| {
+        find(call, &Type::REGNAMESPACE)
+    }),
+    ("format_type(oid, int4) text nullable", |call| {
+        let name = types::by_oid(call[0].int()).map(|found| types::format(&found, call[1].int()));
+        let missing = if call[0].int() == 0 { "-" } else { "???" };
+        Ok((!call[0].is_null())
+            .then(|| name.as_deref().unwrap_or(missing))
+            .into())
+    }),
+    ("pg_table_is_visible(oid) bool", |call| {
+        Ok(relation(call)
+            .map(|one| call.run.catalog().is_in_search_path(one))
+            .into())
+    }),
+    ("pg_type_is_visible(oid) bool", |call| {
+        Ok(types::by_oid(call[0].int()).map(|_| true).into())
+    }),
+    (
+        "pg_collation_is_visible pg_opclass_is_visible(oid) bool",
+        |_| Ok(true.into()),
+    ),
+    // Expressions are stored as SQL text.
+    ("pg_get_expr(pg_node_tree, oid, bool?) text", |call| {
+        Ok(call[0].clone())
+    }),
+    ("pg_get_indexdef(oid, int4?, bool?) text", index_definition),
+    ("pg_get_constraintdef(oid, bool?) text", |call| {
+        Ok(call
+            .run
+            .catalog()
+            .constraint_definition(call[0].int(), style(&call[1]))
+            .into())
+    }),
+    ("pg_get_viewdef(regclass, bool?) text", |call| {
+        Ok(match relation(call).map(|one| &one.kind) {
+            Some(RelationKind::View(view)) => format!(" {};", view.def.query).into(),
+            _ => Value::Null,
+        })
+    }),
+    ("pg_get_serial_sequence(text, text) text", serial_sequence),
+    ("pg_get_userbyid(oid) name", role_name),
+    ("obj_description(oid, name?) text", description),
+    ("col_description(oid, int4) text", |call| {
+        Ok(relation(call)
+            .and_then(|one| one.comment(call[1].int()))
+            .into())
+    }),
+    ("pg_encoding_to_char(int4) name", |call| {
+        const UTF8: i64 = 6;
+        Ok(if call[0].int() == UTF8 { "UTF8" } else { "" }.into())
+    }),
+    (
+        "pg_get_keywords() record setof word:text catcode:char",
+        |_| {
+            Ok(Value::array(
+                identifiers::KEYWORDS
+                    .iter()
+                    .map(|(word, code)| Value::array([*word, *code])),
+            ))
+        },
+    ),
+    ("pg_relation_is_publishable(regclass) bool", |call| {
+        Ok(relation(call).map(|_| false).into())
+    }),
+    ("pg_partition_ancestors(regclass) regclass setof", null),
+    ("pg_function_is_visible(oid) bool", null),
+    ("shobj_description(oid, name) text", null),
+    ("pg_get_triggerdef pg_get_ruledef(oid, bool?) text", null),
+    (
+        "pg_get_function_result pg_get_function_arguments pg_get_function_sqlbody(oid) text",
+        null,
+    ),
+    (
+        "pg_get_statisticsobjdef_columns pg_get_partkeydef(oid) text",
+        null,
+    ),
+    // A size would include the rows of other users.
+    (
+        "pg_table_size pg_indexes_size pg_relation_size pg_total_relation_size(regclass) int8",
+        null,
+    ),
+    ("pg_database_size(name) int8", null),
+    ("pg_size_pretty(int8) text", size_pretty),
+];
+
+fn find(call: &Call<'_, '_>, pg_type: &Type) -> Result<Value> {
+    Ok(cast::find_object(call.run, call[0].text(), pg_type).into())
+}
+
+fn relation<'c, 'a>(call: &'c Call<'_, 'a>) -> Option<&'c Relation<'a>> {
+    call.run.catalog().relations.get(&call[0].int())
+}
+
+fn style(is_pretty: &Value) -> Style {
+    if is_pretty.is_true() {
+        Style::Pretty
+    } else {
+        Style::Plain
+    }
+}
+
+fn index_definition(call: &mut Call<'_, '_>) -> Result<Value> {
+    let Some(
+        relation @ Relation {
+            kind: RelationKind::Index(index),
+            ..
+        },
+    ) = relation(call)
+    else {
+        return Ok(Value::Null);
+    };
+    Ok(Value::from(match call[1].int() {
+        0 => call
+            .run
+            .catalog()
+            .index_definition(relation, index, style(&call[2])),
+        number => relation
+            .attribute(number)
+            .map(|one| identifiers::quote(one.name))
+            .unwrap_or_default(),
+    }))
+}
+
+fn serial_sequence(call: &mut Call<'_, '_>) -> Result<Value> {
+    let (table, column, catalog) = (call[0].text(), call[1].text(), call.run.catalog());
+    let oid = cast::find_object(call.run, table, &Type::REGCLASS);
+    let relation =
+        &catalog.relations[&oid.ok_or_else(|| cast::missing_object(table, &Type::REGCLASS))?];
+    let Some(attribute) = relation.attributes.iter().find(|one| one.name == column) else {
+        let message = format!("column \"{column}\" of relation \"{table}\" does not exist");
+        return Err(Error::new(sqlstate::UNDEFINED_COLUMN, message));
+    };
+    Ok(attribute
+        .sequence
+        .map(|oid| catalog.relations[&oid].qualified_name())
+        .into())
+}
+
+fn role_name(call: &mut Call<'_, '_>) -> Result<Value> {
+    let caller = &call.run.schema.caller;
+    Ok(match call[0].int() {
+        oid if oid == role_oid(caller) => caller.user.as_str().into(),
+        OWNER_OID => "dba".into(),
+        oid => format!("unknown (OID={oid})").into(),
+    })
+}
+
+fn description(call: &mut Call<'_, '_>) -> Result<Value> {
+    let namespace = call.run.catalog().namespaces.get(&call[0].int());
+    Ok(match (call[1].text(), relation(call), namespace) {
+        ("" | "pg_class", Some(relation), _) => relation.comment(0).into(),
+        ("" | "pg_namespace", _, Some(namespace)) => namespace.comment.into(),
+        _ => Value::Null,
+    })
+}
+
+fn size_pretty(call: &mut Call<'_, '_>) -> Result<Value> {
+    let (mut size, mut unit) = (call[0].int() as f64, "bytes");
+    for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        if size.round().abs() >= 10.0 * 1024.0 {
+            (size, unit) = (size / 1024.0, larger);
+        }
+    }
+    Ok(format!("{} {unit}", size.round()).into())
+}

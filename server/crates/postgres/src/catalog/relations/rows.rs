@@ -1,0 +1,336 @@
+//! Builds the rows of the catalog relations. A relation for a feature that KalamDB lacks is empty.
+
+use std::collections::HashSet;
+use std::rc::Rc;
+
+use kalam_model::{Action, Condition, ConstraintKind, IndexMethod, OnDelete, PolicyCommand, Role};
+
+use super::build::primary_key_oid;
+use super::system_relations::SystemRelation;
+use super::{Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, role_oid, type_rows};
+use crate::catalog::execute::Execution;
+use crate::catalog::value::{Row, Value};
+use crate::catalog::{Result, compile, types};
+use crate::protocol::Type;
+
+const PG_CLASS_OID: Oid = 1_259;
+const PG_NAMESPACE_OID: Oid = 2_615;
+/// The only row of `pg_opclass`.
+const OPCLASS_OID: Oid = 16_003;
+
+/// Collects the rows of one relation from named values.
+pub(super) struct RowWriter<'w, 'a> {
+    run: &'w mut Execution<'a>,
+    relation: &'static SystemRelation,
+    /// The values of the columns that a row omits: NULL if the column allows it, or else zero, false or empty.
+    defaults: Vec<Value>,
+    /// The positions of the named columns. Every row names the same columns in the same order.
+    positions: Vec<usize>,
+    rows: Vec<Row>,
+}
+
+macro_rules! add_row {
+    ($writer:ident; $($column:ident: $value:expr),+ $(,)?) => {
+        $writer.add(&[$(stringify!($column)),+], &[$($crate::catalog::value::Value::from($value)),+])?
+    };
+}
+pub(super) use add_row;
+
+pub(crate) fn build(
+    run: &mut Execution<'_>,
+    relation: &'static SystemRelation,
+) -> Result<Vec<Row>> {
+    let defaults = relation
+        .columns
+        .iter()
+        .zip(&relation.not_null)
+        .map(|(column, is_not_null)| match &column.pg_type {
+            _ if !is_not_null => Value::Null,
+            &Type::BOOL => false.into(),
+            &Type::REGPROC => "-".into(),
+            other if types::is_number(other) => 0.into(),
+            _ => "".into(),
+        });
+    let catalog = Rc::clone(run.catalog());
+    let mut writer = RowWriter {
+        run,
+        relation,
+        defaults: defaults.collect(),
+        positions: Vec::new(),
+        rows: Vec::new(),
+    };
+    let fill = match relation.name {
+        "pg_attrdef" => column_defaults,
+        "pg_attribute" => attributes,
+        "pg_class" => classes,
+        "pg_constraint" => constraints,
+        "pg_depend" => dependencies,
+        "pg_description" => descriptions,
+        "pg_index" => indexes,
+        "pg_namespace" => namespaces,
+        "pg_policy" => policies,
+        "pg_roles" => roles,
+        "pg_settings" => settings,
+        "pg_type" => type_rows::fill,
+        _ => view_rows,
+    };
+    fill(&catalog, &mut writer)?;
+    Ok(writer.rows)
+}
+
+impl RowWriter<'_, '_> {
+    pub(crate) fn add(&mut self, names: &[&str], values: &[Value]) -> Result<()> {
+        if self.positions.is_empty() {
+            let position = |name: &&str| {
+                self.relation
+                    .columns
+                    .iter()
+                    .position(|column| column.name == *name)
+            };
+            self.positions = names
+                .iter()
+                .map(position)
+                .collect::<Option<_>>()
+                .expect("a row names columns of its relation");
+        }
+        let mut row = self.defaults.clone();
+        for (position, value) in self.positions.iter().zip(values) {
+            row[*position] = value.clone();
+        }
+        self.rows.push(self.run.new_row(row)?);
+        Ok(())
+    }
+}
+
+fn view_rows(_: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    let Some(query) = writer.relation.query else {
+        return Ok(());
+    };
+    let statement = compile::statement(query, Vec::new())?;
+    let names = Vec::from_iter(
+        statement
+            .plan
+            .columns
+            .iter()
+            .map(|column| column.name.as_str()),
+    );
+    let rows = writer.run.statement(&statement)?;
+    rows.iter().try_for_each(|row| writer.add(&names, row))
+}
+
+fn namespaces(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (oid, namespace) in &catalog.namespaces {
+        add_row! { writer; oid: *oid, nspname: namespace.name, nspowner: OWNER_OID };
+    }
+    Ok(())
+}
+
+fn classes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    // psql lists foreign keys only for tables that have triggers, because triggers enforce them in PostgreSQL.
+    let mut with_triggers = HashSet::new();
+    for constraint in catalog.constraints.values() {
+        if let Rule::ForeignKey { parent, .. } = constraint.rule {
+            with_triggers.extend([constraint.table, parent]);
+        }
+    }
+    for (oid, relation) in &catalog.relations {
+        // The access methods are the oids of `pg_am`.
+        let (relkind, access_method, table) = match &relation.kind {
+            RelationKind::Table(table) => ("r", 2, Some(&table.def)),
+            RelationKind::View(_) => ("v", 0, None),
+            RelationKind::Sequence => ("S", 0, None),
+            RelationKind::System(system) => (system.relkind, 0, None),
+            RelationKind::Index(index) => match index.method {
+                IndexMethod::BTree => ("i", 403, None),
+                IndexMethod::FullText(_) => ("i", 16_001, None),
+                IndexMethod::Vector => ("i", 16_002, None),
+            },
+        };
+        let constraints = table.iter().flat_map(|table| &table.constraints);
+        add_row! { writer;
+            oid: *oid, relname: relation.name.as_str(), relnamespace: catalog.namespace_oid(relation.namespace),
+            relowner: OWNER_OID, relam: access_method, relkind: relkind, relnatts: relation.attributes.len(),
+            reltuples: if relkind == "i" { 0 } else { -1 }, relpersistence: "p", relispopulated: true,
+            relhasindex: table.is_some_and(|table| !table.primary_key.is_empty()),
+            relchecks: constraints.filter(|one| one.rule.kind() == ConstraintKind::Check).count(),
+            relhasrules: relkind == "v", relhastriggers: with_triggers.contains(oid),
+            relrowsecurity: table.is_some_and(|table| table.policies.is_some()),
+            relreplident: if table.is_some() { "d" } else { "n" },
+        };
+    }
+    Ok(())
+}
+
+/// Returns each attribute with the oid of its relation and its number.
+fn each_attribute<'c, 'a>(
+    catalog: &'c Catalog<'a>,
+) -> impl Iterator<Item = (Oid, i64, &'c Attribute<'a>)> {
+    catalog.relations.iter().flat_map(|(oid, relation)| {
+        (1..)
+            .zip(&relation.attributes)
+            .map(|(number, attribute)| (*oid, number, attribute))
+    })
+}
+
+fn attributes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (oid, number, attribute) in each_attribute(catalog) {
+        let layout = type_rows::Layout::of(&attribute.pg_type);
+        add_row! { writer;
+            attrelid: oid, attnum: number, attname: attribute.name, atttypid: attribute.pg_type.oid(),
+            atttypmod: attribute.modifier, attstattarget: -1, attcacheoff: -1, attislocal: true,
+            attlen: layout.length, attbyval: layout.is_by_value, attalign: layout.alignment,
+            attstorage: layout.storage, attcollation: layout.collation,
+            attnotnull: attribute.column.is_some_and(|column| !column.nullable),
+            atthasdef: attribute.column.is_some_and(|column| column.default.is_some()),
+        };
+    }
+    Ok(())
+}
+
+fn column_defaults(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (table, number, attribute) in each_attribute(catalog) {
+        if let Some(sql) = catalog.default_definition(attribute) {
+            let oid = catalog.hashed_oid(&format!("default {table} {number}"));
+            add_row! { writer; oid: oid, adrelid: table, adnum: number, adbin: sql };
+        }
+    }
+    Ok(())
+}
+
+/// Lists only the dependencies of sequences on their columns.
+fn dependencies(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (table, number, attribute) in each_attribute(catalog) {
+        if let Some(sequence) = attribute.sequence {
+            add_row! { writer;
+                classid: PG_CLASS_OID, objid: sequence, deptype: "a",
+                refclassid: PG_CLASS_OID, refobjid: table, refobjsubid: number,
+            };
+        }
+    }
+    Ok(())
+}
+
+fn descriptions(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    let of_namespaces = catalog
+        .namespaces
+        .iter()
+        .map(|(oid, one)| (PG_NAMESPACE_OID, *oid, 0, one.comment));
+    let of_relations = catalog.relations.iter().flat_map(|(oid, one)| {
+        (0..=one.attributes.len() as i64)
+            .map(|number| (PG_CLASS_OID, *oid, number, one.comment(number)))
+    });
+    for (class, oid, number, comment) in of_namespaces.chain(of_relations) {
+        if comment.is_some() {
+            add_row! { writer; classoid: class, objoid: oid, objsubid: number, description: comment };
+        }
+    }
+    Ok(())
+}
+
+fn indexes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    const DESC_NULLS_FIRST: i64 = 3;
+    for (oid, relation) in &catalog.relations {
+        let RelationKind::Index(index) = &relation.kind else {
+            continue;
+        };
+        let (count, attributes) = (index.columns.len(), relation.attributes.iter());
+        add_row! { writer;
+            indexrelid: *oid, indrelid: index.table, indnatts: count, indnkeyatts: count,
+            indisunique: index.is_unique, indisprimary: index.is_primary, indisvalid: index.is_valid,
+            indimmediate: true, indisready: true, indislive: true,
+            indkey: Value::vector(index.columns.clone()), indclass: Value::vector(vec![OPCLASS_OID; count]),
+            indcollation: Value::vector(attributes.map(|one| type_rows::Layout::of(&one.pg_type).collation)),
+            indoption: Value::vector(index.descending.iter().map(|is_set| i64::from(*is_set) * DESC_NULLS_FIRST)),
+        };
+    }
+    Ok(())
+}
+
+fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (oid, constraint) in &catalog.constraints {
+        let (contype, index, check) = match constraint.rule {
+            Rule::PrimaryKey { index } => ("p", index, None),
+            Rule::Unique { index } => ("u", index, None),
+            Rule::Check(sql) => ("c", 0, Some(format!("({sql})"))),
+            Rule::ForeignKey { parent, .. } => ("f", primary_key_oid(parent), None),
+        };
+        let (parent, parent_columns, set_null_columns, [on_update, on_delete, match_type]) =
+            match &constraint.rule {
+                Rule::ForeignKey {
+                    key,
+                    parent,
+                    parent_columns,
+                    set_null_columns,
+                } => {
+                    let on_delete = match key.on_delete {
+                        OnDelete::NoAction => "a",
+                        OnDelete::Restrict => "r",
+                        OnDelete::Cascade => "c",
+                        OnDelete::SetNull(_) => "n",
+                    };
+                    (
+                        *parent,
+                        Some(parent_columns.clone()),
+                        set_null_columns.clone(),
+                        ["a", on_delete, "s"],
+                    )
+                }
+                _ => (0, None, None, [" "; 3]),
+            };
+        add_row! { writer;
+            oid: *oid, conname: constraint.name.as_str(), contype: contype, convalidated: constraint.is_valid,
+            connamespace: catalog.namespace_oid(catalog.relations[&constraint.table].namespace),
+            conrelid: constraint.table, conindid: index, conkey: Value::array(constraint.columns.clone()),
+            conislocal: true, connoinherit: check.is_none(), conbin: check,
+            confrelid: parent, confupdtype: on_update, confdeltype: on_delete, confmatchtype: match_type,
+            confkey: parent_columns.map(Value::array), confdelsetcols: set_null_columns.map(Value::array),
+        };
+    }
+    Ok(())
+}
+
+fn policies(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    // A condition can name a hidden table.
+    if !catalog.schema.caller.may(Action::ChangeTable) {
+        return Ok(());
+    }
+    let sql =
+        |condition: &Option<Condition>| condition.as_ref().map(|one| format!("({})", one.sql));
+    for (oid, relation) in &catalog.relations {
+        let RelationKind::Table(table) = relation.kind else {
+            continue;
+        };
+        for policy in table.def.each_policy() {
+            let command = match policy.command {
+                PolicyCommand::All => "*",
+                PolicyCommand::Select => "r",
+                PolicyCommand::Insert => "a",
+                PolicyCommand::Update => "w",
+                PolicyCommand::Delete => "d",
+            };
+            add_row! { writer;
+                oid: catalog.hashed_oid(&format!("policy {oid} {}", policy.name)), polname: policy.name.as_str(),
+                polrelid: *oid, polcmd: command, polpermissive: !policy.is_restrictive, polroles: Value::array([0]),
+                polqual: sql(&policy.using), polwithcheck: sql(&policy.check),
+            };
+        }
+    }
+    Ok(())
+}
+
+fn roles(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    let caller = &catalog.schema.caller;
+    add_row! { writer;
+        oid: role_oid(caller), rolname: caller.user.as_str(), rolsuper: caller.role.is_admin(), rolinherit: true,
+        rolcreaterole: caller.role.is_admin(), rolcreatedb: false, rolcanlogin: true, rolreplication: false,
+        rolconnlimit: -1, rolpassword: "********", rolbypassrls: caller.role >= Role::Service,
+    };
+    Ok(())
+}
+
+fn settings(_: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (name, value) in writer.run.session.settings() {
+        add_row! { writer; name: name, setting: value };
+    }
+    Ok(())
+}

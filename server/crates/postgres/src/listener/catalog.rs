@@ -1,0 +1,302 @@
+//! Runs catalog queries on blocking threads, with the objects that the caller may see.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use kalam_engine::Catalog;
+use kalam_executor::VisibleSchema;
+use kalam_model::{Caller, IndexDef, Namespace, Role, Timestamp, UserId};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::advisory_locks::HeldLocks;
+use super::client::{after, statement_timeout};
+use super::rows::Rows;
+use super::{Context, internal_error, query_error};
+use crate::catalog::{CatalogQuery, LockKey, LockRequest, Schema, Scope, Session, Table, View};
+use crate::protocol::error::sqlstate;
+use crate::protocol::parameters::Parameter;
+use crate::protocol::settings::Settings;
+use crate::protocol::types::Column;
+use crate::protocol::{Error, Type};
+
+/// The number of catalog queries that run concurrently, each for another account. They divide the query memory.
+const THREADS: usize = 4;
+/// The pause between two attempts to take an advisory lock.
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
+
+/// A catalog query with the state of its connection.
+pub(super) struct CatalogRequest {
+    pub query: Arc<CatalogQuery>,
+    pub values: Vec<Option<String>>,
+    pub caller: Caller,
+    pub namespace: Option<String>,
+    pub settings: Settings,
+    pub locks: Option<Arc<HeldLocks>>,
+    pub pid: i32,
+}
+
+/// The objects that a role sees, and the catalog that they come from.
+type CachedSchema = (Weak<Catalog>, Arc<VisibleSchema>);
+
+/// The threads and the cached inputs of catalog queries.
+pub(super) struct CatalogRunner {
+    threads: Arc<Semaphore>,
+    turns: Mutex<HashMap<UserId, Arc<Semaphore>>>,
+    /// A cache, because the columns of each view have to be planned.
+    schemas: Mutex<BTreeMap<Role, CachedSchema>>,
+}
+
+/// Returns the parameter types and the result columns of a query.
+pub(super) fn describe(
+    query: &CatalogQuery,
+    parameters: &[Parameter],
+) -> Result<(Vec<Type>, Vec<Column>), Error> {
+    query.describe(&Vec::from_iter(
+        parameters
+            .iter()
+            .map(|parameter| Some(parameter.pg_type.clone())),
+    ))
+}
+
+impl CatalogRunner {
+    pub fn new() -> Self {
+        Self {
+            threads: Arc::new(Semaphore::new(THREADS)),
+            turns: Mutex::default(),
+            schemas: Mutex::default(),
+        }
+    }
+
+    /// Returns the result and the settings, which the query may have changed. Dropping the future stops the thread.
+    pub async fn run(
+        &self,
+        context: &Context,
+        request: CatalogRequest,
+        parameters: &[Parameter],
+    ) -> Result<(Rows, Settings), Error> {
+        let deadline = Instant::now() + Duration::from_millis(context.limits.statement_timeout_ms);
+        let account = request
+            .caller
+            .actor
+            .clone()
+            .unwrap_or_else(|| request.caller.user.clone());
+        let permits = tokio::time::timeout_at(deadline, self.wait_for_thread(&account))
+            .await
+            .map_err(|_| statement_timeout())??;
+        let schema = self.schema(context, &request, account.clone()).await?;
+        let (types, columns) = describe(&request.query, parameters)?;
+        let (query, values) = (Arc::clone(&request.query), request.values.clone());
+        let mut session = QuerySession {
+            request,
+            deadline,
+            now: Timestamp::now(),
+            permits: Some(permits),
+            dropped: CancellationToken::new(),
+        };
+        let _stop = session.dropped.clone().drop_guard();
+        let memory_bytes = (context.limits.query_memory_bytes / THREADS as u64) as usize;
+        let running = tokio::task::spawn_blocking(move || {
+            let rows = query.run(&schema, &mut session, &types, &values, memory_bytes)?;
+            Ok::<_, Error>((rows, session.request.settings))
+        });
+        let (rows, settings) = running
+            .await
+            .map_err(|_| internal_error("a catalog query panicked"))??;
+        let bytes = rows
+            .iter()
+            .flatten()
+            .map(|value| size_of_val(value) + value.as_ref().map_or(0, String::len))
+            .sum();
+        let unsent = context.runner.executor.reserve_response(&account, bytes)?;
+        context.runner.metrics.statements_done(1);
+        Ok((Rows::text(columns, rows, unsent), settings))
+    }
+
+    async fn wait_for_thread(&self, account: &UserId) -> Result<[OwnedSemaphorePermit; 2], Error> {
+        let turn = {
+            let mut turns = self.turns.lock();
+            turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+            Arc::clone(
+                turns
+                    .entry(account.clone())
+                    .or_insert_with(|| Arc::new(Semaphore::new(1))),
+            )
+        };
+        let turn = turn.acquire_owned().await.map_err(internal_error)?;
+        Ok([
+            turn,
+            Arc::clone(&self.threads)
+                .acquire_owned()
+                .await
+                .map_err(internal_error)?,
+        ])
+    }
+
+    async fn schema(
+        &self,
+        context: &Context,
+        request: &CatalogRequest,
+        session_user: UserId,
+    ) -> Result<Schema, Error> {
+        context
+            .engine
+            .catch_up(Duration::ZERO)
+            .await
+            .map_err(|error| query_error(error.into()))?;
+        let (caller, catalog) = (&request.caller, context.engine.catalog());
+        let cached = self.schemas.lock().get(&caller.role).cloned();
+        let visible = match cached {
+            Some((source, visible)) if source.as_ptr() == Arc::as_ptr(&catalog) => visible,
+            _ => Arc::new(
+                context
+                    .runner
+                    .executor
+                    .visible_schema(caller)
+                    .await
+                    .map_err(query_error)?,
+            ),
+        };
+        self.schemas.lock().insert(
+            caller.role,
+            (Arc::downgrade(&catalog), Arc::clone(&visible)),
+        );
+        let public = catalog.public_schema();
+        let current_namespace = match request.namespace.as_deref() {
+            Some(name) => Namespace::new(public.resolve(name)).map_err(kalam_sql::Error::from)?,
+            None => Namespace::default_namespace(),
+        };
+        let tables = visible.tables.iter().map(|table| Table {
+            def: Arc::clone(&table.def),
+            indexes: table
+                .indexes
+                .iter()
+                .map(|index| IndexDef::clone(index))
+                .collect(),
+        });
+        let views = visible.views.iter().map(|(def, fields)| View {
+            def: Arc::clone(def),
+            columns: fields
+                .iter()
+                .map(|field| (field.name.clone(), field.data_type))
+                .collect(),
+        });
+        Ok(Schema {
+            caller: caller.clone(),
+            session_user,
+            namespaces: visible.namespaces.clone(),
+            current_namespace,
+            default_is_public: public == kalam_sql::PublicSchema::Alias,
+            tables: tables.collect(),
+            views: views.collect(),
+        })
+    }
+}
+
+/// The connection, as the functions of a running catalog query see it.
+struct QuerySession {
+    request: CatalogRequest,
+    deadline: Instant,
+    now: Timestamp,
+    permits: Option<[OwnedSemaphorePermit; 2]>,
+    dropped: CancellationToken,
+}
+
+impl QuerySession {
+    /// Waits for a lock. Only the connection's own timeouts apply, because a migration can take longer than a statement.
+    fn wait_for_lock(
+        &mut self,
+        locks: &Arc<HeldLocks>,
+        key: LockKey,
+        scope: Scope,
+    ) -> Result<bool, Error> {
+        // The holder needs a thread to release the lock.
+        self.permits = None;
+        let (started, timeout) = (
+            Instant::now(),
+            after(self.request.settings.timeout("lock_timeout")),
+        );
+        while !Handle::current().block_on(locks.try_lock(key, scope, &self.dropped))? {
+            if self.dropped.is_cancelled()
+                || timeout.is_some_and(|timeout| Instant::now() >= timeout)
+            {
+                return Err(Error::new(
+                    sqlstate::LOCK_NOT_AVAILABLE,
+                    "canceling statement due to lock timeout",
+                ));
+            }
+            std::thread::sleep(LOCK_PAUSE);
+        }
+        self.deadline += started.elapsed();
+        Ok(true)
+    }
+}
+
+impl Session for QuerySession {
+    fn setting(&self, name: &str) -> Option<String> {
+        self.request
+            .settings
+            .get(name)
+            .ok()
+            .map(|(_, value)| value.to_owned())
+    }
+
+    fn settings(&self) -> Vec<(String, String)> {
+        self.request
+            .settings
+            .all()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
+    }
+
+    fn set_setting(&mut self, name: &str, value: &str, scope: Scope) -> Result<(), Error> {
+        self.request.settings.set(name, Some(value), scope)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    fn backend_pid(&self) -> i32 {
+        self.request.pid
+    }
+
+    fn advisory_lock(&mut self, request: LockRequest) -> Result<bool, Error> {
+        let runtime = Handle::current();
+        // Connection pools release all locks, whatever their role is.
+        let is_allowed =
+            self.request.caller.role.is_admin() || matches!(request, LockRequest::UnlockAll);
+        match (self.request.locks.clone().filter(|_| is_allowed), request) {
+            (None, LockRequest::UnlockAll) => Ok(true),
+            (None, _) => Err(Error::new(
+                sqlstate::INSUFFICIENT_PRIVILEGE,
+                "permission denied: advisory locks need the role dba",
+            )),
+            (Some(locks), LockRequest::Lock(key, scope)) => self.wait_for_lock(&locks, key, scope),
+            (Some(locks), LockRequest::TryLock(key, scope)) => {
+                runtime.block_on(locks.try_lock(key, scope, &self.dropped))
+            }
+            (Some(locks), LockRequest::Unlock(key)) => {
+                // A lock that was taken several times is released as often.
+                let mut is_first = true;
+                Ok(runtime.block_on(locks.release(|held, scope| {
+                    (held, scope) == (key, Scope::Session) && std::mem::take(&mut is_first)
+                })))
+            }
+            (Some(locks), LockRequest::UnlockAll) => {
+                Ok(runtime.block_on(locks.release(|_, scope| scope == Scope::Session)))
+            }
+        }
+    }
+
+    fn check_interrupt(&self) -> Result<(), Error> {
+        if self.dropped.is_cancelled() || Instant::now() >= self.deadline {
+            return Err(statement_timeout());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,226 @@
+//! Builds the executor's requests from a connection's settings, and runs them under the same checks as a WebSocket's.
+
+use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+
+use futures::TryFutureExt;
+use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_executor::{EncodedColumns, EncodedRows, Freshness, RequestMeta, RowStream};
+use kalam_link_core::BytesEncoding;
+use kalam_link_core::http::{QueryResult, SqlRequest};
+use kalam_link_core::statements::enclosable;
+use kalam_model::Caller;
+use kalam_serving::metrics::RunningSql;
+use serde_json::Value as Json;
+
+use super::Connection;
+use crate::listener::client::after;
+use crate::listener::statement::Statement;
+use crate::listener::{internal_error, query_error};
+use crate::protocol::command::Effect;
+use crate::protocol::error::sqlstate;
+use crate::protocol::{Error, parameters, rewrite};
+
+/// The unit of work in which the executor runs a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    /// The connection's transaction, which the first such statement opens.
+    Transaction,
+    Alone,
+    /// Alone and without cancellation, because DDL has several steps.
+    Uninterrupted,
+}
+
+impl Connection {
+    /// Starts the statement's timeout and applies the rate limit.
+    pub(super) async fn admit(&mut self, statement: &Statement) -> Result<(), Error> {
+        let runner = &self.context.runner;
+        if let Some(rate) = &runner.rate
+            && let Err(failure) = rate.check(&self.caller.user, 1)
+        {
+            runner.metrics.statement_failed(failure.error.code);
+            return Err(failure.error.into());
+        }
+        self.confirm_access(&statement.sql).await
+    }
+
+    /// Fails if the connection is closing. A cluster member also checks the credentials against a recent read index.
+    pub(super) async fn confirm_access(&mut self, sql: &str) -> Result<(), Error> {
+        self.client.check_open()?;
+        self.restart_timeout();
+        if self.context.auth.is_clustered() {
+            let request = self.request(sql.to_owned(), Vec::new());
+            let catching_up = Box::pin(self.context.runner.executor.catch_up(
+                &self.caller,
+                &request,
+                PERMISSIONS_AGE_MAX,
+            ));
+            self.freshness =
+                Freshness::after_catch_up(self.client.run(catching_up.err_into()).await?);
+            let checked = self.client.access.check_credentials();
+            self.client.close_on_error(checked)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn restart_timeout(&mut self) {
+        self.client.deadline = after(self.settings.timeout("statement_timeout"));
+    }
+
+    /// Returns the first schema of `search_path` that exists, or else the last one.
+    pub(super) fn namespace(&self) -> Option<String> {
+        let mut names = self.settings.search_path().peekable();
+        loop {
+            let name = names.next()?;
+            if names.peek().is_none()
+                || self
+                    .context
+                    .runner
+                    .executor
+                    .find_namespace(&self.caller, &name)
+                    .is_ok()
+            {
+                return Some(name);
+            }
+        }
+    }
+
+    pub(super) fn request(&self, sql: String, params: Vec<Json>) -> SqlRequest {
+        SqlRequest {
+            sql,
+            params: Some(params),
+            namespace_id: self.namespace(),
+            request_id: None,
+        }
+    }
+
+    /// Returns the request for COMMIT or a savepoint statement, which must not depend on `search_path`.
+    pub(super) fn control_request(sql: &str) -> SqlRequest {
+        SqlRequest {
+            sql: sql.to_owned(),
+            ..SqlRequest::default()
+        }
+    }
+
+    pub(super) fn bound_request(&self, statement: &Statement, mut params: Vec<Json>) -> SqlRequest {
+        // A client may declare more parameters than the statement uses.
+        params.truncate(statement.command.parameters);
+        let sql = match statement.command.keywords.as_str() {
+            "CREATE TABLE" if self.settings.creates_shared_tables() => {
+                rewrite::shared_by_default(&statement.sql)
+            }
+            _ => parameters::with_casts(&statement.sql, &statement.parameters, &params),
+        };
+        self.request(sql, params)
+    }
+
+    /// Returns the user of SET ROLE, unless that is the authenticated account.
+    fn role(&self) -> Option<&str> {
+        self.settings
+            .role()
+            .filter(|role| *role != self.caller.user.as_str())
+    }
+
+    /// Wraps the statement in EXECUTE AS USER if a role is set, so that it is checked and audited in the same way.
+    pub(super) fn apply_role(&self, request: &mut SqlRequest, effect: Effect) -> Result<(), Error> {
+        let Some(role) = self.role() else {
+            return Ok(());
+        };
+        let sql = enclosable(&request.sql).ok_or_else(|| {
+            Error::new(sqlstate::SYNTAX_ERROR, "unbalanced parentheses or quotes")
+        })?;
+        request.sql = if matches!(effect, Effect::Read | Effect::Write) {
+            // With a parameter, all users share one cached statement.
+            let params = request.params.get_or_insert_default();
+            params.push(role.into());
+            format!("EXECUTE AS USER ${} ({sql})", params.len())
+        } else {
+            format!("EXECUTE AS USER '{}' ({sql})", role.replace('\'', "''"))
+        };
+        Ok(())
+    }
+
+    /// Returns the caller that the role selects. The audit log records an impersonated access to `tables`.
+    pub(super) async fn effective_caller(&mut self, tables: &[String]) -> Result<Caller, Error> {
+        let meta = self.meta();
+        match self.role() {
+            Some(role) => self
+                .context
+                .runner
+                .executor
+                .impersonate(&self.caller, role, tables, meta)
+                .await
+                .map_err(query_error),
+            None => Ok(self.caller.clone()),
+        }
+    }
+
+    pub(super) async fn call(
+        &mut self,
+        request: &SqlRequest,
+        unit: Unit,
+    ) -> Result<QueryResult<EncodedRows, EncodedColumns>, Error> {
+        let is_committing = AtomicBool::new(unit == Unit::Uninterrupted);
+        let meta = self.meta();
+        let meta = RequestMeta {
+            presence: Some(&self.presence),
+            is_committing: Some(&is_committing),
+            ..meta
+        };
+        let runner = &self.context.runner;
+        if unit == Unit::Transaction && self.transaction.session.is_none() {
+            self.transaction.session = Some(
+                runner
+                    .executor
+                    .begin(&self.caller, self.settings.isolation())
+                    .map_err(query_error)?,
+            );
+        }
+        let session = self
+            .transaction
+            .session
+            .as_mut()
+            .filter(|_| unit == Unit::Transaction);
+        let running = pin!(runner.run_in(
+            session,
+            &self.caller,
+            request,
+            meta,
+            RunningSql::begin(&runner.metrics)
+        ));
+        let mut response = self
+            .client
+            .run_until_committing(running, &is_committing)
+            .await?;
+        match response.error {
+            Some(error) => Err(error.into()),
+            None => response
+                .results
+                .pop()
+                .ok_or_else(|| internal_error("a statement returned no result")),
+        }
+    }
+
+    pub(super) async fn stream(&mut self, request: &SqlRequest) -> Result<RowStream, Error> {
+        let meta = self.meta();
+        let runner = &self.context.runner;
+        let opening = runner
+            .executor
+            .stream(&self.caller, request, meta)
+            .inspect_err(|error| runner.metrics.statement_failed(error.code));
+        self.client
+            .run(opening.err_into())
+            .await
+            .inspect(|_| runner.metrics.statements_done(1))
+    }
+
+    /// Returns the context of the next request. Only the first request after a catch-up can rely on it.
+    fn meta(&mut self) -> RequestMeta<'static> {
+        RequestMeta {
+            client_ip: Some(self.address),
+            bytes: BytesEncoding::Base64,
+            freshness: std::mem::take(&mut self.freshness),
+            ..RequestMeta::default()
+        }
+    }
+}

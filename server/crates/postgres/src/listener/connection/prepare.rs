@@ -1,0 +1,126 @@
+//! Finds the parameter types and the result columns of a statement before it runs.
+
+use std::sync::Arc;
+
+use futures::TryFutureExt;
+use kalam_executor::RequestMemory;
+use kalam_sql::parse::session::SessionStatement;
+
+use super::Connection;
+use crate::listener::statement::{CacheKey, Statement};
+use crate::listener::{catalog, query_error};
+use crate::protocol::command::Action;
+use crate::protocol::error::sqlstate;
+use crate::protocol::parameters::{Parameter, declared_types};
+use crate::protocol::types::Column;
+use crate::protocol::{Error, Oid};
+
+impl Connection {
+    pub(super) async fn prepare(
+        &mut self,
+        text: String,
+        declared: Vec<Oid>,
+    ) -> Result<Arc<Statement>, Error> {
+        let key = CacheKey {
+            text,
+            declared,
+            namespace: self.namespace(),
+            role: self.caller.role,
+        };
+        let catalog = self.context.engine.catalog();
+        if let Some(statement) = self.context.statements.get(&key, &catalog) {
+            return Ok(statement);
+        }
+        let Ok([mut statement]) = <[Statement; 1]>::try_from(self.split(&key.text).await?) else {
+            return Err(Error::new(
+                sqlstate::SYNTAX_ERROR,
+                "cannot insert multiple commands into a prepared statement",
+            ));
+        };
+        self.transaction.check_usable(&statement.command)?;
+        statement.parameters = self.parameters(&statement, &key.declared).await?;
+        let statement = Arc::new(statement);
+        self.context.statements.insert(key, &catalog, &statement);
+        Ok(statement)
+    }
+
+    /// Splits and classifies the text of a message, once there is memory to parse it.
+    pub(super) async fn split(&mut self, text: &str) -> Result<Vec<Statement>, Error> {
+        let _memory = if text.len() > RequestMemory::UNCOUNTED_BYTES_MAX {
+            self.restart_timeout();
+            let budget = self.context.runner.executor.request_memory();
+            let reserving = budget.reserve_syntax(&self.caller.user, text, &[]);
+            self.client.run(reserving.map_err(query_error)).await?
+        } else {
+            None
+        };
+        let statements = Statement::split(text, self.context.limits.sql_bytes_max)?;
+        for statement in &statements {
+            // A syntax error must prevent the earlier statements too, because DDL cannot be rolled back.
+            if statements.len() > 1 && statement.is_for_executor() {
+                kalam_sql::parse(&statement.sql)?;
+            }
+        }
+        Ok(statements)
+    }
+
+    async fn parameters(
+        &mut self,
+        statement: &Statement,
+        declared: &[Oid],
+    ) -> Result<Vec<Parameter>, Error> {
+        let (command, mut declared) = (&statement.command, declared_types(declared)?);
+        declared.resize(declared.len().max(command.parameters), None);
+        if let Some(query) = &statement.catalog_query {
+            let (types, _) = query.describe(&declared)?;
+            return Ok(types
+                .into_iter()
+                .map(|pg_type| Parameter::new(Some(pg_type), None))
+                .collect());
+        }
+        let mut expected = if command.is_dml() || command.is_write() {
+            self.admit(statement).await?;
+            let request = self.request(statement.sql.clone(), Vec::new());
+            let inferring = self.context.runner.executor.parameter_types(
+                &self.caller,
+                request,
+                command.parameters,
+            );
+            self.client.run(inferring.map_err(query_error)).await?
+        } else {
+            command.literal_types(&statement.sql)
+        };
+        expected.resize(declared.len(), None);
+        Ok(declared
+            .into_iter()
+            .zip(expected)
+            .map(|(declared, expected)| Parameter::new(declared, expected))
+            .collect())
+    }
+
+    pub(super) async fn result_columns(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<Arc<[Column]>, Error> {
+        self.transaction.check_usable(&statement.command)?;
+        match (&statement.catalog_query, &statement.command.action) {
+            (Some(query), _) => Ok(catalog::describe(query, &statement.parameters)?.1.into()),
+            (None, Action::Session(SessionStatement::Show(name))) => Ok(self.show(name)?.columns),
+            (None, Action::Execute(_)) => {
+                self.admit(statement).await?;
+                let request = self.bound_request(
+                    statement,
+                    statement.parameters.iter().map(Parameter::sample).collect(),
+                );
+                let caller = self.effective_caller(&[]).await?;
+                let describing = self
+                    .context
+                    .runner
+                    .executor
+                    .result_columns(&caller, &request);
+                Ok(statement.columns(&self.client.run(describing.map_err(query_error)).await?))
+            }
+            (None, _) => Ok(Arc::default()),
+        }
+    }
+}

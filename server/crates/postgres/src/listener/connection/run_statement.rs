@@ -1,0 +1,216 @@
+//! Decides where a statement runs: in the connection, in the catalog interpreter or in the executor, and whether it is
+//! part of a transaction.
+
+use std::sync::Arc;
+
+use kalam_executor::IsolationLevel;
+use kalam_link_core::http::SqlRequest;
+use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
+use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
+
+use super::Connection;
+use super::call_executor::Unit;
+use crate::catalog::CatalogQuery;
+use crate::listener::advisory_locks::HeldLocks;
+use crate::listener::catalog::CatalogRequest;
+use crate::listener::rows::Rows;
+use crate::listener::statement::Statement;
+use crate::protocol::command::{Action, Effect};
+use crate::protocol::error::sqlstate;
+use crate::protocol::{Error, Severity};
+
+/// The place of a statement in its implicit transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Position {
+    BeforeOthers,
+    Last,
+}
+
+/// The way in which a client reads a result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fetch {
+    All,
+    InParts,
+}
+
+impl Connection {
+    /// Runs a statement with parameter values in the text format.
+    pub(super) async fn run(
+        &mut self,
+        statement: &Statement,
+        values: &[Option<String>],
+        position: Position,
+        fetch: Fetch,
+    ) -> Result<Rows, Error> {
+        self.transaction.check_usable(&statement.command)?;
+        // A client must always be able to roll back, and COMMIT has its own checks.
+        if !statement.command.ends_failure() {
+            self.admit(statement).await?;
+        }
+        if let Some(query) = &statement.catalog_query {
+            return Box::pin(self.run_catalog_query(statement, query, values)).await;
+        }
+        match &statement.command.action {
+            Action::Execute(effect) => {
+                return self
+                    .run_in_executor(statement, *effect, values, position, fetch)
+                    .await;
+            }
+            Action::Session(session) => return Box::pin(self.run_session_statement(session)).await,
+            Action::Empty => {}
+            Action::Begin(modes) => self.begin(*modes)?,
+            Action::Commit => self.commit().await?,
+            Action::Rollback => Box::pin(self.roll_back()).await,
+            Action::Control(control) => Box::pin(self.control(control, &statement.sql)).await?,
+            Action::Use(name) => self.use_namespace(name)?,
+        }
+        Ok(Rows::default())
+    }
+
+    async fn run_in_executor(
+        &mut self,
+        statement: &Statement,
+        effect: Effect,
+        values: &[Option<String>],
+        position: Position,
+        fetch: Fetch,
+    ) -> Result<Rows, Error> {
+        let params = statement
+            .parameters
+            .iter()
+            .zip(values)
+            .map(|(parameter, value)| parameter.to_json(value.as_deref()));
+        let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
+        if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
+            // Any misspelled statement arrives here, and must not commit the transaction.
+            self.check_definition(&request, &statement.command.keywords)?;
+        }
+        self.apply_role(&mut request, effect)?;
+        let unit = self.unit_for(effect, position, &statement.command.keywords)?;
+        if unit == Unit::Uninterrupted {
+            Box::pin(self.commit_before_definition()).await?;
+        }
+        if (effect, unit, fetch) == (Effect::Read, Unit::Alone, Fetch::InParts) {
+            let stream = Box::pin(self.stream(&request)).await?;
+            return Ok(Rows::stream(statement.columns(&stream.fields), stream));
+        }
+        let result = self.call(&request, unit).await?;
+        self.transaction.has_run_query |= statement.command.is_dml();
+        self.transaction.has_definitions |= effect == Effect::Definition;
+        // The command tag replaces the usual message of a write or of DDL.
+        let notice = result.message.as_deref().and_then(|message| match effect {
+            Effect::Read | Effect::Write => Some(message.split_once("Notice: ")?.1),
+            _ if result.rows.is_some() => Some(message),
+            _ => Some(message.split_once("Notice: ")?.1),
+        });
+        if let Some(notice) = notice {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, notice);
+        }
+        Ok(match result.rows {
+            Some(rows) => Rows::json(
+                statement.columns(&result.schema),
+                result.schema,
+                rows,
+                result.row_count,
+            ),
+            None => Rows::affected(result.row_count),
+        })
+    }
+
+    /// Checks the syntax, and protects the schema `public`, which the catalog shows as an existing schema.
+    fn check_definition(&self, request: &SqlRequest, keywords: &str) -> Result<(), Error> {
+        let public = self.context.engine.catalog().public_schema();
+        let params = request.params.as_deref().unwrap_or_default();
+        let parsed = kalam_sql::parse_with(&request.sql, params, public)?.pop();
+        match parsed.map(|parsed| parsed.statement) {
+            _ if public == PublicSchema::Literal => Ok(()),
+            Some(CreateNamespace { name, .. })
+                if name == PUBLIC_SCHEMA && keywords == "CREATE SCHEMA" =>
+            {
+                Err(Error::new(
+                    sqlstate::DUPLICATE_SCHEMA,
+                    "schema `public` already exists",
+                ))
+            }
+            Some(DropNamespace { name, .. }) if name == PUBLIC_SCHEMA => {
+                Err(Error::unsupported("dropping the schema `public`")
+                    .with_hint("drop its tables, or keep them in another schema"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn unit_for(
+        &self,
+        effect: Effect,
+        position: Position,
+        keywords: &str,
+    ) -> Result<Unit, Error> {
+        let (transaction, isolation) = (&self.transaction, self.settings.isolation());
+        let is_alone = position == Position::Last && !transaction.is_explicit;
+        Ok(match effect {
+            Effect::Independent => Unit::Alone,
+            Effect::Write | Effect::Definition | Effect::OutsideBlock
+                if self.settings.is_read_only() =>
+            {
+                return Err(Error::new(
+                    sqlstate::READ_ONLY_SQL_TRANSACTION,
+                    format!("cannot execute {keywords} in a read-only transaction"),
+                ));
+            }
+            Effect::OutsideBlock if transaction.is_explicit => {
+                let hint =
+                    "a rollback could not undo it: commit first, and send it in autocommit mode";
+                return Err(Error::new(
+                    sqlstate::ACTIVE_SQL_TRANSACTION,
+                    "this statement cannot run inside a transaction block",
+                )
+                .with_hint(hint));
+            }
+            Effect::Definition | Effect::OutsideBlock => Unit::Uninterrupted,
+            _ if transaction.session.is_some() => Unit::Transaction,
+            // Before its first write, READ COMMITTED takes a new snapshot for each query, so it needs no state.
+            Effect::Read if is_alone || isolation == IsolationLevel::ReadCommitted => Unit::Alone,
+            Effect::Write if is_alone && isolation != IsolationLevel::Serializable => Unit::Alone,
+            Effect::Read | Effect::Write => Unit::Transaction,
+        })
+    }
+
+    async fn run_catalog_query(
+        &mut self,
+        statement: &Statement,
+        query: &Arc<CatalogQuery>,
+        values: &[Option<String>],
+    ) -> Result<Rows, Error> {
+        let caller = self.effective_caller(&["pg_catalog".to_owned()]).await?;
+        if caller.role.is_admin() && self.locks.is_none() {
+            self.locks = Some(HeldLocks::new(
+                &self.context.locks,
+                self.client.access.entry.queue(),
+            )?);
+        }
+        let role = self.settings.role().map(str::to_owned);
+        let request = CatalogRequest {
+            query: Arc::clone(query),
+            values: values.to_vec(),
+            caller,
+            namespace: self.namespace(),
+            settings: self.settings.clone(),
+            locks: self.locks.clone(),
+            pid: self.client.cancel_key.pid,
+        };
+        let (rows, settings) = self
+            .client
+            .run(
+                self.context
+                    .catalog
+                    .run(&self.context, request, &statement.parameters),
+            )
+            .await?;
+        self.settings = settings;
+        if self.settings.role() != role.as_deref() {
+            self.effective_caller(&[]).await?;
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,256 @@
+//! The transaction of a connection, as PostgreSQL clients see it.
+//!
+//! Without BEGIN, the statements up to a Sync, or those of one simple query, form an implicit transaction. The executor's
+//! transaction is opened only when a statement needs it, and DDL commits it early.
+
+use kalam_executor::Session;
+use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
+
+use super::Connection;
+use super::call_executor::Unit;
+use crate::catalog::Scope;
+use crate::protocol::command::Command;
+use crate::protocol::error::sqlstate;
+use crate::protocol::messages::response::TransactionStatus;
+use crate::protocol::settings::Settings;
+use crate::protocol::{Error, Severity};
+
+/// A limit that matters only across DDL, because the executor's memory limit is lower by default.
+const SAVEPOINTS_MAX: usize = 10_000;
+
+/// The state of an implicit transaction or of a transaction block.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub is_explicit: bool,
+    pub has_failed: bool,
+    pub has_run_query: bool,
+    /// Whether DDL has run, which a rollback does not undo.
+    pub has_definitions: bool,
+    pub session: Option<Session>,
+    /// The number of savepoints that have been created, including released ones.
+    pub savepoints_created: u64,
+    savepoints: Vec<Savepoint>,
+    /// The number of savepoints that precede the last DDL statement. They can only be released.
+    ended_savepoints: usize,
+}
+
+/// The state to which ROLLBACK TO returns, apart from the executor's.
+struct Savepoint {
+    name: String,
+    settings: Settings,
+    /// The value of `savepoints_created` before this savepoint.
+    number: u64,
+}
+
+impl Transaction {
+    pub const fn status(&self) -> TransactionStatus {
+        match (self.is_explicit, self.has_failed) {
+            (false, _) => TransactionStatus::Idle,
+            (true, false) => TransactionStatus::Transaction,
+            (true, true) => TransactionStatus::Error,
+        }
+    }
+
+    pub fn check_usable(&self, command: &Command) -> Result<(), Error> {
+        if self.has_failed && !command.ends_failure() {
+            return Err(Error::new(
+                sqlstate::IN_FAILED_SQL_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block",
+            ));
+        }
+        Ok(())
+    }
+
+    fn find_savepoint(&self, name: &str) -> Result<usize, Error> {
+        let found = self
+            .savepoints
+            .iter()
+            .rposition(|savepoint| savepoint.name == name);
+        found.ok_or_else(|| {
+            Error::new(
+                sqlstate::INVALID_SAVEPOINT_SPECIFICATION,
+                format!("savepoint \"{name}\" does not exist"),
+            )
+        })
+    }
+}
+
+impl Connection {
+    pub(super) fn begin(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        if std::mem::replace(&mut self.transaction.is_explicit, true) {
+            self.notify(
+                Severity::Warning,
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "there is already a transaction in progress",
+            );
+        }
+        self.set_modes(modes)
+    }
+
+    /// Runs COMMIT, which ends the transaction even if it fails.
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        if self.transaction.has_failed {
+            self.roll_back().await;
+            return Ok(());
+        }
+        self.warn_outside_block();
+        self.transaction.is_explicit = false;
+        self.commit_implicit().await
+    }
+
+    /// Commits the transaction unless it is a transaction block.
+    pub(super) async fn commit_implicit(&mut self) -> Result<(), Error> {
+        if !self.transaction.is_explicit {
+            self.commit_writes().await?;
+            self.settings.commit();
+            self.end_transaction().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn roll_back(&mut self) {
+        self.warn_outside_block();
+        self.transaction.is_explicit = false;
+        self.fail_transaction().await;
+    }
+
+    /// Handles an error: a transaction block waits for its rollback, and an implicit transaction is rolled back.
+    pub(super) async fn fail_transaction(&mut self) {
+        if self.transaction.is_explicit {
+            self.transaction.has_failed = true;
+            self.transaction.session.iter_mut().for_each(Session::fail);
+            return;
+        }
+        if self.transaction.has_definitions {
+            self.notify(Severity::Warning, sqlstate::WARNING, "the transaction's DDL, and the writes before it, were committed and are not rolled back");
+        }
+        self.settings.roll_back();
+        self.end_transaction().await;
+    }
+
+    /// Commits the pending writes. The client's transaction continues, and keeps the values of SET LOCAL.
+    pub(super) async fn commit_before_definition(&mut self) -> Result<(), Error> {
+        let has_pending = self.transaction.session.is_some();
+        self.transaction.ended_savepoints = self.transaction.savepoints.len();
+        self.commit_writes().await?;
+        if self.transaction.is_explicit && !self.transaction.has_definitions {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, "DDL is not transactional: it commits immediately, together with the writes before it");
+        }
+        self.transaction.has_definitions |= has_pending;
+        Ok(())
+    }
+
+    /// Runs SET TRANSACTION or a savepoint statement.
+    pub(super) async fn control(
+        &mut self,
+        control: &TransactionControl,
+        sql: &str,
+    ) -> Result<(), Error> {
+        let request = Self::control_request(sql);
+        match control {
+            TransactionControl::SetModes(modes) => {
+                self.warn_outside_block();
+                self.set_modes(*modes)?;
+            }
+            _ if !self.transaction.is_explicit => {
+                return Err(Error::new(
+                    sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                    format!(
+                        "{} can only be used in transaction blocks",
+                        control.keywords()
+                    ),
+                ));
+            }
+            TransactionControl::Savepoint(_)
+                if self.transaction.savepoints.len() == SAVEPOINTS_MAX =>
+            {
+                return Err(kalam_sql::Error::TooMany {
+                    what: "savepoints",
+                    max: SAVEPOINTS_MAX,
+                }
+                .into());
+            }
+            TransactionControl::Savepoint(name) => {
+                self.call(&request, Unit::Transaction).await?;
+                self.transaction.savepoints.push(Savepoint {
+                    name: name.clone(),
+                    settings: self.settings.clone(),
+                    number: self.transaction.savepoints_created,
+                });
+                self.transaction.savepoints_created += 1;
+            }
+            TransactionControl::Release(name) => {
+                let index = self.transaction.find_savepoint(name)?;
+                if index >= self.transaction.ended_savepoints {
+                    self.call(&request, Unit::Transaction).await?;
+                }
+                self.transaction.savepoints.truncate(index);
+                self.transaction.ended_savepoints = self.transaction.ended_savepoints.min(index);
+            }
+            TransactionControl::RollbackTo(name) => {
+                let index = self.transaction.find_savepoint(name)?;
+                if index < self.transaction.ended_savepoints {
+                    return Err(
+                        Error::unsupported("a rollback to a savepoint that precedes DDL")
+                            .with_hint("send ROLLBACK"),
+                    );
+                }
+                self.restart_timeout();
+                self.call(&request, Unit::Transaction).await?;
+                self.transaction.savepoints.truncate(index + 1);
+                let savepoint = &self.transaction.savepoints[index];
+                self.settings = savepoint.settings.clone();
+                self.portals
+                    .retain(|_, portal| portal.savepoints_before <= savepoint.number);
+                self.transaction.has_failed = false;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_outside_block(&mut self) {
+        if !self.transaction.is_explicit {
+            self.notify(
+                Severity::Warning,
+                sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                "there is no transaction in progress",
+            );
+        }
+    }
+
+    fn set_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        let changes_level = modes
+            .isolation
+            .is_some_and(|level| level != self.settings.isolation());
+        let allows_writes =
+            modes.access == Some(AccessMode::ReadWrite) && self.settings.is_read_only();
+        if (changes_level || allows_writes)
+            && (self.transaction.has_run_query || self.transaction.session.is_some())
+        {
+            return Err(Error::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "the isolation level and READ WRITE must be set before the first query and savepoint",
+            ));
+        }
+        self.settings.set_modes(modes);
+        Ok(())
+    }
+
+    async fn commit_writes(&mut self) -> Result<(), Error> {
+        if self.transaction.session.is_some() {
+            let request = Self::control_request("COMMIT");
+            self.confirm_access(&request.sql).await?;
+            self.call(&request, Unit::Transaction).await?;
+            self.transaction.session = None;
+        }
+        Ok(())
+    }
+
+    async fn end_transaction(&mut self) {
+        self.transaction = Transaction::default();
+        self.portals.clear();
+        if let Some(locks) = &self.locks {
+            Box::pin(locks.release(|_, scope| scope == Scope::Transaction)).await;
+        }
+    }
+}

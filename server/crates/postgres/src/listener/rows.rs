@@ -1,0 +1,144 @@
+//! The result of a statement, whose rows are sent in one or more parts.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use kalam_executor::{EncodedColumns, EncodedRows, ResponseReservation, RowStream, ndjson_rows};
+use kalam_link_core::BytesEncoding;
+
+use super::client::Client;
+use super::{internal_error, query_error};
+use crate::protocol::rows::{TextRow, next_row};
+use crate::protocol::types::Column;
+use crate::protocol::{Error, Output};
+
+/// A result with a position in its rows.
+#[derive(Default)]
+pub(super) struct Rows {
+    /// Empty if the statement returns no rows.
+    pub columns: Arc<[Column]>,
+    /// The number of rows that a statement without columns has changed.
+    pub affected: u64,
+    source: Source,
+    /// The number of unsent rows in memory, and the position of the first one.
+    remaining: u64,
+    offset: usize,
+}
+
+/// The form in which a result holds its rows.
+#[derive(Default)]
+enum Source {
+    #[default]
+    None,
+    Json(EncodedColumns, EncodedRows),
+    /// A running query, and its current batch as JSON lines.
+    Stream(RowStream, String),
+    Text {
+        rows: std::vec::IntoIter<Vec<Option<String>>>,
+        _unsent: Option<ResponseReservation>,
+    },
+}
+
+impl Rows {
+    pub fn affected(affected: u64) -> Self {
+        Self {
+            affected,
+            ..Self::default()
+        }
+    }
+
+    pub fn json(
+        columns: Arc<[Column]>,
+        fields: EncodedColumns,
+        rows: EncodedRows,
+        count: u64,
+    ) -> Self {
+        Self {
+            columns,
+            affected: 0,
+            source: Source::Json(fields, rows),
+            remaining: count,
+            offset: "[".len(),
+        }
+    }
+
+    pub fn stream(columns: Arc<[Column]>, stream: RowStream) -> Self {
+        Self {
+            columns,
+            source: Source::Stream(stream, String::new()),
+            ..Self::default()
+        }
+    }
+
+    pub fn text(
+        columns: Vec<Column>,
+        rows: Vec<Vec<Option<String>>>,
+        unsent: Option<ResponseReservation>,
+    ) -> Self {
+        Self {
+            columns: columns.into(),
+            remaining: rows.len() as u64,
+            source: Source::Text {
+                rows: rows.into_iter(),
+                _unsent: unsent,
+            },
+            ..Self::default()
+        }
+    }
+
+    /// Sends up to `limit` rows through `write`, and returns their number.
+    pub async fn send(
+        &mut self,
+        client: &mut Client,
+        limit: u64,
+        write: impl Fn(&mut Output, &TextRow<'_>) -> Result<(), Error>,
+    ) -> Result<u64, Error> {
+        let mut sent = 0;
+        while sent < limit {
+            let row = match &mut self.source {
+                Source::Stream(stream, lines) if self.remaining == 0 => {
+                    match Box::pin(client.run(next_batch(stream))).await? {
+                        Some(batch) => ((*lines, self.remaining), self.offset) = (batch, 0),
+                        None => self.source = Source::None,
+                    }
+                    continue;
+                }
+                Source::Stream(stream, lines) => next_row(lines, &mut self.offset, &stream.fields)?,
+                Source::Json(fields, rows) if self.remaining > 0 => {
+                    next_row(rows.get(), &mut self.offset, fields)?
+                }
+                Source::Text { rows, .. } if self.remaining > 0 => rows
+                    .next()
+                    .into_iter()
+                    .flatten()
+                    .map(|value| value.map(Cow::from))
+                    .collect(),
+                _ => {
+                    self.source = Source::None;
+                    break;
+                }
+            };
+            write(client.output(), &row)?;
+            (sent, self.remaining) = (sent + 1, self.remaining - 1);
+            if client.transport.is_output_full() {
+                client.flush().await?;
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(sent)
+    }
+}
+
+/// Returns the next rows of a query as JSON lines, and their number.
+async fn next_batch(stream: &mut RowStream) -> Result<Option<(String, u64)>, Error> {
+    let Some(batch) = stream.batches.try_next().await? else {
+        return Ok(None);
+    };
+    let mut lines = Vec::new();
+    ndjson_rows(&batch, BytesEncoding::Base64, &mut lines).map_err(query_error)?;
+    Ok(Some((
+        String::from_utf8(lines).map_err(internal_error)?,
+        batch.num_rows() as u64,
+    )))
+}

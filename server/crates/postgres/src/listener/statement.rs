@@ -1,0 +1,171 @@
+//! A statement with its parameter types, and the cache through which connections share prepared statements.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use kalam_engine::Catalog;
+use kalam_executor::RequestReservation;
+use kalam_link_core::Field;
+use kalam_link_core::statements::split;
+use kalam_model::Role;
+use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+
+use super::client::Client;
+use super::query_error;
+use crate::catalog::CatalogQuery;
+use crate::protocol::command::{Action, Command};
+use crate::protocol::parameters::Parameter;
+use crate::protocol::types::Column;
+use crate::protocol::{ColumnNames, Error, Oid, rewrite};
+
+/// The longest text that is cached.
+const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
+/// The estimated size of a statement without its text and parameters.
+const STATEMENT_BYTES: usize = 1 << 10;
+
+/// One classified statement. It holds no user or session state.
+pub(super) struct Statement {
+    pub sql: String,
+    pub command: Command,
+    pub catalog_query: Option<Arc<CatalogQuery>>,
+    pub parameters: Vec<Parameter>,
+    names: ColumnNames,
+    /// The fields of the first result with their columns, which later results usually repeat.
+    first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
+    /// The memory that is reserved while any connection has prepared the statement.
+    memory: Mutex<Weak<RequestReservation>>,
+}
+
+impl Statement {
+    /// Splits and classifies the text of a message. An empty text has one empty statement.
+    pub fn split(text: &str, bytes_max: usize) -> Result<Vec<Self>, Error> {
+        if text.len() > bytes_max {
+            return Err(query_error(kalam_executor::Error::SqlTooLarge {
+                bytes: text.len(),
+                bytes_max,
+            }));
+        }
+        let mut statements = Vec::with_capacity(1);
+        for statement in split(text) {
+            if statements.len() == STATEMENTS_MAX {
+                return Err(kalam_sql::Error::TooMany {
+                    what: "statements in one request",
+                    max: STATEMENTS_MAX,
+                }
+                .into());
+            }
+            if statement.code_bytes > CODE_BYTES_MAX {
+                return Err(kalam_sql::Error::TooLong {
+                    max: CODE_BYTES_MAX,
+                }
+                .into());
+            }
+            statements.push(Self::new(statement.text)?);
+        }
+        if statements.is_empty() {
+            statements.push(Self::new("")?);
+        }
+        Ok(statements)
+    }
+
+    pub fn new(text: &str) -> Result<Self, Error> {
+        let sql = rewrite::postgres_syntax(text);
+        let command = Command::of(&sql)?;
+        let catalog_query = if command.keywords == "SELECT" {
+            CatalogQuery::parse(text)?.map(Arc::new)
+        } else {
+            None
+        };
+        Ok(Self {
+            sql,
+            command,
+            catalog_query,
+            parameters: Vec::new(),
+            names: ColumnNames::default(),
+            first_result: OnceLock::new(),
+            memory: Mutex::default(),
+        })
+    }
+
+    pub const fn is_for_executor(&self) -> bool {
+        matches!(self.command.action, Action::Execute(_)) && self.catalog_query.is_none()
+    }
+
+    /// Converts the fields of one of the statement's results.
+    pub fn columns(&self, fields: &[Field]) -> Arc<[Column]> {
+        let convert = || self.names.columns(&self.sql, fields).into();
+        let (first_fields, columns) = self
+            .first_result
+            .get_or_init(|| (fields.to_vec(), convert()));
+        if first_fields == fields {
+            Arc::clone(columns)
+        } else {
+            convert()
+        }
+    }
+
+    /// Reserves the statement's memory. The connections that share the statement share one reservation.
+    pub fn retain(&self, client: &Client) -> Result<Arc<RequestReservation>, Error> {
+        let mut shared = self.memory.lock();
+        if let Some(memory) = shared.upgrade() {
+            return Ok(memory);
+        }
+        let memory = Arc::new(client.retain(self.memory_bytes())?);
+        *shared = Arc::downgrade(&memory);
+        Ok(memory)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let copies = 1 + usize::from(self.catalog_query.is_some());
+        STATEMENT_BYTES + copies * self.sql.len() + size_of_val(&*self.parameters)
+    }
+}
+
+/// Everything that a statement's parameter types depend on, apart from the catalog.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct CacheKey {
+    pub text: String,
+    pub declared: Vec<Oid>,
+    pub namespace: Option<String>,
+    pub role: Role,
+}
+
+/// A statement, and the catalog in which it was prepared.
+type CacheEntry = (Weak<Catalog>, Arc<Statement>);
+
+/// A cache of prepared statements. Many drivers prepare a statement again for every execution.
+pub(super) struct StatementCache(Cache<CacheKey, CacheEntry, Weighter>);
+
+/// Weighs a cache entry by its estimated size.
+#[derive(Clone)]
+struct Weighter;
+
+impl quick_cache::Weighter<CacheKey, CacheEntry> for Weighter {
+    fn weight(&self, key: &CacheKey, (_, statement): &CacheEntry) -> u64 {
+        (key.text.len() + statement.memory_bytes()) as u64
+    }
+}
+
+impl StatementCache {
+    pub fn new(bytes_max: u64) -> Self {
+        Self(Cache::with_weighter(
+            (bytes_max as usize / STATEMENT_BYTES).max(1),
+            bytes_max,
+            Weighter,
+        ))
+    }
+
+    pub fn get(&self, key: &CacheKey, catalog: &Arc<Catalog>) -> Option<Arc<Statement>> {
+        let (prepared_in, statement) = self.0.get(key)?;
+        (prepared_in.as_ptr() == Arc::as_ptr(catalog)).then_some(statement)
+    }
+
+    /// Caches only queries and writes, so that no password stays in memory.
+    pub fn insert(&self, key: CacheKey, catalog: &Arc<Catalog>, statement: &Arc<Statement>) {
+        if statement.command.is_dml() && key.text.len() <= CACHED_SQL_BYTES_MAX {
+            self.0
+                .insert(key, (Arc::downgrade(catalog), Arc::clone(statement)));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Names result columns as PostgreSQL does: `count` for `count(*)`, and `?column?` for `1 + 1`. Applications read values by
+//! these names.
+
+use std::sync::OnceLock;
+
+use kalam_link_core::Field;
+use kalam_model::check_identifier;
+use kalam_sql::ast::{Expr, SelectItem, SetExpr};
+use kalam_sql::statement::Statement;
+use kalam_sql::{cast_type, fold};
+
+use crate::protocol::types::{self, Column};
+
+/// The name of each item of a statement's select list, or `None` for a wildcard. The statement is only parsed if the
+/// executor has generated a name.
+#[derive(Debug, Default)]
+pub(crate) struct ColumnNames(OnceLock<Vec<Option<String>>>);
+
+impl ColumnNames {
+    /// Converts the result columns of `sql`.
+    pub(crate) fn columns(&self, sql: &str, fields: &[Field]) -> Vec<Column> {
+        let column = |field: &Field| Column {
+            name: field.name.clone(),
+            pg_type: types::pg_type(field.data_type),
+            modifier: types::modifier(field.data_type),
+        };
+        let mut columns = Vec::from_iter(fields.iter().map(column));
+        if fields
+            .iter()
+            .any(|field| check_identifier(&field.name).is_err())
+        {
+            let names = self.0.get_or_init(|| {
+                let parsed = kalam_sql::parse(sql).unwrap_or_default();
+                parsed
+                    .iter()
+                    .flat_map(|one| items_of(&one.statement))
+                    .map(item_name)
+                    .collect()
+            });
+            // The position of an item is known before the first wildcard and after the last one.
+            let rename = |(column, name): (&mut Column, String)| column.name = name;
+            columns
+                .iter_mut()
+                .zip(names.iter().map_while(Clone::clone))
+                .for_each(rename);
+            columns
+                .iter_mut()
+                .rev()
+                .zip(names.iter().rev().map_while(Clone::clone))
+                .for_each(rename);
+        }
+        columns
+    }
+}
+
+fn items_of(statement: &Statement) -> &[SelectItem] {
+    match statement {
+        Statement::Select(query) => select_list(&query.body),
+        Statement::Insert(write) => &write.returning,
+        Statement::Update(write) => &write.returning,
+        Statement::Delete(write) => &write.returning,
+        Statement::CteWrites(writes) => writes.parts.last().map_or(&[], items_of),
+        Statement::ExecuteAs { statement, .. } => items_of(statement),
+        _ => &[],
+    }
+}
+
+fn select_list(body: &SetExpr) -> &[SelectItem] {
+    match body {
+        SetExpr::Select(select) => &select.projection,
+        SetExpr::Query(query) => select_list(&query.body),
+        SetExpr::SetOperation { left, .. } => select_list(left),
+        _ => &[],
+    }
+}
+
+fn item_name(item: &SelectItem) -> Option<String> {
+    match item {
+        SelectItem::ExprWithAlias { alias, .. } => Some(fold(alias)),
+        SelectItem::UnnamedExpr(expr) => {
+            Some(expression_name(expr).unwrap_or_else(|| "?column?".to_owned()))
+        }
+        _ => None,
+    }
+}
+
+fn expression_name(expr: &Expr) -> Option<String> {
+    let keyword = match expr {
+        Expr::Identifier(name) => return Some(fold(name)),
+        Expr::CompoundIdentifier(parts) => return parts.last().map(fold),
+        Expr::Function(call) => return call.name.0.last()?.as_ident().map(fold),
+        Expr::Nested(inner) => return expression_name(inner),
+        Expr::Subquery(query) => return item_name(select_list(&query.body).first()?),
+        Expr::Cast {
+            expr, data_type, ..
+        } => {
+            return expression_name(expr)
+                .or_else(|| Some(types::pg_type(cast_type(data_type).ok()?).name().to_owned()));
+        }
+        Expr::Exists { negated: false, .. } => "exists",
+        Expr::Case { .. } => "case",
+        Expr::Array(_) => "array",
+        Expr::Extract { .. } => "extract",
+        Expr::Substring { .. } => "substring",
+        _ => return None,
+    };
+    Some(keyword.to_owned())
+}

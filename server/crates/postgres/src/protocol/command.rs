@@ -1,0 +1,219 @@
+//! Classifies a statement by its keywords. Queries and writes are not parsed here, because the executor does that.
+
+use kalam_link_core::statements::parameter_number;
+use kalam_model::DataType;
+use kalam_sql::parse::session::{self, SessionStatement};
+use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
+use kalam_sql::statement::Statement;
+use kalam_sql::{PARAMETERS_MAX, ParameterType, code_pieces};
+
+use crate::protocol::error::Error;
+use crate::protocol::settings;
+
+/// The way in which a connection runs a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Empty,
+    /// The executor runs the statement.
+    Execute(Effect),
+    Begin(TransactionModes),
+    Commit,
+    Rollback,
+    Control(TransactionControl),
+    Use(String),
+    Session(SessionStatement),
+}
+
+/// The relation of a statement to the connection's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    Read,
+    /// A write, or a query with FOR UPDATE or FOR SHARE.
+    Write,
+    /// A statement such as SHOW TABLES or CONSUME, which runs beside the transaction.
+    Independent,
+    /// ACK or EXECUTE FOR ALL USERS. A client would lose data if it expected a rollback to undo them.
+    OutsideBlock,
+    /// DDL or an administrative statement, which cannot be rolled back.
+    Definition,
+}
+
+/// A classified statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Command {
+    pub action: Action,
+    /// The command tag without a row count.
+    pub keywords: String,
+    /// The highest `$n`.
+    pub parameters: usize,
+}
+
+const WRITES: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
+
+impl Command {
+    pub(crate) fn of(sql: &str) -> Result<Self, Error> {
+        let (_, code) = code_pieces(sql);
+        let parameters = code
+            .iter()
+            .copied()
+            .filter_map(parameter_number)
+            .max()
+            .unwrap_or(0);
+        if parameters > PARAMETERS_MAX {
+            return Err(kalam_sql::Error::TooMany {
+                what: "parameters",
+                max: PARAMETERS_MAX,
+            }
+            .into());
+        }
+        let is_impersonated = word(&code, 0) == "EXECUTE" && word(&code, 1) == "AS";
+        let inner = code
+            .iter()
+            .position(|piece| is_impersonated && *piece == "(")
+            .map_or(&code[..], |at| &code[at + 1..]);
+        let (effect, keywords) = classify(inner);
+        let action = match word(&code, 0).as_str() {
+            "" => Action::Empty,
+            "SET" | "RESET" | "SHOW" | "DISCARD" | "DEALLOCATE" | "CLOSE" | "UNLISTEN" | "COPY" => {
+                match session::parse(sql)? {
+                    Some(SessionStatement::Show(name))
+                        if name != "all" && !settings::exists(&name) =>
+                    {
+                        Action::Execute(effect)
+                    }
+                    Some(statement) => Action::Session(statement),
+                    None if effect == Effect::Independent => Action::Execute(effect),
+                    None => control(sql)?,
+                }
+            }
+            "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT"
+            | "RELEASE" | "USE" => control(sql)?,
+            _ => Action::Execute(effect),
+        };
+        Ok(Self {
+            action,
+            keywords,
+            parameters,
+        })
+    }
+
+    /// Returns whether the statement is a query or a write.
+    pub(crate) const fn is_dml(&self) -> bool {
+        matches!(self.action, Action::Execute(Effect::Read | Effect::Write))
+    }
+
+    /// Returns whether the main statement is an INSERT, UPDATE or DELETE.
+    pub(crate) fn is_write(&self) -> bool {
+        is_any(&self.keywords, &WRITES)
+    }
+
+    /// Returns whether the statement may run in a failed transaction.
+    pub(crate) const fn ends_failure(&self) -> bool {
+        matches!(
+            self.action,
+            Action::Empty
+                | Action::Commit
+                | Action::Rollback
+                | Action::Control(TransactionControl::RollbackTo(_))
+        )
+    }
+
+    /// Returns the tag of CommandComplete.
+    pub(crate) fn tag(&self, rows: u64) -> String {
+        match self.keywords.as_str() {
+            "INSERT" => format!("INSERT 0 {rows}"),
+            "CONSUME" => format!("SELECT {rows}"),
+            "CREATE TABLE" if rows > 0 => format!("SELECT {rows}"),
+            verb @ ("SELECT" | "UPDATE" | "DELETE" | "COPY" | "NACK" | "KEEP") => {
+                format!("{verb} {rows}")
+            }
+            other => other.to_owned(),
+        }
+    }
+
+    /// Returns the parameter types of a statement without expressions. Only a consumer's statements take numbers.
+    pub(crate) fn literal_types(&self, sql: &str) -> Vec<Option<ParameterType>> {
+        let mut types = vec![Some(ParameterType::Scalar(DataType::Text)); self.parameters];
+        if is_any(&self.keywords, &["CONSUME", "ACK", "NACK", "KEEP"]) {
+            for pair in code_pieces(sql)
+                .1
+                .windows(2)
+                .filter(|pair| !is_any(pair[0], &["GROUP", "USER"]))
+            {
+                if let Some(number @ 1..) = parameter_number(pair[1]) {
+                    types[number - 1] = Some(ParameterType::Scalar(DataType::BigInt));
+                }
+            }
+        }
+        types
+    }
+}
+
+fn control(sql: &str) -> Result<Action, Error> {
+    Ok(
+        match kalam_sql::parse(sql)?.pop().map(|parsed| parsed.statement) {
+            Some(Statement::Begin(modes)) => Action::Begin(modes),
+            Some(Statement::Commit) => Action::Commit,
+            Some(Statement::Rollback) => Action::Rollback,
+            Some(Statement::TransactionControl(control)) => Action::Control(control),
+            Some(Statement::UseNamespace { name }) => Action::Use(name),
+            _ => Action::Execute(Effect::Definition),
+        },
+    )
+}
+
+fn classify(code: &[&str]) -> (Effect, String) {
+    let first = word(code, 0);
+    match first.as_str() {
+        "SELECT" | "VALUES" | "WITH" | "(" => classify_query(code),
+        "EXPLAIN" => (Effect::Read, first),
+        "INSERT" | "UPDATE" | "DELETE" => (Effect::Write, first),
+        "TRUNCATE" => (Effect::Write, "TRUNCATE TABLE".to_owned()),
+        "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE" | "KILL" => {
+            (Effect::Independent, first)
+        }
+        "CLUSTER" if is_any(&word(code, 1), &["STATUS", "LIST"]) => (Effect::Independent, first),
+        "ACK" => (Effect::OutsideBlock, first),
+        "EXECUTE" if word(code, 4) == "(" => (Effect::OutsideBlock, classify_query(&code[5..]).1),
+        "CREATE" | "ALTER" | "DROP" => {
+            let object = match word(code, 1).as_str() {
+                "USER" | "SHARED" | "STREAM" if word(code, 2) == "TABLE" => word(code, 2),
+                "UNIQUE" | "API" | "SAVED" => word(code, 2),
+                "OR" => word(code, 3),
+                other => other.to_owned(),
+            };
+            (Effect::Definition, format!("{first} {object}"))
+        }
+        "DISCARD" | "DEALLOCATE" if word(code, 1) == "ALL" => (Effect::Definition, first + " ALL"),
+        _ => (Effect::Definition, first),
+    }
+}
+
+/// Looks for a locking clause, and for writes inside and after a WITH clause.
+fn classify_query(code: &[&str]) -> (Effect, String) {
+    let (mut effect, mut depth, has_with) = (Effect::Read, 0_isize, word(code, 0) == "WITH");
+    let mut verb = code.first().copied().filter(|first| is_any(first, &WRITES));
+    for pair in code.windows(2) {
+        depth += isize::from(pair[0] == "(") - isize::from(pair[0] == ")");
+        let is_write = has_with && is_any(pair[0], &["(", ")"]) && is_any(pair[1], &WRITES);
+        if is_write
+            || (is_any(pair[0], &["FOR"]) && is_any(pair[1], &["UPDATE", "SHARE", "NO", "KEY"]))
+        {
+            effect = Effect::Write;
+        }
+        if depth == 0 && (is_write || is_any(pair[1], &["SELECT"])) {
+            verb.get_or_insert(pair[1]);
+        }
+    }
+    (effect, verb.unwrap_or("SELECT").to_ascii_uppercase())
+}
+
+/// Returns a piece in upper case, or an empty string beyond the end.
+fn word(code: &[&str], at: usize) -> String {
+    code.get(at)
+        .map_or_else(String::new, |piece| piece.to_ascii_uppercase())
+}
+
+pub(crate) fn is_any(piece: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| piece.eq_ignore_ascii_case(word))
+}

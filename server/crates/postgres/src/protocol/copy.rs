@@ -1,0 +1,247 @@
+//! Reads and writes the text and CSV formats of COPY. CSV libraries do not distinguish NULL from a quoted empty string.
+
+use bytes::{Buf, BufMut, BytesMut};
+use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
+
+use crate::protocol::Output;
+use crate::protocol::error::{Error, sqlstate};
+use crate::protocol::rows::TextRow;
+use crate::protocol::values::bytea::byte_of;
+use crate::protocol::values::utf8;
+
+/// The line that ends the data.
+const END_MARKER: &str = "\\.";
+/// The escape letters of the text format, each with its character.
+const ESCAPES: [(u8, u8); 6] = [
+    (b'b', 8),
+    (b't', 9),
+    (b'n', 10),
+    (b'v', 11),
+    (b'f', 12),
+    (b'r', 13),
+];
+
+/// A parser for COPY data, which can be split into messages at any byte.
+pub(crate) struct CopyReader {
+    format: CopyFormat,
+    columns: usize,
+    row_bytes_max: usize,
+    /// The data from the start of the current row.
+    pending: BytesMut,
+    /// The number of pending bytes that have been scanned, and the positions of the delimiters among them.
+    scanned: usize,
+    delimiters: Vec<usize>,
+    is_quoted: bool,
+    has_all_data: bool,
+    has_end_marker: bool,
+    /// Whether the first row ends with a carriage return alone.
+    has_cr_endings: bool,
+    rows: u64,
+    /// The 1-based number of the row that was read last or has failed, including a header.
+    pub line: u64,
+}
+
+impl CopyReader {
+    pub(crate) fn new(format: CopyFormat, columns: usize, row_bytes_max: usize) -> Self {
+        Self {
+            format,
+            columns,
+            row_bytes_max,
+            pending: BytesMut::new(),
+            scanned: 0,
+            delimiters: Vec::new(),
+            is_quoted: false,
+            has_all_data: false,
+            has_end_marker: false,
+            has_cr_endings: false,
+            rows: 0,
+            line: 0,
+        }
+    }
+
+    pub(crate) fn push(&mut self, data: &[u8]) {
+        self.pending.put_slice(data);
+    }
+
+    /// Returns the size of the data that has not been returned as rows yet.
+    #[must_use]
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(crate) const fn finish(&mut self) {
+        self.has_all_data = true;
+    }
+
+    /// Returns the next complete row.
+    pub(crate) fn next_row(&mut self) -> Result<Option<Vec<Option<String>>>, Error> {
+        loop {
+            self.line = self.rows + 1;
+            if !self.scan_row()? {
+                return Ok(None);
+            }
+            self.rows += 1;
+            let (row, delimiters) = (
+                self.pending.split_to(std::mem::take(&mut self.scanned)),
+                std::mem::take(&mut self.delimiters),
+            );
+            self.pending.advance(if self.pending.starts_with(b"\r\n") {
+                2
+            } else {
+                self.pending.len().min(1)
+            });
+            let start = if self.rows == 1 && row.starts_with("\u{feff}".as_bytes()) {
+                3
+            } else {
+                0
+            };
+            if self.has_end_marker && !row.is_empty() {
+                return Err(malformed("data after the end-of-copy marker"));
+            }
+            self.has_end_marker |= row == END_MARKER;
+            if self.has_end_marker
+                || (self.rows == 1 && self.format.has_header)
+                || (row.is_empty() && self.columns > 1)
+            {
+                continue;
+            }
+            if delimiters.len() + 1 != self.columns {
+                let problem = if delimiters.len() < self.columns {
+                    "missing data for a column"
+                } else {
+                    "extra data after the last expected column"
+                };
+                return Err(malformed(problem));
+            }
+            let starts = std::iter::once(start).chain(delimiters.iter().map(|at| at + 1));
+            let ends = delimiters.iter().copied().chain([row.len()]);
+            return starts
+                .zip(ends)
+                .map(|(start, end)| self.value(&row[start..end]))
+                .collect::<Result<_, _>>()
+                .map(Some);
+        }
+    }
+
+    /// Advances `scanned`, and returns whether it has reached the end of a row.
+    fn scan_row(&mut self) -> Result<bool, Error> {
+        while self.scanned <= self.row_bytes_max {
+            let (byte, next) = match self.pending[self.scanned..] {
+                [byte, next, ..] => (byte, Some(next)),
+                // The next byte can change the meaning of the last one.
+                _ if !self.has_all_data => return Ok(false),
+                [byte] => (byte, None),
+                [] if self.is_quoted => return Err(malformed("unterminated CSV quoted field")),
+                [] => return Ok(self.scanned > 0),
+            };
+            match self.format.csv {
+                None if byte == b'\\' && next.is_some() => self.scanned += 1,
+                Some(csv) if self.is_quoted && is_escape(csv, byte, next) => self.scanned += 1,
+                Some(csv) if byte == csv.quote => self.is_quoted = !self.is_quoted,
+                _ if self.is_quoted => {}
+                _ if matches!(byte, b'\r' | b'\n') => {
+                    let is_cr = byte == b'\r' && next != Some(b'\n');
+                    if std::mem::replace(&mut self.has_cr_endings, is_cr) != is_cr && self.rows > 0
+                    {
+                        return Err(malformed("the data has mixed line endings")
+                            .with_hint("quote or escape a line break inside a value"));
+                    }
+                    return Ok(true);
+                }
+                _ if byte == self.format.delimiter && self.delimiters.len() < self.columns => {
+                    self.delimiters.push(self.scanned)
+                }
+                _ => {}
+            }
+            self.scanned += 1;
+        }
+        Err(Error::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            format!("a row is larger than {} bytes", self.row_bytes_max),
+        ))
+    }
+
+    fn value(&self, mut raw: &[u8]) -> Result<Option<String>, Error> {
+        if raw == self.format.null.as_bytes() {
+            return Ok(None);
+        }
+        let (mut value, mut is_quoted) = (Vec::with_capacity(raw.len()), false);
+        while let Ok(byte) = raw.try_get_u8() {
+            match self.format.csv {
+                None if byte == b'\\' && !raw.is_empty() => value.push(unescape(&mut raw)),
+                Some(csv) if is_quoted && is_escape(csv, byte, raw.first().copied()) => {
+                    value.push(raw.get_u8())
+                }
+                Some(csv) if byte == csv.quote => is_quoted = !is_quoted,
+                _ => value.push(byte),
+            }
+        }
+        Ok(Some(utf8(&value)?.to_owned()))
+    }
+}
+
+fn is_escape(csv: CsvQuoting, byte: u8, next: Option<u8>) -> bool {
+    byte == csv.escape && (next == Some(csv.quote) || next == Some(csv.escape))
+}
+
+/// Consumes the sequence after a backslash.
+fn unescape(raw: &mut &[u8]) -> u8 {
+    let (start, radix) = if raw[0] == b'x' { (1, 16) } else { (0, 8) };
+    let number = (start + 1..=3)
+        .rev()
+        .find_map(|end| Some((byte_of(raw.get(start..end)?, radix)?, end)));
+    let letter = ESCAPES.into_iter().find(|(letter, _)| *letter == raw[0]);
+    let (byte, length) = number.unwrap_or((letter.map_or(raw[0], |(_, byte)| byte), 1));
+    raw.advance(length);
+    byte
+}
+
+fn malformed(problem: &str) -> Error {
+    Error::new(sqlstate::BAD_COPY_FILE_FORMAT, problem)
+}
+
+impl Output {
+    /// Sends one row as a CopyData message.
+    pub(crate) fn copy_row(&mut self, row: &TextRow<'_>, format: &CopyFormat) -> Result<(), Error> {
+        self.send_with(b'd', |out| {
+            for (index, value) in row.iter().enumerate() {
+                out.extend((index > 0).then_some(format.delimiter));
+                match (value, format.csv) {
+                    (None, _) => out.put_slice(format.null.as_bytes()),
+                    (Some(text), Some(csv)) => put_csv(text, format, csv, out),
+                    (Some(text), None) => put_escaped(text, format.delimiter, out),
+                }
+            }
+            out.put_u8(b'\n');
+            Ok(())
+        })
+    }
+}
+
+fn put_csv(text: &str, format: &CopyFormat, csv: CsvQuoting, out: &mut BytesMut) {
+    let special = [format.delimiter, csv.quote, b'\r', b'\n'];
+    if text != format.null
+        && text != END_MARKER
+        && !text.bytes().any(|byte| special.contains(&byte))
+    {
+        return out.put_slice(text.as_bytes());
+    }
+    out.put_u8(csv.quote);
+    for byte in text.bytes() {
+        if byte == csv.quote || byte == csv.escape {
+            out.put_u8(csv.escape);
+        }
+        out.put_u8(byte);
+    }
+    out.put_u8(csv.quote);
+}
+
+fn put_escaped(text: &str, delimiter: u8, out: &mut BytesMut) {
+    for byte in text.bytes() {
+        match ESCAPES.into_iter().find(|(_, escaped)| *escaped == byte) {
+            Some((letter, _)) => out.put_slice(&[b'\\', letter]),
+            None if byte == b'\\' || byte == delimiter => out.put_slice(&[b'\\', byte]),
+            None => out.put_u8(byte),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! An error as a PostgreSQL client receives it.
+
+mod from_server;
+pub(crate) mod sqlstate;
+
+/// The fields of an ErrorResponse.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Error {
+    /// A constant of [`sqlstate`].
+    pub code: &'static str,
+    pub message: String,
+    /// The optional fields, each with the byte that identifies it in the protocol.
+    pub(crate) fields: Vec<(u8, String)>,
+}
+
+impl Error {
+    pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            fields: Vec::new(),
+        }
+    }
+
+    pub(crate) fn unsupported(what: impl std::fmt::Display) -> Self {
+        Self::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            format!("{what} is not supported"),
+        )
+    }
+
+    pub(crate) fn protocol(message: impl Into<String>) -> Self {
+        Self::new(sqlstate::PROTOCOL_VIOLATION, message)
+    }
+
+    /// Returns the error for a result that does not fit the columns that the client knows. Drivers recognize its message
+    /// and routine, and prepare the statement again.
+    pub(crate) fn result_type_changed() -> Self {
+        Self {
+            fields: vec![(b'R', "RevalidateCachedQuery".to_owned())],
+            ..Self::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "cached plan must not change result type",
+            )
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.fields.push((b'H', hint.into()));
+        self
+    }
+
+    /// Adds the place of the error, such as a line of COPY data.
+    #[must_use]
+    pub(crate) fn with_context(mut self, context: String) -> Self {
+        self.fields.push((b'W', context));
+        self
+    }
+}

@@ -1,0 +1,231 @@
+//! Converts the parameters of a Bind message to the JSON parameters that the executor takes.
+//!
+//! JSON has no dates, decimals or bytes. If a statement does not determine such a type itself, the placeholder gets a cast.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use kalam_link_core::statements::{parameter_number, pieces};
+use kalam_model::{DataType, Decimal};
+use kalam_sql::ParameterType;
+use postgres_types::{Kind, Oid, Type};
+use serde_json::Value as Json;
+
+use crate::protocol::error::{Error, sqlstate};
+use crate::protocol::types::{self, is_string};
+use crate::protocol::values::{Formats, array, binary, bytea, parse_bool, time_input, utf8};
+
+/// A parameter of a prepared statement.
+#[derive(Clone, Debug)]
+pub(crate) struct Parameter {
+    /// The type that the client sends.
+    pub pg_type: Type,
+    /// The type as which the value is read. A string is read as the type that the statement expects.
+    read_as: Type,
+    expected: Option<Type>,
+}
+
+/// Returns the types of a Parse message. `None` leaves the type to the server.
+pub(crate) fn declared_types(oids: &[Oid]) -> Result<Vec<Option<Type>>, Error> {
+    oids.iter()
+        .map(|oid| match types::from_oid(*oid) {
+            None if *oid != 0 => Err(Error::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("type with OID {oid} does not exist"),
+            )),
+            known => Ok(known.filter(|known| *known != Type::UNKNOWN)),
+        })
+        .collect()
+}
+
+impl Parameter {
+    pub(crate) fn new(declared: Option<Type>, expected: Option<ParameterType>) -> Self {
+        let expected = expected.map(|expected| match expected {
+            ParameterType::Scalar(data_type) => types::pg_type(data_type),
+            ParameterType::Array(element) => types::array_type(element),
+            ParameterType::Interval => Type::INTERVAL,
+        });
+        let pg_type = declared.or_else(|| expected.clone()).unwrap_or(Type::TEXT);
+        let read_as = match &expected {
+            Some(expected) if is_string(&pg_type) || *expected == Type::TEXT => expected.clone(),
+            _ if pg_type == Type::JSONB => Type::JSON,
+            _ => pg_type.clone(),
+        };
+        Self {
+            pg_type,
+            read_as,
+            expected,
+        }
+    }
+
+    /// Converts a value in the text format.
+    pub(crate) fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
+        match to_json(
+            text,
+            if self.pg_type == Type::BOOL {
+                &Type::BOOL
+            } else {
+                &self.read_as
+            },
+        )? {
+            Json::Bool(flag) if self.read_as == Type::TEXT => Ok(flag.to_string().into()),
+            json => Ok(json),
+        }
+    }
+
+    /// Returns an arbitrary value, with which the statement can be described.
+    pub(crate) fn sample(&self) -> Json {
+        let of = |pg_type: &Type| {
+            DataType::PLAIN
+                .into_iter()
+                .find(|plain| types::pg_type(*plain) == *pg_type)
+                .unwrap_or(DataType::Text)
+        };
+        match self.read_as.kind() {
+            Kind::Array(element) => ParameterType::Array(of(element)).sample(),
+            _ if self.read_as == Type::INTERVAL => ParameterType::Interval.sample(),
+            _ if self.read_as == *types::VECTOR => Json::Null,
+            _ => ParameterType::Scalar(of(&self.read_as)).sample(),
+        }
+    }
+
+    fn needs_cast(&self, value: &Json) -> bool {
+        match self.read_as {
+            // A cast in the statement would return the bytes of the base64 string.
+            Type::BYTEA => true,
+            Type::NUMERIC
+            | Type::TIMESTAMP
+            | Type::TIMESTAMPTZ
+            | Type::DATE
+            | Type::TIME
+            | Type::INTERVAL
+            | Type::UUID
+            | Type::JSON => self.expected.as_ref() != Some(&self.read_as),
+            // NaN and the infinities are strings. A cast to an integer must round, as it does for a float literal.
+            Type::FLOAT4 | Type::FLOAT8 => {
+                value.is_string()
+                    || matches!(self.expected, Some(Type::INT2 | Type::INT4 | Type::INT8))
+            }
+            _ => false,
+        }
+    }
+
+    fn cast(&self, placeholder: &str, value: &Json) -> String {
+        match self.read_as {
+            Type::BYTEA => format!("decode({placeholder}::TEXT, 'base64')"),
+            Type::NUMERIC => {
+                let scale = value
+                    .as_str()
+                    .and_then(|text| text.parse().ok())
+                    .map_or(0, Decimal::scale);
+                format!(
+                    "CAST({placeholder}::TEXT AS DECIMAL({}, {scale}))",
+                    Decimal::PRECISION_MAX
+                )
+            }
+            Type::FLOAT4 | Type::FLOAT8 => format!("CAST({placeholder} AS DOUBLE)"),
+            _ => format!("CAST({placeholder}::TEXT AS {})", self.read_as.name()),
+        }
+    }
+}
+
+/// Returns the values of a Bind message in the text format.
+pub(crate) fn decode(
+    parameters: &[Parameter],
+    values: &[Option<Bytes>],
+    formats: &Formats,
+) -> Result<Vec<Option<String>>, Error> {
+    if values.len() != parameters.len() {
+        return Err(Error::protocol(format!(
+            "{} parameters were given, but the statement has {}",
+            values.len(),
+            parameters.len()
+        )));
+    }
+    formats.check(values.len())?;
+    let text = |index: usize, bytes: &[u8]| {
+        if !formats.is_binary(index) {
+            return utf8(bytes).map(str::to_owned);
+        }
+        let pg_type = &parameters[index].pg_type;
+        binary::to_text(bytes, pg_type).ok_or_else(|| {
+            let message = format!(
+                "parameter ${}: invalid or unsupported binary value of type {pg_type}",
+                index + 1
+            );
+            Error::new(sqlstate::INVALID_BINARY_REPRESENTATION, message)
+        })
+    };
+    values
+        .iter()
+        .enumerate()
+        .map(|(index, value)| value.as_deref().map(|bytes| text(index, bytes)).transpose())
+        .collect()
+}
+
+/// Returns a query or write with the casts that its parameters need.
+pub(crate) fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -> String {
+    if !parameters
+        .iter()
+        .zip(values)
+        .any(|(parameter, value)| parameter.needs_cast(value))
+    {
+        return sql.to_owned();
+    }
+    let cast = |piece: &str| {
+        let index = parameter_number(piece)?.checked_sub(1)?;
+        let (parameter, value) = parameters.get(index).zip(values.get(index))?;
+        parameter
+            .needs_cast(value)
+            .then(|| parameter.cast(piece, value))
+    };
+    pieces(sql).fold(String::new(), |text, (_, piece)| {
+        text + cast(piece).as_deref().unwrap_or(piece)
+    })
+}
+
+/// Converts a value in the text format. The executor checks the strings, such as those of dates.
+pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
+    let Some(text) = text else {
+        return Ok(Json::Null);
+    };
+    let invalid = || {
+        Error::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type {pg_type}: \"{text:.60}\""),
+        )
+    };
+    if let Kind::Array(element_type) = pg_type.kind() {
+        return array::parse(text)?
+            .iter()
+            .map(|element| to_json(element.as_deref(), element_type))
+            .collect();
+    }
+    let json = match *pg_type {
+        Type::BOOL => parse_bool(text).map(Json::from),
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => {
+            text.trim().parse::<i64>().ok().map(Json::from)
+        }
+        Type::FLOAT4 | Type::FLOAT8 => float(text.trim()),
+        Type::NUMERIC => text
+            .trim()
+            .parse::<Decimal>()
+            .ok()
+            .map(|number| number.to_string().into()),
+        Type::BYTEA => bytea::parse(text).map(|bytes| BASE64.encode(bytes).into()),
+        Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            Some(time_input::normalize(text, pg_type).map_or_else(|| text.into(), Json::from))
+        }
+        _ => Some(text.into()),
+    };
+    json.ok_or_else(invalid)
+}
+
+fn float(text: &str) -> Option<Json> {
+    let number: f64 = text.parse().ok()?;
+    if number.is_finite() {
+        return Some(number.into());
+    }
+    let has_overflowed = text.contains(|character: char| character.is_ascii_digit());
+    (!has_overflowed).then(|| number.to_string().replace("inf", "Infinity").into())
+}

@@ -1,0 +1,150 @@
+//! Rewrites the SQL that has another meaning on a PostgreSQL connection than over HTTP.
+//!
+//! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
+
+use kalam_sql::code_pieces;
+
+use crate::protocol::command::is_any;
+
+/// The pieces of a statement other than whitespace and comments, with a position among them.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    code: &'a [&'a str],
+    at: usize,
+    /// Whether the innermost open parenthesis belongs to CAST.
+    is_in_cast: bool,
+}
+
+impl Cursor<'_> {
+    fn is(self, offset: isize, words: &[&str]) -> bool {
+        let piece = self
+            .at
+            .checked_add_signed(offset)
+            .and_then(|at| self.code.get(at));
+        piece.is_some_and(|piece| is_any(piece, words))
+    }
+}
+
+/// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()` and `pg_catalog.function()`.
+pub(crate) fn postgres_syntax(sql: &str) -> String {
+    replace(sql, |cursor| {
+        if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
+            return float(cursor);
+        }
+        // With an option, a BIGINT identity counts from 1. JavaScript ORMs would round snowflake ids.
+        if cursor.is(0, &["IDENTITY"])
+            && cursor.is(-1, &["AS"])
+            && (cursor.is(-3, &["GENERATED"]) && cursor.is(-2, &["ALWAYS"])
+                || cursor.is(-3, &["BY"]) && cursor.is(-2, &["DEFAULT"]))
+            && !cursor.is(1, &["("])
+        {
+            return Some((1, "IDENTITY (START WITH 1)".to_owned()));
+        }
+        if cursor.is(0, &["pg_catalog"])
+            && cursor.is(1, &["."])
+            && (cursor.is(3, &["("]) || cursor.is(-1, &[":"]))
+        {
+            return Some((2, String::new()));
+        }
+
+        now(cursor)
+    })
+}
+
+/// Adds SHARED to a CREATE TABLE that states no table type.
+pub(crate) fn shared_by_default(sql: &str) -> String {
+    replace(sql, |cursor| {
+        if cursor.at != 1 || !cursor.is(-1, &["CREATE"]) || !cursor.is(0, &["TABLE"]) {
+            return None;
+        }
+        let options = cursor
+            .code
+            .windows(2)
+            .skip_while(|pair| !is_any(pair[0], &["WITH"]) || pair[1] != "(");
+        let has_type = options
+            .take_while(|pair| pair[0] != ")")
+            .any(|pair| is_any(pair[0], &["TYPE"]));
+        (!has_type).then(|| (1, "SHARED TABLE".to_owned()))
+    })
+}
+
+/// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time. Defaults and policies keep their
+/// text, which migration tools compare.
+fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let pieces = match cursor.code[cursor.at..] {
+        [name, "(", ")", ..] if is_any(name, &["now", "current_timestamp"]) => 3,
+        [name, ..]
+            if is_any(name, &["current_timestamp"])
+                && !cursor.is(-1, &["AS", "."])
+                && !cursor.is(1, &["("]) =>
+        {
+            1
+        }
+        _ => return None,
+    };
+    let call = cursor.code[cursor.at..][..pieces].concat();
+    (!is_any(cursor.code[0], &["CREATE", "ALTER"]))
+        .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
+}
+
+/// Returns whether the word is the type of a cast or of a column definition, and not a name.
+fn is_type(cursor: Cursor<'_>) -> bool {
+    let follows_column = is_any(cursor.code[0], &["CREATE", "ALTER"])
+        && cursor.is(-2, &["(", ",", "ADD", "COLUMN", "EXISTS", "MODIFY"])
+        && !cursor.is(
+            -1,
+            &[
+                "COLUMN",
+                "CONSTRAINT",
+                "SELECT",
+                "DISTINCT",
+                "NOT",
+                "CASE",
+                "(",
+                "-",
+            ],
+        );
+    follows_column || cursor.is(-1, &[":", "TYPE"]) || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
+}
+
+fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let (pieces, bits) = match cursor.code[cursor.at + 1..] {
+        ["(", ones, ")", ..] => (4, ones.parse().ok()?),
+        ["(", tens, ones, ")", ..] => (5, [tens, ones].concat().parse().ok()?),
+        _ => (1, f64::MANTISSA_DIGITS),
+    };
+    let name = if bits <= f32::MANTISSA_DIGITS {
+        "REAL "
+    } else {
+        "DOUBLE "
+    };
+    (1..=f64::MANTISSA_DIGITS)
+        .contains(&bits)
+        .then(|| (pieces, name.to_owned()))
+}
+
+/// Calls `rule` at each position. It returns the number of pieces to replace, and their replacement.
+fn replace(sql: &str, rule: impl Fn(Cursor<'_>) -> Option<(usize, String)>) -> String {
+    let (starts, code) = code_pieces(sql);
+    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    let mut parentheses = Vec::new();
+    for (at, start) in starts.iter().enumerate() {
+        let cursor = Cursor {
+            code: &code,
+            at,
+            is_in_cast: parentheses.last() == Some(&true),
+        };
+        match code[at] {
+            "(" => parentheses.push(cursor.is(-1, &["CAST", "TRY_CAST"])),
+            ")" => drop(parentheses.pop()),
+            _ => {}
+        }
+        if *start >= copied
+            && let Some((pieces, replacement)) = rule(cursor)
+        {
+            text.extend([&sql[copied..*start], &replacement]);
+            copied = starts[at + pieces - 1] + code[at + pieces - 1].len();
+        }
+    }
+    text + &sql[copied..]
+}

@@ -1,0 +1,257 @@
+//! The values of a connection's settings. As in PostgreSQL, a rollback undoes SET, and a commit ends SET LOCAL.
+
+mod definitions;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_sql::parse::transaction::{AccessMode, IsolationLevel, TransactionModes};
+
+use crate::protocol::Severity;
+use crate::protocol::error::Error;
+use definitions::{DEFINITIONS, LEVELS, find, normalize, on_or_off, parse_duration};
+
+/// The settings that the server reports at startup and after a change.
+const REPORTED: [&str; 10] = [
+    "application_name",
+    "client_encoding",
+    "DateStyle",
+    "default_transaction_read_only",
+    "in_hot_standby",
+    "integer_datetimes",
+    "server_encoding",
+    "server_version",
+    "standard_conforming_strings",
+    "TimeZone",
+];
+
+/// The values that have been set, by name.
+type Values = Arc<BTreeMap<&'static str, String>>;
+
+/// The lifetime of a setting's value or of an advisory lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Session,
+    Transaction,
+}
+
+/// The settings of a connection. A clone is cheap, and serves as a savepoint.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    /// The values of the startup message, to which RESET returns.
+    initial: Values,
+    /// The values from before the transaction.
+    committed: Values,
+    /// The values without the changes of SET LOCAL.
+    session: Values,
+    current: Values,
+    /// The modes that the transaction has chosen.
+    modes: TransactionModes,
+}
+
+pub(crate) fn exists(name: &str) -> bool {
+    find(name).is_ok()
+}
+
+impl Settings {
+    /// Reads the settings of a startup message, including `-c name=value` in `options`.
+    pub(crate) fn at_startup(mut parameters: BTreeMap<String, String>) -> Result<Self, Error> {
+        let options = parameters
+            .remove("options")
+            .unwrap_or_default()
+            .replace("\\ ", "\0");
+        for option in options.split_whitespace().filter(|option| *option != "-c") {
+            let (name, value) = option
+                .split_once('=')
+                .ok_or_else(|| Error::unsupported(format!("the option `{option}`")))?;
+            let name = name
+                .strip_prefix("--")
+                .or(name.strip_prefix("-c"))
+                .unwrap_or(name);
+            parameters.insert(name.replace('-', "_"), value.replace('\0', " "));
+        }
+        let mut settings = Self::default();
+        // JDBC always sends its machine's time zone, and then follows the reported one.
+        for (name, value) in parameters
+            .iter()
+            .filter(|(name, _)| !name.eq_ignore_ascii_case("TimeZone"))
+        {
+            settings.set(name, Some(value), Scope::Session)?;
+        }
+        settings.commit();
+        settings.initial = Arc::clone(&settings.session);
+        Ok(settings)
+    }
+
+    /// Returns the name of a setting in its usual spelling, and its value.
+    pub(crate) fn get(&self, name: &str) -> Result<(&'static str, &str), Error> {
+        let &(name, default, _) = find(name)?;
+        Ok((
+            name,
+            match name {
+                "transaction_isolation" => level_name(self.isolation()),
+                "transaction_read_only" => on_or_off(self.is_read_only()),
+                _ => self.value(name).unwrap_or(default),
+            },
+        ))
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        DEFINITIONS
+            .iter()
+            .filter_map(|(name, ..)| self.get(name).ok())
+    }
+
+    /// Changes a setting. `None` resets it.
+    pub(crate) fn set(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+        scope: Scope,
+    ) -> Result<(), Error> {
+        let definition @ (name, ..) = find(name)?;
+        let value = match value {
+            Some(value) => Some(normalize(definition, value)?),
+            None => self.initial.get(name).cloned(),
+        };
+        let session = (scope == Scope::Session).then_some(&mut self.session);
+        for values in session
+            .into_iter()
+            .chain([&mut self.current])
+            .map(Arc::make_mut)
+        {
+            values.remove(name);
+            values.extend(value.clone().map(|value| (*name, value)));
+        }
+        Ok(())
+    }
+
+    /// Runs RESET ALL, which keeps the role.
+    pub(crate) fn reset_all(&mut self) -> Result<(), Error> {
+        let mut names = DEFINITIONS
+            .iter()
+            .map(|(name, ..)| *name)
+            .filter(|name| *name != "role");
+        names.try_for_each(|name| self.set(name, None, Scope::Session))
+    }
+
+    pub(crate) fn set_default_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        if let Some(level) = modes.isolation {
+            self.set(
+                "default_transaction_isolation",
+                Some(level_name(level)),
+                Scope::Session,
+            )?;
+        }
+        if let Some(access) = modes.access {
+            self.set(
+                "default_transaction_read_only",
+                Some(on_or_off(access == AccessMode::ReadOnly)),
+                Scope::Session,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Changes the modes of the current transaction.
+    pub(crate) fn set_modes(&mut self, modes: TransactionModes) {
+        self.modes.isolation = modes.isolation.or(self.modes.isolation);
+        self.modes.access = modes.access.or(self.modes.access);
+    }
+
+    pub(crate) fn commit(&mut self) {
+        self.committed = Arc::clone(&self.session);
+        self.roll_back();
+    }
+
+    pub(crate) fn roll_back(&mut self) {
+        self.session = Arc::clone(&self.committed);
+        self.current = Arc::clone(&self.committed);
+        self.modes = TransactionModes::default();
+    }
+
+    /// Returns the reported settings that differ from those that the client knows.
+    pub(crate) fn to_report(&self, known: Option<&Self>) -> Vec<(&'static str, &str)> {
+        if known.is_some_and(|known| Arc::ptr_eq(&known.current, &self.current)) {
+            return Vec::new();
+        }
+        let changed = REPORTED
+            .into_iter()
+            .filter(|name| known.is_none_or(|known| known.value(name) != self.value(name)));
+        changed.filter_map(|name| self.get(name).ok()).collect()
+    }
+
+    /// Returns the level of the current transaction. A new default applies from the next transaction.
+    pub(crate) fn isolation(&self) -> IsolationLevel {
+        let default = self
+            .committed
+            .get("default_transaction_isolation")
+            .and_then(|default| LEVELS.into_iter().find(|(_, name)| name == default));
+        self.modes
+            .isolation
+            .unwrap_or(default.map_or(IsolationLevel::ReadCommitted, |(level, _)| level))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        let default = self
+            .committed
+            .get("default_transaction_read_only")
+            .is_some_and(|value| value == "on");
+        self.modes
+            .access
+            .map_or(default, |access| access == AccessMode::ReadOnly)
+    }
+
+    /// Returns the user whom statements impersonate. Unlike in PostgreSQL, the string `none` is an ordinary name, because a
+    /// user could choose it to get the permissions of a service.
+    pub(crate) fn role(&self) -> Option<&str> {
+        self.value("role")
+    }
+
+    /// Returns the schemas that the client has set. Without any, the default namespace applies, as over HTTP.
+    pub(crate) fn search_path(&self) -> impl Iterator<Item = String> {
+        let names = self
+            .value("search_path")
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim);
+        let fold = |name: &str| {
+            if name.starts_with('"') {
+                name.trim_matches('"').to_owned()
+            } else {
+                name.to_ascii_lowercase()
+            }
+        };
+        names
+            .map(fold)
+            .filter(|name| !matches!(name.as_str(), "" | "$user" | "pg_catalog"))
+    }
+
+    /// Returns a timeout, unless it is turned off.
+    pub(crate) fn timeout(&self, name: &str) -> Option<Duration> {
+        self.value(name)
+            .and_then(parse_duration)
+            .filter(|timeout| !timeout.is_zero())
+    }
+
+    pub(crate) fn creates_shared_tables(&self) -> bool {
+        self.value("kalam.table_type") == Some("shared")
+    }
+
+    /// Returns whether the client wants notices of this severity.
+    pub(crate) fn shows(&self, severity: Severity) -> bool {
+        !matches!(
+            (self.value("client_min_messages"), severity),
+            (Some("error"), _) | (Some("warning"), Severity::Notice)
+        )
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        self.current.get(name).map(String::as_str)
+    }
+}
+
+fn level_name(level: IsolationLevel) -> &'static str {
+    LEVELS[level as usize].1
+}

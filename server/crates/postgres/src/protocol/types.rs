@@ -1,0 +1,141 @@
+//! Maps KalamDB's data types to PostgreSQL's.
+
+use std::sync::LazyLock;
+
+use kalam_model::DataType;
+use postgres_types::{Kind, Oid, Type};
+
+/// pgvector's type. It is not built in, so clients look up its oid by name.
+pub(crate) static VECTOR: LazyLock<Type> = LazyLock::new(|| {
+    Type::new(
+        "vector".to_owned(),
+        16_000,
+        Kind::Simple,
+        "pg_catalog".to_owned(),
+    )
+});
+
+/// The array type, which pgvector's clients look up too.
+static VECTOR_ARRAY: LazyLock<Type> = LazyLock::new(|| {
+    Type::new(
+        "_vector".to_owned(),
+        15_999,
+        Kind::Array(VECTOR.clone()),
+        "pg_catalog".to_owned(),
+    )
+});
+
+/// The modifier of a type without a length or precision.
+pub(crate) const NO_MODIFIER: i32 = -1;
+
+/// A column of a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Column {
+    pub name: String,
+    pub pg_type: Type,
+    pub modifier: i32,
+}
+
+impl Column {
+    pub(crate) fn new(name: impl Into<String>, pg_type: Type) -> Self {
+        Self {
+            name: name.into(),
+            pg_type,
+            modifier: NO_MODIFIER,
+        }
+    }
+}
+
+pub(crate) fn from_oid(oid: Oid) -> Option<Type> {
+    Type::from_oid(oid).or_else(|| {
+        [&*VECTOR, &*VECTOR_ARRAY]
+            .into_iter()
+            .find(|own| own.oid() == oid)
+            .cloned()
+    })
+}
+
+pub(crate) fn pg_type(data_type: DataType) -> Type {
+    match data_type {
+        DataType::Boolean => Type::BOOL,
+        DataType::SmallInt => Type::INT2,
+        DataType::Int => Type::INT4,
+        DataType::BigInt => Type::INT8,
+        DataType::Float => Type::FLOAT4,
+        DataType::Double => Type::FLOAT8,
+        DataType::Decimal { .. } => Type::NUMERIC,
+        DataType::Text => Type::TEXT,
+        DataType::Timestamp => Type::TIMESTAMP,
+        DataType::DateTime => Type::TIMESTAMPTZ,
+        DataType::Date => Type::DATE,
+        DataType::Time => Type::TIME,
+        DataType::Json | DataType::File => Type::JSON,
+        DataType::Bytes => Type::BYTEA,
+        DataType::Uuid => Type::UUID,
+        DataType::Embedding(_) => VECTOR.clone(),
+    }
+}
+
+/// Returns the type of an array parameter.
+pub(crate) fn array_type(element: DataType) -> Type {
+    let arrays = [
+        Type::BOOL_ARRAY,
+        Type::INT2_ARRAY,
+        Type::INT4_ARRAY,
+        Type::INT8_ARRAY,
+        Type::FLOAT4_ARRAY,
+        Type::FLOAT8_ARRAY,
+        Type::NUMERIC_ARRAY,
+        Type::TIMESTAMP_ARRAY,
+        Type::TIMESTAMPTZ_ARRAY,
+        Type::DATE_ARRAY,
+        Type::TIME_ARRAY,
+        Type::JSON_ARRAY,
+        Type::BYTEA_ARRAY,
+        Type::UUID_ARRAY,
+    ];
+    let kind = Kind::Array(pg_type(element));
+    arrays
+        .into_iter()
+        .find(|array| *array.kind() == kind)
+        .unwrap_or(Type::TEXT_ARRAY)
+}
+
+pub(crate) fn is_string(pg_type: &Type) -> bool {
+    matches!(
+        *pg_type,
+        Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::UNKNOWN
+    )
+}
+
+/// Returns the type modifier, as `pg_attribute.atttypmod` shows it.
+pub(crate) fn modifier(data_type: DataType) -> i32 {
+    const HEADER_BYTES: i32 = 4;
+    match data_type {
+        DataType::Decimal { precision, scale } => {
+            (i32::from(precision) << 16 | i32::from(scale)) + HEADER_BYTES
+        }
+        DataType::Embedding(dimensions) => dimensions as i32,
+        _ => NO_MODIFIER,
+    }
+}
+
+/// Returns the size of a value in bytes, or -1 if it varies, as `pg_type.typlen` shows it.
+pub(crate) fn length(pg_type: &Type) -> i16 {
+    match *pg_type {
+        Type::BOOL | Type::CHAR => 1,
+        Type::INT2 => 2,
+        Type::INT4
+        | Type::FLOAT4
+        | Type::DATE
+        | Type::OID
+        | Type::REGCLASS
+        | Type::REGTYPE
+        | Type::REGPROC
+        | Type::VOID => 4,
+        Type::INT8 | Type::FLOAT8 | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ => 8,
+        Type::UUID | Type::INTERVAL => 16,
+        Type::NAME => 64,
+        _ => -1,
+    }
+}

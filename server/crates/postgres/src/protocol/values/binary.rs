@@ -1,0 +1,156 @@
+//! Converts between the binary and the text format of a value. The functions return `None` for an invalid value and for
+//! an unsupported type.
+
+use bytes::{Buf, BufMut, BytesMut};
+use fallible_iterator::FallibleIterator;
+use kalam_link_core::cell::{UuidText, parse_uuid};
+use postgres_protocol::{IsNull, types as wire};
+use postgres_types::{Kind, Type};
+
+use super::time::{self, DAY_MICROS};
+use super::{array, bytea, numeric, parse_bool};
+use crate::protocol::types::{VECTOR, is_string};
+
+/// The start of PostgreSQL's epoch, 2000-01-01, in days since 1970.
+const EPOCH_DAYS: i64 = 10_957;
+const JSONB_VERSION: u8 = 1;
+
+pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
+    Some(match *pg_type {
+        Type::BOOL => if wire::bool_from_sql(bytes).ok()? {
+            "t"
+        } else {
+            "f"
+        }
+        .to_owned(),
+        Type::INT2 => wire::int2_from_sql(bytes).ok()?.to_string(),
+        Type::INT4 => wire::int4_from_sql(bytes).ok()?.to_string(),
+        Type::INT8 => wire::int8_from_sql(bytes).ok()?.to_string(),
+        Type::OID | Type::REGCLASS | Type::REGTYPE => wire::oid_from_sql(bytes).ok()?.to_string(),
+        Type::FLOAT4 => wire::float4_from_sql(bytes).ok()?.to_string(),
+        Type::FLOAT8 => wire::float8_from_sql(bytes).ok()?.to_string(),
+        Type::NUMERIC => numeric::read(bytes)?,
+        Type::BYTEA => bytea::format(bytes),
+        Type::UUID => UuidText(&wire::uuid_from_sql(bytes).ok()?).to_string(),
+        Type::DATE => time::format(
+            i64::from(wire::date_from_sql(bytes).ok()?) + EPOCH_DAYS,
+            pg_type,
+        )?,
+        Type::TIME => time::format(
+            wire::time_from_sql(bytes)
+                .ok()
+                .filter(|micros| (0..DAY_MICROS).contains(micros))?,
+            pg_type,
+        )?,
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => time::format(
+            wire::timestamp_from_sql(bytes)
+                .ok()?
+                .checked_add(EPOCH_DAYS * DAY_MICROS)?,
+            pg_type,
+        )?,
+        Type::INTERVAL if bytes.len() == 16 => {
+            let (micros, days, months) = (bytes.get_i64(), bytes.get_i32(), bytes.get_i32());
+            format!("{months} months {days} days {micros} microseconds")
+        }
+        Type::JSONB => to_text(bytes.strip_prefix(&[JSONB_VERSION])?, &Type::JSON)?,
+        _ if is_string(pg_type) || *pg_type == Type::JSON => str::from_utf8(bytes).ok()?.to_owned(),
+        _ if *pg_type == *VECTOR => {
+            let dimensions = usize::from(bytes.try_get_u16().ok()?);
+            let floats = bytes
+                .get(2..)
+                .filter(|floats| floats.len() == 4 * dimensions)?;
+            let floats: Option<Vec<String>> = floats
+                .chunks(4)
+                .map(|float| to_text(float, &Type::FLOAT4))
+                .collect();
+            format!("[{}]", floats?.join(","))
+        }
+        _ => array_to_text(bytes, pg_type)?,
+    })
+}
+
+pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Option<()> {
+    match *pg_type {
+        Type::BOOL => out.put_u8(parse_bool(text)?.into()),
+        Type::CHAR => out.put_u8(text.bytes().next().unwrap_or(0)),
+        Type::INT2 => out.put_i16(text.parse().ok()?),
+        Type::INT4 => out.put_i32(text.parse().ok()?),
+        Type::INT8 => out.put_i64(text.parse().ok()?),
+        Type::OID => out.put_u32(text.parse().ok()?),
+        Type::FLOAT4 => out.put_f32(text.parse().ok()?),
+        Type::FLOAT8 => out.put_f64(text.parse().ok()?),
+        Type::NUMERIC => numeric::write(text, out)?,
+        Type::BYTEA => out.put_slice(&bytea::parse(text)?),
+        Type::UUID => out.put_slice(&parse_uuid(text)?),
+        Type::DATE => {
+            let midnight = time::parse_timestamp(text).filter(|micros| micros % DAY_MICROS == 0)?;
+            out.put_i32(i32::try_from(midnight / DAY_MICROS - EPOCH_DAYS).ok()?);
+        }
+        Type::TIME => out.put_i64(time::parse_time(text)?),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            out.put_i64(time::parse_timestamp(text)? - EPOCH_DAYS * DAY_MICROS)
+        }
+        Type::JSON | Type::VOID | Type::PG_NODE_TREE => out.put_slice(text.as_bytes()),
+        _ if is_string(pg_type) => out.put_slice(text.as_bytes()),
+        _ if *pg_type == *VECTOR => {
+            let mut floats = text.strip_prefix('[')?.strip_suffix(']')?.split(',');
+            out.put_u16(u16::try_from(floats.clone().count()).ok()?);
+            out.put_u16(0);
+            floats.try_for_each(|float| from_text(float, &Type::FLOAT4, out))?;
+        }
+        _ => array_from_text(text, pg_type, out)?,
+    }
+    Some(())
+}
+
+fn array_to_text(bytes: &[u8], pg_type: &Type) -> Option<String> {
+    let Kind::Array(element_type) = pg_type.kind() else {
+        return None;
+    };
+    let array = wire::array_from_sql(bytes).ok()?;
+    if array.element_type() != element_type.oid() || array.dimensions().count().ok()? > 1 {
+        return None;
+    }
+    // The count in the header is not trusted for an allocation.
+    let (mut values, mut elements) = (array.values(), Vec::new());
+    while let Some(value) = values.next().ok()? {
+        if elements.len() == kalam_sql::PARAMETERS_MAX {
+            return None;
+        }
+        elements.push(match value {
+            Some(bytes) => Some(to_text(bytes, element_type)?),
+            None => None,
+        });
+    }
+    Some(array::format(&elements))
+}
+
+fn array_from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Option<()> {
+    let Kind::Array(element_type) = pg_type.kind() else {
+        return None;
+    };
+    let (elements, lower_bound) = match *pg_type {
+        Type::INT2_VECTOR | Type::OID_VECTOR => (
+            text.split_whitespace()
+                .map(|number| Some(number.to_owned()))
+                .collect(),
+            0,
+        ),
+        _ => (array::parse(text).ok()?, 1),
+    };
+    let len = i32::try_from(elements.len()).ok()?;
+    let dimension = (len > 0).then_some(wire::ArrayDimension { len, lower_bound });
+    wire::array_to_sql(
+        dimension,
+        element_type.oid(),
+        elements,
+        |element: Option<String>, out| match element {
+            Some(text) => from_text(&text, element_type, out)
+                .map(|()| IsNull::No)
+                .ok_or_else(|| "invalid element".into()),
+            None => Ok(IsNull::Yes),
+        },
+        out,
+    )
+    .ok()
+}

@@ -1,0 +1,366 @@
+//! Authentication: resolves a password, an access token, an API key or an OIDC token to a [`Caller`].
+//!
+//! The engine owns accounts, password hashes, lockout and refresh token families. This module owns token signatures and
+//! claims. Every token check looks up the account again (in memory), so a password change, a role change, a dropped
+//! account and a logout take effect immediately. The module `catch_up` extends this to all nodes of a cluster.
+
+mod catch_up;
+mod connection_auth;
+pub mod credentials;
+mod file_links;
+pub mod jwt;
+mod login;
+pub mod oidc;
+pub mod rate_limit;
+mod user_tokens;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
+use kalam_link_core::ErrorCode;
+use kalam_model::{ApiKey, Caller, Timestamp, UserId, UserRecord};
+use kalam_store::system_records;
+use parking_lot::RwLock;
+use quick_cache::sync::Cache;
+
+use crate::response::RequestError;
+use credentials::Authorization;
+use jwt::{Claims, TokenKind, TokenSigner};
+use oidc::Providers;
+
+pub use catch_up::SocketCredentials;
+pub use connection_auth::ConnectionAuth;
+pub use login::Session;
+pub use user_tokens::{Grantor, UserTokenRequest};
+
+/// Capacity of the cache of tokens whose signature has been verified. An entry takes about 400 bytes.
+const VERIFIED_MAX: usize = 10_000;
+
+/// A token whose signature has been verified.
+struct VerifiedToken {
+    claims: Claims,
+    /// The time until which this token does not update its account's `last_seen` again, in microseconds since 1970.
+    seen_until: AtomicI64,
+}
+
+/// An authenticated account, and the method that authenticated it.
+pub struct Authenticated {
+    pub user: Arc<UserRecord>,
+    method: AuthMethod,
+}
+
+/// The kind of credential that authenticated an account.
+enum AuthMethod {
+    Password,
+    /// An access token issued by this server.
+    Token {
+        verified: Arc<VerifiedToken>,
+        /// The expiry of the API key that requested the token, if any.
+        key_expiry: Option<Timestamp>,
+    },
+    Key(Box<ApiKey>),
+    /// A token issued by an OIDC provider.
+    Provider {
+        expires_at: Timestamp,
+    },
+}
+
+impl Authenticated {
+    pub fn caller(&self) -> Caller {
+        Caller::new(self.user.id.clone(), self.user.role)
+    }
+
+    /// Returns the expiry of the API key that this authentication depends on, if any.
+    fn key_expiry(&self) -> Option<Timestamp> {
+        match &self.method {
+            AuthMethod::Token { key_expiry, .. } => *key_expiry,
+            AuthMethod::Key(key) => key.expires_at,
+            AuthMethod::Password | AuthMethod::Provider { .. } => None,
+        }
+    }
+}
+
+/// The authenticator for all requests. It verifies credentials and manages sessions.
+pub struct Auth {
+    engine: Arc<Engine>,
+    tokens: TokenSigner,
+    providers: Providers,
+    verified: Cache<Box<str>, Arc<VerifiedToken>>,
+    /// Sessions revoked on this node whose access tokens may still be in `verified`, each with the time at which its
+    /// last token expires. Sessions revoked before this process started need no entry, because their tokens are verified
+    /// against the database on first use.
+    revoked_sessions: RwLock<HashMap<String, Timestamp>>,
+}
+
+impl Auth {
+    pub fn new(engine: Arc<Engine>, tokens: TokenSigner, providers: Providers) -> Self {
+        Self {
+            engine,
+            tokens,
+            providers,
+            verified: Cache::new(VERIFIED_MAX),
+            revoked_sessions: RwLock::new(HashMap::new()),
+        }
+    }
+
+    /// Keeps the signing keys of the OIDC providers up to date. Must run for as long as the server does.
+    pub async fn refresh_provider_keys(self: Arc<Self>) {
+        self.providers.refresh_keys().await;
+    }
+
+    /// Authenticates a request from the IP address `from` and returns its caller.
+    pub async fn caller(
+        &self,
+        authorization: Option<Authorization<'_>>,
+        from: IpAddr,
+    ) -> Result<Caller, RequestError> {
+        Ok(self.authenticate(authorization, from).await?.caller())
+    }
+
+    /// Authenticates a request from the IP address `from`, by Bearer token or by user name and password.
+    pub async fn authenticate(
+        &self,
+        authorization: Option<Authorization<'_>>,
+        from: IpAddr,
+    ) -> Result<Authenticated, RequestError> {
+        let authorization = authorization.as_ref();
+        let unconfirmed = self.authenticate_unconfirmed(authorization, from).await?;
+        if !self.is_clustered() {
+            return Ok(unconfirmed);
+        }
+        self.catch_up(unconfirmed.age_max()).await?;
+        Box::pin(self.confirm(unconfirmed, authorization, from)).await
+    }
+
+    /// Authenticates a request against the state of this node. A cluster member must then catch up and
+    /// [`confirm`](Self::confirm) the result. A failure needs no confirmation.
+    pub async fn authenticate_unconfirmed(
+        &self,
+        authorization: Option<&Authorization<'_>>,
+        from: IpAddr,
+    ) -> Result<Authenticated, RequestError> {
+        match authorization {
+            Some(Authorization::Bearer(token)) => self.bearer_unconfirmed(token).await,
+            Some(Authorization::Basic { user, password }) => Ok(Authenticated {
+                user: Box::pin(self.verify_password(user, password, from)).await?,
+                method: AuthMethod::Password,
+            }),
+            Some(Authorization::Malformed) => Err(RequestError::new(
+                ErrorCode::InvalidCredentials,
+                "the Authorization header must be `Bearer <token>` or `Basic <base64>`",
+            )),
+            None => Err(RequestError::new(
+                ErrorCode::MissingAuthorization,
+                "missing Authorization header: `Bearer <token>` or `Basic <base64>`",
+            )),
+        }
+    }
+
+    /// Authenticates a Bearer token of any kind.
+    pub async fn authenticate_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
+        let unconfirmed = self.bearer_unconfirmed(token).await?;
+        if !self.is_clustered() {
+            return Ok(unconfirmed);
+        }
+        self.catch_up(unconfirmed.age_max()).await?;
+        self.confirm_bearer(token).await
+    }
+
+    /// Authenticates a user name and password.
+    async fn authenticate_password(
+        &self,
+        name: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Authenticated, RequestError> {
+        let (user, password) = (name.to_owned(), password.to_owned());
+        self.authenticate(Some(Authorization::Basic { user, password }), from)
+            .await
+    }
+
+    async fn bearer_unconfirmed(&self, token: &str) -> Result<Authenticated, RequestError> {
+        let is_final = |failure: &RequestError| {
+            failure.error.code != ErrorCode::InvalidCredentials || !self.is_clustered()
+        };
+        match self.check_bearer(token).await {
+            // The token's session, key or account may not have reached this node yet.
+            Err(failure) if !is_final(&failure) => {}
+            checked => return checked,
+        }
+        Box::pin(self.catch_up(Duration::ZERO)).await?;
+        self.check_bearer(token).await
+    }
+
+    /// Checks a Bearer token once. Only an OIDC token may have to wait, for its provider's keys or a sign-up.
+    async fn check_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
+        if self.is_oidc_token(token) {
+            Box::pin(self.authenticate_oidc_token(token)).await
+        } else {
+            self.authenticate_local_token(token)
+        }
+    }
+
+    /// Authenticates an access token or API key issued by this server.
+    fn authenticate_local_token(&self, token: &str) -> Result<Authenticated, RequestError> {
+        let now = Timestamp::now();
+        if token.starts_with(ApiKey::PREFIX) {
+            let verified_key = self.engine.users().verify_api_key(token, now);
+            let (user, key) = verified_key.map_err(auth_failure)?;
+            let method = AuthMethod::Key(Box::new(key));
+            return Ok(Authenticated { user, method });
+        }
+        let verified = self.verify(token, now)?;
+        if verified.claims.kind != TokenKind::Access {
+            return Err(RequestError::new(
+                ErrorCode::InvalidCredentials,
+                "the token is not an access token",
+            ));
+        }
+        let user = self.session_user(&verified.claims)?;
+        let key_expiry = match &verified.claims.sponsor {
+            Some(grantor) => self.check_grantor(grantor, now)?,
+            None => None,
+        };
+        if verified.seen_until.load(Ordering::Relaxed) <= now.0 {
+            let until = now.plus_ms(LAST_SEEN_RESOLUTION_MS);
+            verified.seen_until.store(until.0, Ordering::Relaxed);
+            self.engine.users().record_activity(&user.id, now);
+        }
+        let method = AuthMethod::Token {
+            verified,
+            key_expiry,
+        };
+        Ok(Authenticated { user, method })
+    }
+
+    /// Returns the account for verified claims, unless the session was revoked or the account has changed.
+    fn session_user(&self, claims: &Claims) -> Result<Arc<UserRecord>, RequestError> {
+        if self.revoked_sessions.read().contains_key(claims.family()) {
+            return Err(session_revoked());
+        }
+        self.unchanged_account(claims)
+    }
+
+    /// Returns the account for verified claims, unless the account has changed since the token was issued.
+    fn unchanged_account(&self, claims: &Claims) -> Result<Arc<UserRecord>, RequestError> {
+        let user = self
+            .engine
+            .users()
+            .active(&claims.user)
+            .map_err(auth_failure)?;
+        user.filter(|user| user.version == claims.user_version)
+            .ok_or_else(session_revoked)
+    }
+
+    /// Checks a token's signature and expiry. On a cache miss, also checks in the database that its session is not
+    /// revoked.
+    fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<VerifiedToken>, RequestError> {
+        if let Some(verified) = self.verified.get(token) {
+            verified.claims.check_expiry(now)?;
+            return Ok(verified);
+        }
+        let claims = self.tokens.verify(token)?;
+        claims.check_expiry(now)?;
+        self.check_family(&claims)?;
+        let verified = Arc::new(VerifiedToken {
+            claims,
+            seen_until: AtomicI64::new(0),
+        });
+        if verified.claims.kind == TokenKind::Access {
+            self.verified
+                .insert(Box::from(token), Arc::clone(&verified));
+        }
+        Ok(verified)
+    }
+
+    /// Rejects a token whose session is revoked or missing in the database.
+    fn check_family(&self, claims: &Claims) -> Result<(), RequestError> {
+        let family = system_records::REFRESH_FAMILIES
+            .get(&self.engine.snapshot(), claims.family())
+            .map_err(|error| auth_failure(error.into()))?;
+        if family.is_some_and(|family| !family.revoked) {
+            Ok(())
+        } else {
+            Err(session_revoked())
+        }
+    }
+
+    /// Invalidates the session's cached access tokens immediately.
+    fn mark_revoked(&self, family: &str) {
+        let until = self.tokens.access_expiry(Timestamp::now());
+        self.revoked_sessions
+            .write()
+            .insert(family.to_owned(), until);
+    }
+
+    /// Removes expired tokens from the cache, and revoked sessions that no cached token can refer to.
+    pub fn evict_expired(&self) {
+        let now = Timestamp::now();
+        {
+            // A token issued before a restart may have a longer lifetime than this process's tokens, and so outlive its
+            // entry in `revoked_sessions`. Evicting it from `verified` forces its next use to check the database.
+            let revoked = self.revoked_sessions.read();
+            self.verified.retain(|_, verified| {
+                let claims = &verified.claims;
+                claims.check_expiry(now).is_ok() && !revoked.contains_key(claims.family())
+            });
+        }
+        self.revoked_sessions
+            .write()
+            .retain(|_, until| *until >= now);
+    }
+
+    async fn verify_password(
+        &self,
+        name: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Arc<UserRecord>, RequestError> {
+        let id = UserId::new(name)
+            .ok_or_else(|| auth_failure(kalam_engine::Error::InvalidCredentials))?;
+        let users = self.engine.users();
+        let version = self.account_version(&id)?;
+        let mut verified = users
+            .verify_password(&id, password, from, Timestamp::now())
+            .await;
+        if matches!(verified, Err(kalam_engine::Error::InvalidCredentials)) && self.is_clustered() {
+            // The account or its new password may not have reached this node yet.
+            self.catch_up(Duration::ZERO).await?;
+            if self.account_version(&id)? != version {
+                verified = users
+                    .verify_password(&id, password, from, Timestamp::now())
+                    .await;
+            }
+        }
+        verified.map_err(auth_failure)
+    }
+}
+
+fn session_revoked() -> RequestError {
+    RequestError::new(
+        ErrorCode::InvalidCredentials,
+        "the session is no longer valid: log in again",
+    )
+}
+
+/// Converts an engine error for the client of an auth route. Internal errors are logged and their details withheld.
+pub(crate) fn auth_failure(error: kalam_engine::Error) -> RequestError {
+    let code = error.code();
+    if matches!(code, ErrorCode::InternalError | ErrorCode::DataCorrupt) {
+        tracing::error!(%error, "internal error during authentication");
+        return RequestError::new(code, "internal error");
+    }
+    let failure = RequestError::new(code, error.to_string());
+    let failure = match error.retry_after_s() {
+        Some(seconds) => failure.with_retry_after(seconds),
+        None => failure,
+    };
+    match error {
+        kalam_engine::Error::AccountLocked { .. } => failure.with_auth_code("account_locked"),
+        _ => failure,
+    }
+}

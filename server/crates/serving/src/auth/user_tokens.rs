@@ -1,0 +1,151 @@
+//! Access tokens that a service requests on behalf of a user, and their revocation.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kalam_link_core::ErrorCode;
+use kalam_model::{ApiKeyStatus, AuditRecord, Role, Timestamp, UserId, UserRecord};
+use serde::{Deserialize, Serialize};
+
+use super::jwt::IssuedToken;
+use super::{Auth, AuthMethod, Authenticated, auth_failure};
+use crate::response::RequestError;
+
+/// The account, and optionally its API key, that a token or connection derives its authority from. The token or
+/// connection becomes invalid when the account changes or the key is revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grantor {
+    #[serde(rename = "sub")]
+    pub user: UserId,
+    #[serde(rename = "ver")]
+    pub user_version: u32,
+    /// The id of the API key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+/// A request for a token on behalf of a user.
+pub struct UserTokenRequest<'a> {
+    pub requester: &'a Authenticated,
+    pub user: &'a UserId,
+    pub from: IpAddr,
+    pub request_id: &'a str,
+}
+
+impl Authenticated {
+    /// Returns this account, and the API key that authenticated it, as a grantor.
+    pub(super) fn as_grantor(&self) -> Grantor {
+        Grantor {
+            user: self.user.id.clone(),
+            user_version: self.user.version,
+            key: match &self.method {
+                AuthMethod::Key(key) => Some(key.id.clone()),
+                AuthMethod::Password | AuthMethod::Token { .. } | AuthMethod::Provider { .. } => {
+                    None
+                }
+            },
+        }
+    }
+}
+
+impl Auth {
+    /// Issues an access token for an account with the role `user`. The requester needs the role `service` or higher.
+    /// The token is returned only after its audit record is written.
+    pub async fn issue_user_token(
+        &self,
+        request: &UserTokenRequest<'_>,
+    ) -> Result<(Arc<UserRecord>, IssuedToken), RequestError> {
+        let user = match self.target_user(request) {
+            Ok(user) => user,
+            Err(failure) => {
+                self.audit(request, "denied").await?;
+                return Err(failure);
+            }
+        };
+        let now = Timestamp::now();
+        let expires_at = self.tokens.access_expiry(now);
+        let expires_at = request
+            .requester
+            .key_expiry()
+            .map_or(expires_at, |end| end.min(expires_at));
+        // Start a session without a refresh token, so that a logout has something to revoke. The session and the audit
+        // record share a commit.
+        let (family, audited) = tokio::join!(
+            self.engine.users().start_refresh(&user, expires_at),
+            self.audit(request, "success"),
+        );
+        audited?;
+        let family = family.map_err(auth_failure)?;
+        let issued =
+            self.tokens
+                .issue_on_behalf(request.requester.as_grantor(), &user, &family, now)?;
+        Ok((user, issued))
+    }
+
+    /// Checks the requester's role and returns the target account. A missing account and an account with another role
+    /// produce the same error.
+    fn target_user(&self, request: &UserTokenRequest<'_>) -> Result<Arc<UserRecord>, RequestError> {
+        if !request.requester.caller().may_act_as(Role::User) {
+            return Err(RequestError::new(
+                ErrorCode::PermissionDenied,
+                "permission denied: only the roles service, dba and system can request user tokens",
+            ));
+        }
+        let user = self
+            .engine
+            .users()
+            .active(request.user)
+            .map_err(auth_failure)?;
+        user.filter(|user| user.role == Role::User).ok_or_else(|| {
+            let message = format!("account with role user not found: `{}`", request.user);
+            RequestError::new(ErrorCode::NotFound, message)
+        })
+    }
+
+    async fn audit(
+        &self,
+        request: &UserTokenRequest<'_>,
+        result: &str,
+    ) -> Result<(), RequestError> {
+        let key = request.requester.as_grantor().key;
+        let record = AuditRecord {
+            at: Timestamp::now(),
+            actor: request.requester.user.id.clone(),
+            as_user: None,
+            action: "ISSUE_TOKEN".to_owned(),
+            target: request.user.to_string(),
+            result: result.to_owned(),
+            details: key.map(|id| format!("key_id {id}")),
+            request_id: Some(request.request_id.to_owned()),
+            address: Some(request.from.to_string()),
+        };
+        self.engine.audit(record).await.map_err(auth_failure)
+    }
+
+    /// Fails if the grantor's account has changed or its API key is no longer active. Otherwise returns the key's
+    /// expiry, if any.
+    pub(crate) fn check_grantor(
+        &self,
+        grantor: &Grantor,
+        now: Timestamp,
+    ) -> Result<Option<Timestamp>, RequestError> {
+        let revoked_error = || {
+            RequestError::new(
+                ErrorCode::InvalidCredentials,
+                "the account or API key that requested the token is no longer valid",
+            )
+        };
+        let users = self.engine.users();
+        let account = users.active(&grantor.user).map_err(auth_failure)?;
+        let account = account
+            .filter(|account| account.version == grantor.user_version)
+            .ok_or_else(revoked_error)?;
+        let Some(id) = &grantor.key else {
+            return Ok(None);
+        };
+        let key = users.api_key_by_id(id).map_err(auth_failure)?;
+        key.filter(|key| key.status(Some(&account), now) == ApiKeyStatus::Active)
+            .map(|key| key.expires_at)
+            .ok_or_else(revoked_error)
+    }
+}

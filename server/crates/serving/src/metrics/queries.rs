@@ -1,0 +1,85 @@
+//! The metrics of query memory, spilling, slow queries and transactions, which the executor counts itself.
+
+use kalam_executor::Executor;
+use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
+
+use super::Metrics;
+
+impl Metrics {
+    /// Reads the executor's current values. Call it before rendering.
+    pub fn measure_queries(&self, executor: &Executor) {
+        let (usage, transactions) = (executor.resource_usage(), executor.transaction_usage());
+        with_local_recorder(&self.recorder, || {
+            for (name, help, value) in [
+                (
+                    "kalamdb_slow_queries_total",
+                    "Statements written to the slow-query log",
+                    executor.slow_queries(),
+                ),
+                (
+                    "kalamdb_queries_evicted_total",
+                    "Queries cancelled or restarted to free memory for other queries",
+                    usage.evictions,
+                ),
+                (
+                    "kalamdb_spill_written_bytes_total",
+                    "Bytes written to spill files",
+                    usage.spill_written_bytes,
+                ),
+                (
+                    "kalamdb_transaction_commits_total",
+                    "Transactions committed",
+                    transactions.commits,
+                ),
+                (
+                    "kalamdb_transaction_conflicts_total",
+                    "Commits of transactions that failed with CONFLICT",
+                    transactions.conflicts,
+                ),
+                (
+                    "kalamdb_transaction_replays_total",
+                    "Times that a transaction ran again on a newer snapshot",
+                    transactions.replays,
+                ),
+                (
+                    "kalamdb_transaction_timeouts_total",
+                    "Transactions rolled back at their time limit",
+                    transactions.timeouts,
+                ),
+            ] {
+                describe_counter!(name, help);
+                counter!(name).absolute(value);
+            }
+            for (name, help, value) in [
+                (
+                    "kalamdb_query_memory_bytes",
+                    "Memory reserved by running queries",
+                    usage.memory_bytes,
+                ),
+                (
+                    "kalamdb_request_memory_bytes",
+                    "Memory reserved for input buffers, syntax trees and prepared statements",
+                    executor.request_memory().reserved_bytes(),
+                ),
+                (
+                    "kalamdb_spill_bytes",
+                    "Size of the spill files of running queries",
+                    usage.spill_bytes,
+                ),
+                (
+                    "kalamdb_transactions_open",
+                    "Open transactions that span requests",
+                    transactions.open,
+                ),
+                (
+                    "kalamdb_transaction_memory_bytes",
+                    "Estimated memory of the open transactions",
+                    transactions.memory_bytes,
+                ),
+            ] {
+                describe_gauge!(name, help);
+                gauge!(name).set(value as f64);
+            }
+        });
+    }
+}
