@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares search with PostgreSQL's GIN and pgvector. It starts its own KalamDB server and works only on Linux.
 
-    scripts/measure-search.py SERVER CACHE.npy {text|vectors} ROWS
+    bench/scripts/measure-search.py SERVER CACHE.npy {text|vectors} ROWS
 
 The PG* variables must name a scratch PostgreSQL database that has pgvector. The script needs Debian's wordnet-base, and
 `pip install 'psycopg[binary]' numpy onnxruntime 'tokenizers<1' huggingface_hub`. CACHE.npy keeps the embeddings.

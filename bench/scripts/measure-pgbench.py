@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs pgbench on KalamDB and PostgreSQL in turns, and measures 10,000 connections. Works only on Linux.
 
-    scripts/measure-pgbench.py SERVER POSTGRES_URL
+    bench/scripts/measure-pgbench.py SERVER POSTGRES_URL
 
 It replaces the pgbench tables in the PostgreSQL database, and needs psql and pgbench in the PATH.
 """

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the upload and download of a 1 GB file with a bare Node endpoint. It needs curl and Node, and works only on Linux.
 
-    scripts/measure-files.py SERVER
+    bench/scripts/measure-files.py SERVER
 """
 
 import json

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the measurements in docs/operations/hot-and-cold.md. It starts its own server and works only on Linux.
+"""Runs the measurements in docs/reference/benchmarks.md. It starts its own server and works only on Linux.
 
-    scripts/measure-cold-tier.py SERVER rows     needs the duckdb module, and psql with PG* variables for a scratch database
-    scripts/measure-cold-tier.py SERVER users    a million users with 20 rows each
+    bench/scripts/measure-cold-tier.py SERVER rows     needs the duckdb module, and psql with PG* variables for a scratch database
+    bench/scripts/measure-cold-tier.py SERVER users    a million users with 20 rows each
 """
 
 import random
