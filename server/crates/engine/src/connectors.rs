@@ -6,17 +6,16 @@ use std::sync::Arc;
 use kalam_model::connector::{ConnectorCommand, ConnectorDef, KafkaTopicId};
 use kalam_model::topic::StartPosition;
 use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp};
+use kalam_state::cluster::Call;
+use kalam_state::{Error, expect_done};
 use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS};
 use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::cluster::Call;
 use crate::engine::Engine;
-use crate::error::Error;
 use crate::leader_calls::LeaderError;
-pub use crate::node_state::{Activities, Activity};
-use crate::propose::expect_done;
+pub use kalam_state::{Activities, Activity};
 
 /// The stored progress of a connector, summed over all partitions.
 #[derive(Clone, Debug, Default)]

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use kalam_model::{Command, GroupId, WriteCommand};
+use kalam_state::Error;
+use kalam_state::cluster::Cluster;
+use kalam_state::concurrency::supervise;
+use kalam_state::disk_reserve::room_bytes;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
-use crate::disk_reserve::room_bytes;
 use crate::engine::Engine;
-use crate::error::Error;
-use crate::supervised_task::supervise;
 
 /// How often the disks are measured.
 const INTERVAL: Duration = Duration::from_secs(1);

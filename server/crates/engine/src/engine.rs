@@ -1,4 +1,4 @@
-//! [`Engine`], which starts and owns the other components of this crate, and is the entry point for reads and writes.
+//! [`Engine`], which starts and owns the components of a node, and is the entry point for reads and writes.
 
 mod admission;
 mod ddl;
@@ -12,10 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_jobs::{ColdTier, Indexer, JobProposer, Retention};
 use kalam_link_core::SeqId;
+use kalam_live::{Live, seq_gaps};
 use kalam_model::{
     ApplyResult, Command, GroupId, GroupLayout, RowKey, SnowflakeGenerator, Timestamp, UserId,
     WriteCommand,
+};
+use kalam_state::cluster::{Cluster, UserRows};
+use kalam_state::concurrency::KeyedSemaphore;
+use kalam_state::{
+    Applier, Catalog, EngineOptions, Error, InjectedBugs, NodeState, PolicyCache, Proposer,
+    merge_groups, reconcile_schemas,
 };
 use kalam_store::cluster_records::{self, Identity};
 use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store, system_records};
@@ -24,20 +32,10 @@ pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
 pub use uploads::{NewUpload, UploadGuard, UploadWriter};
 
-use crate::apply::{self, Applier};
-use crate::catalog::Catalog;
-use crate::cluster::{Cluster, UserRows};
+use crate::audit_scope;
 use crate::cluster_sockets::ClusterSockets;
-use crate::concurrency::KeyedSemaphore;
-use crate::error::Error;
-use crate::injected_bugs::InjectedBugs;
-use crate::job::{ColdTier, Indexer, Retention};
-use crate::live::Live;
-use crate::node_state::NodeState;
-use crate::options::EngineOptions;
-use crate::policies::PolicyCache;
-use crate::propose::{JobProposer, LocalOptions, LocalProposer, Proposer, audit_scope};
-use crate::resume_safety::{seq_gaps, unclean_shutdown};
+use crate::local_proposer::LocalProposer;
+use crate::local_proposer::unclean_shutdown;
 use crate::users::Users;
 use key_locks::KeyLocks;
 use serial_blocks::SerialBlocks;
@@ -78,16 +76,18 @@ impl Engine {
         if let Some(identity) = Identity::read(&store.snapshot())? {
             return Err(Error::MemberDirectory(identity.member));
         }
-        apply::merge_groups(&store)?;
+        merge_groups(&store)?;
         unclean_shutdown::check_at_startup(&store, options.durability, Timestamp::now())?;
         seq_gaps::record_gap(&store, Timestamp::now())?;
         let mut applier = Applier::load(&store)?;
-        apply::reconcile(&mut applier, &store)?;
-        let local = LocalOptions {
-            durability: options.durability,
-        };
+        reconcile_schemas(&mut applier, &store)?;
         Self::start(store.clone(), applier, &options, |applier, live| {
-            Ok(Arc::new(LocalProposer::start(store, applier, live, local)?))
+            Ok(Arc::new(LocalProposer::start(
+                store,
+                applier,
+                live,
+                options.durability,
+            )?))
         })
     }
 

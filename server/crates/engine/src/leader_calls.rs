@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::{ErrorCode, MemberId};
+use kalam_state::Error;
+use kalam_state::cluster::{Call, Cluster, Leader, Target};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::{Call, Cluster, Leader, Target};
 use crate::engine::Engine;
-use crate::error::Error;
 
 /// How long a system table waits for the leader.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -8,20 +8,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use kalam_live::ConnQueue;
 use kalam_model::topic::Author;
 use kalam_model::{
     ApplyResult, Command, Mutation, PresenceCommand, Rejection, Scope, SeqId, SocketId, TableDef,
     TableNumber, TableWrite, Timestamp, UserId, WriteCommand,
 };
+use kalam_state::Error;
+use kalam_state::cluster::Cluster;
+use kalam_state::consumers::Worker;
 use kalam_store::{Slice, stream_table};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::cluster::Cluster;
-use crate::consumers::Worker;
 use crate::engine::Engine;
-use crate::error::Error;
-use crate::live::ConnQueue;
 
 /// The number of rows that one command deletes.
 const DELETES_PER_COMMAND: usize = 1_024;

@@ -12,20 +12,18 @@ use std::time::Duration;
 use kalam_model::{
     ApplyResult, Command, GroupId, MemberId, MemberState, PresenceCommand, SocketId, Timestamp,
 };
+use kalam_state::cluster::{Call, Cluster};
+use kalam_state::concurrency::{run_blocking, supervise};
+use kalam_state::{Error, PinSnapshots};
 use kalam_store::cluster_records::MEMBERS;
 use kalam_store::presence_records;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Call, Cluster};
 use crate::cluster_sockets::SocketReport;
-use crate::concurrency::run_blocking;
 use crate::engine::Engine;
-use crate::error::Error;
 use crate::leader_calls::{LeaderError, call_leader};
-use crate::propose::PinSnapshots;
-use crate::supervised_task::supervise;
 
 /// How often a member reports, and how often the leader looks for silent members.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
 use kalam_model::{ApplyResult, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
+use kalam_state::{Error, expect_done, unexpected};
 use kalam_store::topic::{self, consumer_progress};
 
 pub use acknowledge::ReportOutcome;
@@ -31,11 +32,9 @@ pub use kalam_sql::parse::topic::{
 };
 pub use sink_consumer::{Pacing, SinkConsumer};
 
-pub use crate::consumers::{Delivery, InFlight, LeaseStatistics, Worker};
+pub use kalam_state::consumers::{Delivery, InFlight, LeaseStatistics, Worker};
 
 use crate::engine::Engine;
-use crate::error::Error;
-use crate::propose::{expect_done, unexpected};
 
 /// The message count of a topic, and the progress of its consumer groups.
 #[derive(Clone, Debug, Default)]

@@ -18,14 +18,13 @@ use kalam_model::{
     ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Quota, Rejection,
     Role, Timestamp, UserId, UserRecord,
 };
+use kalam_state::{Error, NodeState, Proposer, expect_done, unexpected};
 use kalam_store::{Store, system_records};
 
 pub use api_key::{NewApiKey, is_api_key};
 pub use lockout::LoginState;
 
-use crate::error::Error;
-use crate::node_state::NodeState;
-use crate::propose::{Proposer, audit_scope, expect_done, unexpected};
+use crate::audit_scope;
 use client_network::ClientNetwork;
 use lockout::Lockout;
 use password::Passwords;

@@ -12,9 +12,9 @@ mod readiness;
 
 use std::sync::{Arc, OnceLock};
 
-use kalam_engine::Applier;
-use kalam_engine::live::Live;
+use kalam_live::Live;
 use kalam_model::MemberId;
+use kalam_state::Applier;
 use kalam_store::Store;
 use kalam_store::cluster_records::{Identity, RUN};
 use kalam_store::system_records::EmptyKey;

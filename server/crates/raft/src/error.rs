@@ -10,7 +10,7 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] kalam_store::Error),
     #[error(transparent)]
-    Engine(#[from] kalam_engine::Error),
+    Engine(#[from] kalam_state::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("cannot listen on {address} for other nodes: {source}")]

@@ -8,10 +8,10 @@ mod tls;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::BoxFuture;
-use kalam_engine::live::Live;
-use kalam_engine::{Applier, Proposer};
+use kalam_live::Live;
 use kalam_model::MemberId;
+use kalam_state::cluster::BoxFuture;
+use kalam_state::{Applier, Proposer};
 use kalam_store::Store;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;

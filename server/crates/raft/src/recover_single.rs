@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use kalam_engine::Applier;
-use kalam_engine::live::Live;
+use kalam_live::Live;
 use kalam_model::{MemberId, RaftGroup};
+use kalam_state::Applier;
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};

@@ -35,10 +35,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use kalam_engine::Applier;
-use kalam_engine::cluster::{CallHandler, Leader, Term, TunnelHandler};
-use kalam_engine::live::Live;
+use kalam_live::Live;
 use kalam_model::{Generation, MemberId, RaftGroup};
+use kalam_state::Applier;
+use kalam_state::cluster::{CallHandler, Leader, Term, TunnelHandler};
 use kalam_store::cluster_records::Identity;
 use kalam_store::{Outbox, Store};
 use openraft::async_runtime::WatchReceiver as _;
@@ -270,12 +270,12 @@ impl<E: Environment> ReplicaState<E> {
     async fn run<T: Send + 'static, F>(
         self: &Arc<Self>,
         operation: impl FnOnce(Arc<Self>) -> F,
-    ) -> Result<T, kalam_engine::Error>
+    ) -> Result<T, kalam_state::Error>
     where
-        F: Future<Output = Result<T, kalam_engine::Error>> + Send + 'static,
+        F: Future<Output = Result<T, kalam_state::Error>> + Send + 'static,
     {
         let output = run_in(&*self.environment, operation(Arc::clone(self))).await;
-        output.unwrap_or(Err(kalam_engine::Error::ShuttingDown))
+        output.unwrap_or(Err(kalam_state::Error::ShuttingDown))
     }
 
     /// Returns the time since the node started.

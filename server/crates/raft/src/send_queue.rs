@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use kalam_engine::Error;
 use kalam_model::ApplyResult;
+use kalam_state::Error;
 use kalam_store::Snapshot;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};

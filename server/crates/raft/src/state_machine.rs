@@ -13,9 +13,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt as _};
-use kalam_engine::live::Live;
-use kalam_engine::{Applier, Drafter};
+use kalam_live::Live;
 use kalam_model::{GroupLayout, MemberId, Placement, RaftGroup, Timestamp};
+use kalam_state::{Applier, Drafter};
 use kalam_store::{Outbox, Snapshot, Store};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};

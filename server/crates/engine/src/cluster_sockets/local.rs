@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kalam_live::ConnQueue;
+use kalam_state::Error;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::SocketReport;
-use crate::error::Error;
-use crate::live::ConnQueue;
 
 /// The sockets of this node that have run a statement, by socket number.
 #[derive(Default)]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::MemberId;
+use kalam_state::Error;
+use kalam_state::cluster::{Cluster, Leader};
+use kalam_state::consumers::{ConsumerRegistry, Worker};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::SocketReport;
-use crate::cluster::{Cluster, Leader};
-use crate::consumers::{ConsumerRegistry, Worker};
-use crate::error::Error;
 
 /// The id of a topic worker, which is unique across the members of a cluster and their restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

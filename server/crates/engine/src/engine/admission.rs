@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kalam_model::{Quota, Role, Scope, SeqId, UserId, UserRecord, WriteCommand};
+use kalam_state::Error;
+use kalam_state::cluster::UserRows;
+use kalam_state::concurrency::run_blocking;
+use kalam_state::disk_reserve::DiskPermit;
+use kalam_state::usage_cache::{Reservation, UserUsage, added_bytes, new_row, old_version};
 use kalam_store::{Slice, idempotent_requests, storage_usage};
 
 use super::Engine;
-use crate::cluster::UserRows;
-use crate::concurrency::run_blocking;
-use crate::disk_reserve::DiskPermit;
-use crate::error::Error;
-use crate::usage_cache::{Reservation, UserUsage, added_bytes, new_row, old_version};
 
 /// The size of the response that an idempotent request may store at the reserve, plus as much for each row it deletes.
 const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;

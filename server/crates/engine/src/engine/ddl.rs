@@ -3,16 +3,14 @@
 
 use std::sync::Arc;
 
+use kalam_jobs::Job;
 use kalam_model::{
     ApplyResult, AuditRecord, Command, GroupId, IndexDef, IndexState, MetaCommand, Namespace,
     QueryList, Rejection, SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
 };
+use kalam_state::{Error, Table, expect_done, unexpected};
 
 use super::Engine;
-use crate::catalog::Table;
-use crate::error::Error;
-use crate::job::Job;
-use crate::propose::{expect_done, unexpected};
 
 impl Engine {
     pub async fn create_namespace(&self, name: &Namespace, at: Timestamp) -> Result<(), Error> {

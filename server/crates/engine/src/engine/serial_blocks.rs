@@ -11,11 +11,10 @@ use kalam_model::{
     ApplyResult, ColumnDef, ColumnId, DataType, MetaCommand, Rejection, TableDef, TableNumber,
     Timestamp,
 };
+use kalam_state::{Error, unexpected};
 use parking_lot::Mutex;
 
 use super::Engine;
-use crate::error::Error;
-use crate::propose::unexpected;
 
 /// The least number of values in a reservation.
 const BLOCK_NUMBERS: u64 = 1_000;

@@ -8,13 +8,11 @@
 //! stores its watermark, in a record that is not replicated.
 
 use kalam_model::{Command, GroupId, MetaCommand, Timestamp};
+use kalam_state::{Error, Proposer, expect_done};
 use kalam_store::cluster_records::MEMBER_SNOWFLAKE_WATERMARK;
 use kalam_store::system_records::{COUNTERS, EmptyKey, SNOWFLAKE_COUNTER};
 use kalam_store::{Store, Sync};
 use parking_lot::Mutex;
-
-use crate::error::Error;
-use crate::propose::{Proposer, expect_done};
 
 /// How far the watermark is raised beyond the newest id, so that it is written rarely.
 const AHEAD_MS: u64 = 10_000;

@@ -17,6 +17,8 @@ use kalam_model::{
 };
 use kalam_segment::uploaded_file::{self, ContentHash, UploadedFile};
 use kalam_segment::{FileWriter, Storage, block_on, file_names};
+use kalam_state::concurrency::{join, run_blocking};
+use kalam_state::{Error, expect_done};
 use kalam_store::cold_tier::directories;
 use kalam_store::uploads;
 use tokio::runtime::Handle;
@@ -24,9 +26,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 
 use super::Engine;
-use crate::concurrency::{join, run_blocking};
-use crate::error::Error;
-use crate::propose::expect_done;
 
 /// The number of files that a node receives from one user at a time. Each holds two parts in memory. Others wait.
 pub(super) const CONCURRENT_PER_USER: usize = 16;

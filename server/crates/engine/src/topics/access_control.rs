@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use kalam_model::{Action, Caller, Namespace, TableId, UserId};
+use kalam_state::{Catalog, Error};
 
-use crate::catalog::Catalog;
 use crate::engine::Engine;
-use crate::error::Error;
 use crate::users::Users;
 
 /// The current permissions of a consumer.

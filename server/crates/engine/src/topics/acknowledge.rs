@@ -10,14 +10,13 @@ use std::time::Duration;
 use kalam_model::Timestamp;
 use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, TopicRejection};
 use kalam_sql::parse::topic::{Report, ReportTarget};
+use kalam_state::consumers::Worker;
+use kalam_state::{Error, partition_of};
 use kalam_store::topic::{consumer_progress, dropped_group_fence};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::apply::partition_of;
-use crate::consumers::Worker;
 use crate::engine::Engine;
-use crate::error::Error;
 
 /// The outcome of an ACK, NACK or KEEP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

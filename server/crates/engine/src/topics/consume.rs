@@ -12,6 +12,8 @@ use kalam_model::topic::{
 };
 use kalam_model::{Caller, Timestamp, UserId};
 use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
+use kalam_state::consumers::{Assignment, Delivery, LeaseHolder, TopicConsumers, Worker};
+use kalam_state::{Error, partition_of};
 use kalam_store::Snapshot;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
 use kalam_store::topic::{self, MessageHeader};
@@ -20,10 +22,7 @@ use tokio::time::Instant;
 
 use super::access_control::ConsumerPermissions;
 use super::not_found;
-use crate::apply::partition_of;
-use crate::consumers::{Assignment, Delivery, LeaseHolder, TopicConsumers, Worker};
 use crate::engine::Engine;
-use crate::error::Error;
 
 /// The size at which a response takes no further message.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

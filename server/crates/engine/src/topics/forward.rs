@@ -6,15 +6,15 @@ use std::time::Duration;
 use kalam_model::topic::{GroupName, TopicDef};
 use kalam_model::{Caller, MemberId, Role, UserId};
 use kalam_sql::parse::topic::{Consume, Report, ReportTarget};
+use kalam_state::Error;
+use kalam_state::cluster::{Call, Cluster};
+use kalam_state::consumers::{LeaseHolder, Worker};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumeResult, InFlight, ReportOutcome};
-use crate::cluster::{Call, Cluster};
 use crate::cluster_sockets::WorkerId;
-use crate::consumers::{LeaseHolder, Worker};
 use crate::engine::Engine;
-use crate::error::Error;
 use crate::leader_calls::{LeaderError, call_leader};
 
 /// The number of attempts for an operation that is safe to repeat. Each attempt waits for a leader.

@@ -8,13 +8,13 @@ use kalam_model::Caller;
 use kalam_model::connector::ConnectorDef;
 use kalam_model::topic::{AckedOffsets, StartPosition, TopicCommand, TopicDef};
 use kalam_sql::parse::topic::{Consume, Report, ReportTarget, WAIT_SECONDS_MAX};
+use kalam_state::Error;
+use kalam_state::cluster::Term;
+use kalam_state::consumers::{Delivery, Worker};
 use kalam_store::connectors;
 
 use super::ConsumeResult;
-use crate::cluster::Term;
-use crate::consumers::{Delivery, Worker};
 use crate::engine::Engine;
-use crate::error::Error;
 
 /// How many of a user's messages may be unacknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]

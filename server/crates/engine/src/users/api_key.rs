@@ -8,13 +8,12 @@ use std::sync::Arc;
 use kalam_model::{
     ApiKey, ApiKeyStatus, ApplyResult, MetaCommand, Rejection, Timestamp, UserId, UserRecord,
 };
+use kalam_state::{Error, expect_done};
 use kalam_store::system_records;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::{Users, hex, random_hex};
-use crate::error::Error;
-use crate::propose::expect_done;
 
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kalam_state::Error;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::client_network::ClientNetwork;
-use crate::error::Error;
 
 /// The number of concurrent hashes. Each takes 19 MB and one CPU core.
 const HASHES_AT_A_TIME: usize = 2;

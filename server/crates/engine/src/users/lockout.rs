@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use kalam_model::{Timestamp, UserId};
+use kalam_state::Error;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use super::client_network::ClientNetwork;
-use crate::error::Error;
 
 /// The number of consecutive failures after which an address is locked out of a name.
 const FAILURES_MAX: u32 = 5;

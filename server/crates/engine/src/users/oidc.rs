@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use kalam_model::{Authentication, ProviderLink, Timestamp, UserId, UserRecord};
+use kalam_state::Error;
 use kalam_store::system_records;
 use serde_json::Value as Json;
 
 use super::{ROOT, Users, require_active};
-use crate::error::Error;
 
 impl Users {
     /// Returns the account that is linked to this issuer and subject, even if it is deleted.

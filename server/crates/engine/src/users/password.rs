@@ -6,13 +6,13 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use kalam_model::UserId;
+use kalam_state::Error;
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::client_network::ClientNetwork;
 use super::hash_queue::HashQueue;
-use crate::error::Error;
 
 const CHARS_MIN: usize = 8;
 

@@ -7,10 +7,9 @@
 use std::sync::Arc;
 
 use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
+use kalam_state::{Error, expect_done, unexpected};
 use kalam_store::system_records;
 
-use crate::error::Error;
-use crate::propose::{expect_done, unexpected};
 use crate::users::{Users, random_hex};
 
 /// The length of a family id. With 128 bits, it cannot be guessed.

@@ -188,7 +188,7 @@ impl Transaction {
                 result.link_to_folded(&folded);
             }
         }
-        let (as_of, reads) = view.overlay.reads(&env.state.engine)?;
+        let (as_of, reads) = env.state.engine.reads_to_validate(&view.overlay)?;
         Ok(Attempt {
             write_set: folded.into_write_set(),
             results,

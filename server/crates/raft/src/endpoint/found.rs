@@ -40,7 +40,7 @@ impl<E: Environment> Endpoint<E> {
                 .into_iter()
                 .find(|def| !def.templates.separate_scopes())
         {
-            return Err(kalam_engine::Error::AmbiguousTemplates { storage: def.id }.into());
+            return Err(kalam_state::Error::AmbiguousTemplates { storage: def.id }.into());
         }
         let (mut batch, cluster, address) = (
             self.store.batch(),

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kalam_engine::cluster::UserRows;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
+use kalam_state::cluster::UserRows;
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 
@@ -41,7 +41,7 @@ impl<E: Environment> Endpoint<E> {
         let (id, replica) = (self.identity()?.member, self.replica()?.state());
         match replica.catch_up(Duration::ZERO).await {
             Ok(_) => {}
-            Err(kalam_engine::Error::NoLeader) => {
+            Err(kalam_state::Error::NoLeader) => {
                 return self.explain_missing_leader().await.map(Some);
             }
             Err(error) => return Ok(Some(error.to_string())),

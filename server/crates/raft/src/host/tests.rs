@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kalam_engine::Applier;
-use kalam_engine::live::Live;
+use kalam_live::Live;
 use kalam_model::{MemberId, RaftGroup, Timestamp};
+use kalam_state::Applier;
 use kalam_store::{Store, StoreOptions};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log::{StoreBuilder, Suite};

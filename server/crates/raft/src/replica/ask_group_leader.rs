@@ -3,8 +3,8 @@
 
 use std::io;
 
-use kalam_engine::Error;
 use kalam_model::{MemberId, RaftGroup};
+use kalam_state::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,9 +3,9 @@
 use std::io;
 
 use bytes::Bytes;
-use kalam_engine::Error;
-use kalam_engine::cluster::{Leader, Target};
 use kalam_model::{MemberId, RaftGroup};
+use kalam_state::Error;
+use kalam_state::cluster::{Leader, Target};
 
 use super::ReplicaState;
 use super::propose::RETRY_PAUSE;

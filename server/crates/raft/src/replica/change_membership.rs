@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::FollowerProgress;
 use kalam_model::{ApplyResult, Command, MemberCommand, MemberId, MetaCommand};
+use kalam_state::cluster::FollowerProgress;
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 use openraft::{BasicNode, ChangeMembers};

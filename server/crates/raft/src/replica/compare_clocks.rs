@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use kalam_engine::clock_jumps::{JumpFilter, TOLERANCE_MS};
 use kalam_model::{MemberId, Timestamp};
+use kalam_state::clock_jumps::{JumpFilter, TOLERANCE_MS};
 use kalam_store::{LastSeqs, cluster_records};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

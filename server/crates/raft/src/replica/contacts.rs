@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kalam_engine::cluster::Leader;
 use kalam_model::{MemberId, RaftGroup};
+use kalam_state::cluster::Leader;
 use parking_lot::Mutex;
 
 use crate::transport::messages::{Ping, ReplicaReport, Stamp};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use kalam_engine::cluster::{
-    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, OpenTunnel, ReplicaStatus, Target,
-    Term, Tunnel, TunnelHandler, UserRows,
-};
-use kalam_engine::{Error, JobResult, PinSnapshots, Proposer, Proposing};
 use kalam_model::{Command, GroupId, GroupLayout, MemberId, RaftGroup};
+use kalam_state::cluster::{
+    BoxFuture, CallHandler, Cluster, JobResult, Leader, MarkedSnapshot, OpenTunnel, ReplicaStatus,
+    Target, Term, Tunnel, TunnelHandler, UserRows,
+};
+use kalam_state::{Error, PinSnapshots, Proposer, Proposing};
 
 use super::Replica;
 use crate::send_queue::LEADER_WAIT_MAX;

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kalam_engine::cluster::Leader;
+use kalam_state::cluster::Leader;
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep};

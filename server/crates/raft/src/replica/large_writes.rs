@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use kalam_engine::{DraftTimes, Drafter};
 use kalam_model::{Command, MemberId, Timestamp};
+use kalam_state::{DraftTimes, Drafter};
 use kalam_store::cluster_records;
 use kalam_store::system_records::LAST_SEQ;
 

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join;
-use kalam_engine::Error;
-use kalam_engine::cluster::{Leader, Term};
 use kalam_model::MemberId;
+use kalam_state::Error;
+use kalam_state::cluster::{Leader, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 

@@ -1,7 +1,7 @@
 //! Derives the cluster's time from the voters' system clocks. This module does no I/O.
 
-use kalam_engine::clock_jumps::TOLERANCE_MS;
 use kalam_model::Timestamp;
+use kalam_state::clock_jumps::TOLERANCE_MS;
 
 /// Returns the median of the clocks of `voters` voters, unless it depends on those that are missing from `sorted`.
 pub(super) fn median(sorted: &[Timestamp], voters: usize) -> Option<Timestamp> {

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kalam_engine::cluster::{Cluster, PrepareVoters, Target};
 use kalam_model::MemberId;
+use kalam_state::cluster::{Cluster, PrepareVoters, Target};
 use kalam_store::Snapshot;
 use kalam_store::system_records::DIRECTORIES;
 use kalam_store::uploads::{self, Selection};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kalam_engine::cluster::{Leader, PERMISSIONS_AGE_MAX, Term};
-use kalam_engine::{Error, JobResult};
 use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
+use kalam_state::Error;
+use kalam_state::cluster::{JobResult, Leader, PERMISSIONS_AGE_MAX, Term};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ReplicaState;

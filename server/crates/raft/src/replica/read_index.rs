@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::Error;
-use kalam_engine::cluster::Leader;
+use kalam_state::Error;
+use kalam_state::cluster::Leader;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
-use kalam_engine::Applier;
-use kalam_engine::cluster::{Cluster, EraseGroups, Target};
 use kalam_model::{Generation, Placement, RaftGroup};
+use kalam_state::Applier;
+use kalam_state::cluster::{Cluster, EraseGroups, Target};
 use kalam_store::Snapshot;
 use kalam_store::raft_records::RaftKey;
 use tokio::sync::oneshot;
@@ -27,11 +27,11 @@ const ERASURE_DELAY: Duration = Duration::from_secs(1);
 
 /// A function that loads the state machine of a user group.
 pub(super) trait LoadApplier:
-    Fn(&Snapshot, RaftGroup) -> Result<Applier, kalam_engine::Error> + Sync
+    Fn(&Snapshot, RaftGroup) -> Result<Applier, kalam_state::Error> + Sync
 {
 }
 
-impl<F: Fn(&Snapshot, RaftGroup) -> Result<Applier, kalam_engine::Error> + Sync> LoadApplier for F {}
+impl<F: Fn(&Snapshot, RaftGroup) -> Result<Applier, kalam_state::Error> + Sync> LoadApplier for F {}
 
 impl<E: Environment> ReplicaState<E> {
     /// Runs on the main group's replica for as long as the node runs.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use kalam_engine::cluster::Term;
-use kalam_engine::{Error, JobResult};
 use kalam_model::{ApplyResult, Command, PresenceCommand, RaftGroup, Rejection, SocketId};
+use kalam_state::Error;
+use kalam_state::cluster::{JobResult, Term};
 
 use super::ReplicaState;
 use super::propose::may_change_permissions;

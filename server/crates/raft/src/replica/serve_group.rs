@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::Error;
 use kalam_model::{Command, MemberId, RaftGroup};
+use kalam_state::Error;
 use kalam_store::Outbox;
 use kalam_store::remote::{PinnedGroup, RemoteRead};
 

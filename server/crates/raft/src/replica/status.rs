@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kalam_engine::cluster::{FollowerProgress, RaftRole, ReplicaStatus, Term};
+use kalam_state::cluster::{FollowerProgress, RaftRole, ReplicaStatus, Term};
 use openraft::metrics::SerdeInstant;
 use openraft::{Instant as _, LogIdOptionExt as _, ServerState};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
-use kalam_engine::Error;
-use kalam_engine::cluster::{Leader, Term, UserRows};
 use kalam_model::{GroupLayout, RaftGroup, Scope, SocketId};
+use kalam_state::Error;
+use kalam_state::cluster::{Leader, Term, UserRows};
 use parking_lot::{Mutex, RwLock};
 
 use super::ReplicaState;

@@ -5,9 +5,9 @@ use std::io;
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use kalam_engine::cluster::MarkedSnapshot;
-use kalam_engine::{Applier, Draft, Drafter};
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
+use kalam_state::cluster::MarkedSnapshot;
+use kalam_state::{Applier, Draft, Drafter};
 use kalam_store::{Batch, Store, raft_groups};
 
 use super::{ExpectedWrite, Outputs};

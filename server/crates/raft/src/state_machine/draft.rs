@@ -2,8 +2,8 @@
 //!
 //! A draft never changes what is stored. An entry without a valid draft is applied like any other.
 
-use kalam_engine::Draft;
 use kalam_model::{Command, Timestamp};
+use kalam_state::Draft;
 use kalam_store::Sync;
 use tokio::sync::oneshot;
 

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use kalam_engine::cluster::MarkedSnapshot;
 use kalam_model::Timestamp;
+use kalam_state::cluster::MarkedSnapshot;
 use parking_lot::Mutex;
 
 /// The number of snapshots that can wait to be taken. A further one replaces the oldest.

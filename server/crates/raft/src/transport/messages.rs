@@ -6,8 +6,8 @@ use std::num::NonZero;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kalam_engine::cluster::Term;
 use kalam_model::{ClusterId, Generation, MemberId, RaftGroup, Timestamp};
+use kalam_state::cluster::Term;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
 };

@@ -1,6 +1,6 @@
 //! Sanitises the name of an uploaded file, and derives its content type.
 
-use crate::error::Error;
+use kalam_state::Error;
 
 /// The limit of most file systems.
 const NAME_BYTES_MAX: usize = 255;

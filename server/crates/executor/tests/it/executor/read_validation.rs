@@ -149,8 +149,9 @@ impl<'a> Transaction<'a> {
             Read::Rows(rows) => rows.ranges.len(),
             Read::Members { .. } | Read::MemberValues { .. } => panic!("the table has no policy"),
         };
-        self.overlay
-            .reads(&self.db.engine)
+        self.db
+            .engine
+            .reads_to_validate(&self.overlay)
             .unwrap()
             .1
             .into_iter()
@@ -160,7 +161,7 @@ impl<'a> Transaction<'a> {
 
     /// Proposes the reads with these writes. Returns the first seq, or `None` if the command is stale.
     async fn commit(&self, writes: Vec<TableWrite>) -> Option<SeqId> {
-        let (as_of, reads) = self.overlay.reads(&self.db.engine).unwrap();
+        let (as_of, reads) = self.db.engine.reads_to_validate(&self.overlay).unwrap();
         let as_of = as_of.highest();
         let command = WriteCommand {
             time: Timestamp::now(),

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::Error;
-use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
 use kalam_model::{
     ApplyResult, Command, GroupId, MemberCommand, MetaCommand, Mutation, Namespace, RefreshFamily,
     Rejection, TableDef, TableKind, TableNumber,
 };
+use kalam_state::Error;
+use kalam_state::cluster::{PERMISSIONS_AGE_MAX, UserRows};
 use kalam_store::Snapshot;
 use kalam_store::system_records::REFRESH_FAMILIES;
 

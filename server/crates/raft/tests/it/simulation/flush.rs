@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use kalam_engine::JobResult;
-use kalam_engine::cluster::{BoxFuture, Call as _, EraseGroups, PrepareVoters, Target, Term};
 use kalam_model::{
     ApplyResult, Command, MemberId, PendingSegment, RaftGroup, Segment, SeqId, SeqRange,
     SliceDirectory, StorageLocation, versioned_msgpack,
+};
+use kalam_state::cluster::{
+    BoxFuture, Call as _, EraseGroups, JobResult, PrepareVoters, Target, Term,
 };
 
 use super::report::{self, check};

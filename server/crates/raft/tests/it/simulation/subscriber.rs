@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::UserRows;
-use kalam_engine::live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::decode_server;
 use kalam_link_core::message::{
     Change, ChangeType, ClientMessage, Feature, Protocol, Row, Serialization, ServerMessage,
     SubscribeOptions, SubscriptionRequest,
 };
+use kalam_live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_model::{Caller, Role, SeqId};
+use kalam_state::cluster::UserRows;
 use parking_lot::Mutex;
 
 use super::random;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use futures::FutureExt as _;
-use kalam_engine::Applier;
 use kalam_model::topic::{Author, Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
     ColumnDef, ColumnId, Command, DataType, GroupLayout, MetaCommand, Mutation, Namespace,
     RaftGroup, Row, Scope, Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
     TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
+use kalam_state::Applier;
 use kalam_store::{
     Batch, Direction, LastSeqs, Outbox, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier,
     key_encoding, raft_groups, topic,

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::Cluster;
-use kalam_engine::live::Live;
-use kalam_engine::{Applier, Proposer};
+use kalam_live::Live;
 use kalam_model::{GroupLayout, Placement, Timestamp};
 use kalam_raft::{
     ClusterOptions, Discovery, Endpoint, Environment as _, Error, InjectedBug, Secrets,
 };
+use kalam_state::cluster::Cluster;
+use kalam_state::{Applier, Proposer};
 use kalam_store::{Store, raft_groups};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};

@@ -1,0 +1,90 @@
+//! Makes all replaced segment files of a purged user due for deletion immediately, without the usual retention period.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{
+    FileRecordChange, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
+};
+use kalam_segment::{block_on, file_names};
+use kalam_state::Error;
+use kalam_store::cold_tier::directories;
+use kalam_store::cold_tier::file_records::Maintainer;
+
+use super::handles::ColdTierHandles;
+use super::reconcile::{delete_record, replaced_files};
+
+/// Expires the replaced files that have a record. Returns their directories, by user.
+pub(super) fn expire_recorded(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    users: &BTreeSet<UserId>,
+) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
+    if users.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    expire_selected(handles, maintainer, |user| users.contains(user))
+}
+
+/// Works like [`expire_recorded`], for the users that a function selects.
+pub(super) fn expire_selected(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    is_selected: impl Fn(&UserId) -> bool,
+) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
+    let is_purged = |file: &ReplacedFile| file.user.as_ref().is_some_and(&is_selected);
+    let mut locations = BTreeSet::new();
+    let mut changes = Vec::new();
+    for file in replaced_files(handles, maintainer, is_purged)? {
+        locations.extend(file.user.clone().map(|user| (user, file.place.clone())));
+        changes.push(delete_record(&file));
+        let file = ReplacedFile {
+            at: Timestamp::default(),
+            ..file
+        };
+        changes.push(FileRecordChange::PutReplaced(file));
+    }
+    handles.commit(maintainer, &changes)?;
+    Ok(locations)
+}
+
+/// Returns the directories that the user's segments would be written to, under each name that their table has had.
+pub(super) fn current_locations(
+    handles: &ColdTierHandles,
+    user: &UserId,
+) -> Result<BTreeSet<StorageLocation>, Error> {
+    let (snapshot, scope) = (handles.store.snapshot(), Scope::User(user.clone()));
+    let catalog = handles.state.catalog();
+    let tables = catalog
+        .tables()
+        .filter(|table| table.def.kind == TableKind::User);
+    tables
+        .flat_map(|table| table.history.chunk_by(|old, new| old.id == new.id))
+        .filter_map(|versions| versions.last())
+        .map(|def| Ok(directories::choose(&snapshot, def, &scope)?.place))
+        .collect()
+}
+
+/// Expires every replaced file of a directory. A database that was restored from a backup has no record of the files
+/// that were replaced after the backup, so the directory is listed.
+pub(super) fn expire_listed(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    user: &UserId,
+    location: &StorageLocation,
+) -> Result<(), Error> {
+    let storage = handles.storage(&location.storage)?;
+    let files = block_on(storage.list(&file_names::replaced(&location.folder)))?;
+    let mut changes = Vec::new();
+    for name in files.iter().filter_map(|file| file_names::segment_of(file)) {
+        let file = ReplacedFile {
+            name,
+            place: location.clone(),
+            user: Some(user.clone()),
+            at: Timestamp::default(),
+            sequence: handles.replaced_sequence(maintainer),
+            is_upload: false,
+        };
+        changes.push(FileRecordChange::PutReplaced(file));
+    }
+    handles.commit(maintainer, &changes)
+}

@@ -1,0 +1,167 @@
+//! Encodes the subscription messages that carry more than plain rows: the acknowledgement, and changes to a LIMIT
+//! window.
+
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
+use kalam_link_core::message::{
+    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
+};
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
+use kalam_model::{SeqId, Timestamp};
+use kalam_sql::{LiveQuery, SelectedColumn};
+
+use super::limit_window::{SeqRow, WindowChange};
+use super::{Feed, QueryShape};
+
+pub(crate) fn acknowledgement(
+    feed: &Feed,
+    subscription_id: SubscriptionId,
+    batch_control: BatchControl,
+    now: Timestamp,
+) -> SubscriptionAck {
+    let def = &feed.table().def;
+    let projection = &feed.shape.query.projection;
+    let name_of = |column: &SelectedColumn| match column {
+        SelectedColumn::Column(index) => (
+            projection.name(def, *index).to_owned(),
+            def.columns[*index].data_type,
+        ),
+        SelectedColumn::Seq => ("_seq".to_owned(), DataType::BigInt),
+    };
+    SubscriptionAck {
+        subscription_id,
+        total_rows: 0,
+        batch_control,
+        schema: schema(&feed.shape.query, def),
+        key: def
+            .key_indexes()
+            .map(|index| KeyField {
+                name: projection.name(def, index).to_owned(),
+                data_type: def.columns[index].data_type,
+            })
+            .collect(),
+        order_by: feed
+            .shape
+            .query
+            .order_by
+            .iter()
+            .map(|term| {
+                let (column, data_type) = name_of(&term.column);
+                OrderBy {
+                    column,
+                    data_type,
+                    descending: term.descending,
+                    nulls_first: term.nulls_first,
+                }
+            })
+            .collect(),
+        limit: feed.limit.map(u64::from),
+        ttl_ms: feed.ttl_seconds().map(|seconds| u64::from(seconds) * 1_000),
+        server_time_ms: Some(now.unix_ms()),
+    }
+}
+
+/// Removes the key from an acknowledgement, so that the client identifies rows by `_seq`. A window on a STREAM table
+/// counts every row, even several with the same key. A client that kept only the newest row per key would show too few.
+pub(crate) fn remove_key(ack: &mut SubscriptionAck) {
+    ack.key.clear();
+    for field in &mut ack.schema {
+        field.flags.retain(|flag| *flag != FieldFlag::PrimaryKey);
+    }
+}
+
+fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
+    query
+        .selected
+        .iter()
+        .enumerate()
+        .map(|(index, column)| match column {
+            SelectedColumn::Seq => Field {
+                name: "_seq".to_owned(),
+                data_type: DataType::BigInt,
+                index,
+                flags: vec![FieldFlag::NotNull],
+            },
+            SelectedColumn::Column(at) => {
+                // A computed column has no definition, and no flags.
+                let column = def.columns.get(*at);
+                let mut flags = Vec::new();
+                if column.is_some_and(|column| def.is_key(column.id)) {
+                    flags.push(FieldFlag::PrimaryKey);
+                }
+                if column.is_some_and(|column| !column.nullable) {
+                    flags.push(FieldFlag::NotNull);
+                }
+                Field {
+                    name: query.projection.name(def, *at).to_owned(),
+                    data_type: query.projection.data_type(def, *at),
+                    index,
+                    flags,
+                }
+            }
+        })
+        .collect()
+}
+
+/// An encoder for the changes to a LIMIT window.
+pub(crate) struct WindowChangeEncoder<'a> {
+    pub(crate) feed: &'a Feed,
+    pub(crate) serialization: Serialization,
+    pub(crate) bytes: BytesEncoding,
+}
+
+impl WindowChangeEncoder<'_> {
+    /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
+    /// found.
+    pub(crate) fn body(&self, change: &WindowChange, seq: SeqId) -> ChangeBody {
+        let serialization = self.serialization;
+        let shape: &QueryShape = &self.feed.shape;
+        let row = |(seq, row): &SeqRow| {
+            let mut out = Vec::new();
+            shape.append_row(serialization, self.bytes, row, *seq, &mut out);
+            out
+        };
+        let (change_type, new, old, old_seq, reason) = match change {
+            WindowChange::Insert { row: new, reason } => {
+                (ChangeType::Insert, Some(row(new)), None, None, *reason)
+            }
+            WindowChange::Update { old, new } => (
+                ChangeType::Update,
+                Some(row(new)),
+                Some(row(old)),
+                None,
+                None,
+            ),
+            WindowChange::Delete { row: old, reason } => {
+                let mut out = Vec::new();
+                shape.append_row(serialization, self.bytes, &old.1, seq, &mut out);
+                (ChangeType::Delete, None, Some(out), Some(old.0), *reason)
+            }
+        };
+        let parts = ChangeParts {
+            change_type,
+            new: new.as_deref(),
+            old: old.as_deref(),
+            seq,
+            old_seq,
+            reason,
+        };
+        ChangeBody::new(serialization, &parts)
+    }
+}
+
+/// Encodes a change for the client's protocol features. `more` is true if further changes must follow before the
+/// client's rows are consistent.
+pub(crate) fn change_frame(
+    protocol: &Protocol,
+    id: &SubscriptionId,
+    body: &ChangeBody,
+    more: bool,
+) -> Frame {
+    let bytes = body.frame_in_commit(
+        id,
+        protocol.has(Feature::Seq),
+        more && protocol.has(Feature::Commits),
+    );
+    Frame::from_bytes(bytes, protocol.serialization)
+}

@@ -1,0 +1,386 @@
+//! The blocking jobs that read a subscription's rows from storage: its initial snapshot in batches, and the changes
+//! that it missed. A job runs outside the connection's task, and returns the encoded frames for the connection to send.
+
+mod encode_frames;
+mod read_batches;
+pub(crate) mod resume;
+mod subscribe;
+mod subscribe_derived;
+
+use std::cell::Cell;
+use std::sync::{Arc, Weak};
+
+use kalam_link_core::codec::Frame;
+use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
+use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
+use kalam_model::{Caller, SeqId, Timestamp, UserId};
+use kalam_state::{Error, Permissions};
+use kalam_store::Snapshot;
+
+pub(crate) use read_batches::BATCH_ROWS_MAX;
+pub(crate) use subscribe_derived::DerivedStart;
+
+use crate::feed::limit_window::{SeqRow, Window};
+use crate::feed::outbound_queue::{ConnQueue, Slot};
+use crate::feed::polled_rows::is_system_table;
+use crate::feed::read_snapshot_or_changes::{
+    LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn,
+};
+use crate::feed::{Feed, Subscriber};
+use crate::routing::FeedRegistration;
+use crate::routing::derived::MembershipReads;
+use crate::service::Live;
+
+/// The properties of the connection that a job needs.
+#[derive(Clone)]
+pub(crate) struct ClientInfo {
+    pub(crate) queue: Arc<ConnQueue>,
+    pub(crate) protocol: Protocol,
+    pub(crate) bytes: BytesEncoding,
+    /// Whether the client requested a protocol explicitly.
+    pub(crate) negotiated: bool,
+    pub(crate) caller: Caller,
+    pub(crate) batch_rows: u32,
+}
+
+/// A subscription as the client requested it.
+#[derive(Clone, Debug)]
+pub(crate) struct SubscribeRequest {
+    pub(crate) id: SubscriptionId,
+    pub(crate) sql: Box<str>,
+    pub(crate) params: Vec<serde_json::Value>,
+    pub(crate) options: Option<SubscribeOptions>,
+}
+
+/// The restart of a subscription whose client already has rows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resync {
+    pub(crate) reason: ResyncReason,
+    /// The seq up to which everything had been sent.
+    pub(crate) sent: SeqId,
+}
+
+/// The work of a load job.
+pub(crate) enum LoadTask {
+    Subscribe {
+        request: Box<SubscribeRequest>,
+        resync: Option<Resync>,
+    },
+    /// Reads the next batch that the client requested.
+    Batch {
+        subscriber: Arc<Subscriber>,
+        feed: Arc<Feed>,
+        load: Box<RowLoader>,
+        batch_num: u32,
+    },
+    /// Reads the next batch after the database snapshot was released.
+    Resume {
+        subscriber: Arc<Subscriber>,
+        feed: Arc<Feed>,
+        rest: Box<LoadProgress>,
+        batch_num: u32,
+    },
+    /// Reads the missed changes after a seq.
+    CatchUp {
+        subscriber: Arc<Subscriber>,
+        feed: Arc<Feed>,
+        after: SeqId,
+    },
+    /// Reads the window again.
+    Refresh {
+        subscriber: Arc<Subscriber>,
+        feed: Arc<Feed>,
+        shown: Vec<SeqRow>,
+    },
+    /// Checks whether the next batch of a derived feed's result may be sent.
+    CheckMemberships(Arc<MembershipReads>),
+}
+
+/// A read from storage for one subscription. Call [`run`](Self::run) on a thread that may block, and pass the result to
+/// the connection.
+pub struct LoadJob {
+    pub(crate) live: Arc<Live>,
+    pub(crate) client: ClientInfo,
+    pub(crate) slot: Slot,
+    /// A cancellation token, which is dropped with the subscription.
+    pub(crate) cancellation: Weak<()>,
+    pub(crate) task: LoadTask,
+    pub(crate) now: Timestamp,
+}
+
+/// The result of a load job.
+pub struct LoadResult {
+    pub(crate) slot: Slot,
+    pub(crate) outcome: LoadOutcome,
+}
+
+/// The ways in which a load job can finish.
+pub(crate) enum LoadOutcome {
+    Failed {
+        code: LiveErrorCode,
+        message: String,
+    },
+    Subscribed {
+        registration: FeedRegistration,
+        frames: Vec<Frame>,
+        next: NextAction,
+    },
+    /// The subscription has joined a derived feed, which delivers its rows.
+    Derived(Box<DerivedStart>),
+    MembershipsChecked {
+        have_changed: bool,
+    },
+    Continued {
+        frames: Vec<Frame>,
+        next: NextAction,
+    },
+}
+
+/// The subscription's next step after a load job.
+pub(crate) enum NextAction {
+    /// Wait for the client to request the next batch.
+    Wait {
+        load: Box<RowLoader>,
+        batch_num: u32,
+    },
+    /// Continue catching up after this seq.
+    CatchUp(SeqId),
+    /// Resync, because the missed changes can no longer be determined.
+    Resync(ResyncReason),
+    /// Send the changes after this seq.
+    Live(SeqId),
+    /// Send the changes after this seq through a window.
+    Window(Box<Window>, SeqId),
+}
+
+/// The error that is sent to the client when a load job fails.
+struct SubscriptionFailure {
+    code: LiveErrorCode,
+    message: String,
+    /// Whether the query cannot be evaluated row by row, but may be valid for a derived feed.
+    needs_re_execution: bool,
+}
+
+impl SubscriptionFailure {
+    fn new(code: LiveErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            needs_re_execution: false,
+        }
+    }
+}
+
+impl From<LoadError> for SubscriptionFailure {
+    fn from(error: LoadError) -> Self {
+        if let LoadError::Engine(cause) = &error
+            && matches!(
+                cause.code(),
+                ErrorCode::InternalError | ErrorCode::DataCorrupt
+            )
+        {
+            tracing::error!(error = %cause, "could not read the rows of a subscription");
+            return Self::new(LiveErrorCode::SubscriptionFailed, "internal error");
+        }
+        Self::new(LiveErrorCode::SubscriptionFailed, error.to_string())
+    }
+}
+
+impl From<kalam_store::Error> for SubscriptionFailure {
+    fn from(error: kalam_store::Error) -> Self {
+        LoadError::from(error).into()
+    }
+}
+
+impl From<kalam_sql::Error> for SubscriptionFailure {
+    fn from(error: kalam_sql::Error) -> Self {
+        let code = match error.code() {
+            ErrorCode::Unsupported => LiveErrorCode::Unsupported,
+            _ => LiveErrorCode::InvalidSql,
+        };
+        Self {
+            needs_re_execution: matches!(error, kalam_sql::Error::NotRowByRow(_)),
+            ..Self::new(code, error.to_string())
+        }
+    }
+}
+
+impl LoadJob {
+    /// Returns whether the subscription still exists. If not, the job does not need to run.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        self.cancellation.strong_count() > 0
+    }
+
+    /// Returns whether the job starts or resumes a subscription for its client. A cluster member must catch up first,
+    /// because the client may have seen newer rows on another node.
+    #[must_use]
+    pub const fn starts_subscription(&self) -> bool {
+        matches!(self.task, LoadTask::Subscribe { resync: None, .. })
+    }
+
+    /// Returns the SQL text and the parameters, if the job compiles the subscription's query.
+    #[must_use]
+    pub fn query(&self) -> Option<(&str, &[serde_json::Value])> {
+        match &self.task {
+            LoadTask::Subscribe { request, .. } => Some((&*request.sql, &request.params[..])),
+            _ => None,
+        }
+    }
+
+    /// Fails the subscription without running the job.
+    #[must_use]
+    pub fn reject(&self, message: String) -> LoadResult {
+        let code = LiveErrorCode::SubscriptionLimitExceeded;
+        LoadResult {
+            slot: self.slot,
+            outcome: LoadOutcome::Failed { code, message },
+        }
+    }
+
+    /// Returns the user whose rows the job may read.
+    #[must_use]
+    pub fn user(&self) -> &UserId {
+        &self.client.caller.user
+    }
+
+    /// Runs the job. Blocks.
+    #[must_use]
+    pub fn run(self) -> LoadResult {
+        let now = self.now;
+        self.run_with(&|meanwhile| meanwhile(), &|| now)
+    }
+
+    /// Runs the job. Blocks. Calls `pause` every few thousand rows and while waiting for a bucket. `clock` provides the
+    /// server time that is sent to the client.
+    #[must_use]
+    pub fn run_with(self, pause: &YieldFn<'_>, clock: &dyn Fn() -> Timestamp) -> LoadResult {
+        let slot = self.slot;
+        let outcome = self
+            .work(pause, clock)
+            .unwrap_or_else(|failure| LoadOutcome::Failed {
+                code: failure.code,
+                message: failure.message,
+            });
+        LoadResult { slot, outcome }
+    }
+
+    fn work(
+        self,
+        pause: &YieldFn<'_>,
+        clock: &dyn Fn() -> Timestamp,
+    ) -> Result<LoadOutcome, SubscriptionFailure> {
+        let Self {
+            live,
+            client,
+            slot,
+            cancellation,
+            task,
+            now,
+        } = self;
+        let context = JobContext {
+            live: &live,
+            client: &client,
+            scan_control: ScanControl {
+                now,
+                cancellation: &cancellation,
+                pause,
+                rows: Cell::new(0),
+            },
+            clock,
+        };
+        // The subscription may have been removed while the job was queued.
+        context.scan_control.check_cancelled()?;
+        let (frames, next) = match task {
+            LoadTask::Subscribe { request, resync } => {
+                let outcome = context.subscribe(slot, &request, resync);
+                return match (outcome, live.prepare_derived.get()) {
+                    (Err(failure), Some(prepare)) if failure.needs_re_execution => {
+                        context.subscribe_derived(prepare, slot, *request, resync)
+                    }
+                    (outcome, _) => outcome,
+                };
+            }
+            LoadTask::Batch {
+                subscriber,
+                feed,
+                load,
+                batch_num,
+            } => context.next_batch(&subscriber, &feed, load, batch_num)?,
+            LoadTask::Resume {
+                subscriber,
+                feed,
+                rest,
+                batch_num,
+            } => context.resume(&subscriber, &feed, *rest, batch_num)?,
+            LoadTask::CatchUp {
+                subscriber,
+                feed,
+                after,
+            } => context.catch_up(&subscriber, &feed, after)?,
+            LoadTask::Refresh {
+                subscriber,
+                feed,
+                shown,
+            } => context.refresh(&subscriber, &feed, &shown)?,
+            LoadTask::CheckMemberships(memberships) => {
+                let snapshot = live.store.snapshot();
+                let have_changed = context.with_permissions(&snapshot, |permissions| {
+                    memberships.have_changed(permissions)
+                })?;
+                return Ok(LoadOutcome::MembershipsChecked { have_changed });
+            }
+        };
+        Ok(LoadOutcome::Continued { frames, next })
+    }
+}
+
+/// The state that all steps of a running job share.
+struct JobContext<'a> {
+    live: &'a Arc<Live>,
+    client: &'a ClientInfo,
+    scan_control: ScanControl<'a>,
+    clock: &'a dyn Fn() -> Timestamp,
+}
+
+/// The frames to send, and the subscription's next step.
+type Progress = (Vec<Frame>, NextAction);
+
+impl JobContext<'_> {
+    fn with_permissions<T>(
+        &self,
+        snapshot: &Snapshot,
+        read: impl FnOnce(Permissions<'_>) -> Result<T, Error>,
+    ) -> Result<T, LoadError> {
+        Ok(read(Permissions {
+            policy_cache: &self.live.state.policy_cache,
+            caller: &self.client.caller,
+            catalog: &self.live.catalog(),
+            snapshot,
+        })?)
+    }
+
+    /// Returns whether the feed's policy filter is still valid for this snapshot. The router may not have processed a
+    /// membership change yet.
+    fn is_policy_current(&self, feed: &Feed, view: &TableSnapshot) -> Result<bool, LoadError> {
+        let (Some(policy), TableSnapshot::Stored(snapshot)) = (&feed.policy, view) else {
+            return Ok(true);
+        };
+        self.with_permissions(snapshot, |permissions| {
+            self.scan_control
+                .wait(policy.agrees_with(permissions, &feed.table().def))
+        })
+    }
+
+    /// Returns a current snapshot of the feed's table.
+    fn table_snapshot(&self, feed: &Feed) -> Result<TableSnapshot, SubscriptionFailure> {
+        let table = feed.table();
+        match self.live.system_tables.get() {
+            Some(poller) if is_system_table(table.def.number) => poller
+                .current_rows(table, self.scan_control.now)
+                .map(TableSnapshot::System)
+                .map_err(|error| LoadError::SystemTable(error).into()),
+            _ => Ok(TableSnapshot::Stored(self.live.store.snapshot())),
+        }
+    }
+}

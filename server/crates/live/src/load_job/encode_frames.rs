@@ -1,0 +1,90 @@
+//! Encodes the results of a load job as WebSocket frames, in the format that the client negotiated.
+
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
+use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
+
+use super::JobContext;
+use crate::feed::encode_ack_and_window::{acknowledgement, change_frame, remove_key};
+use crate::feed::read_snapshot_or_changes::{LoadBatch, RemovedRow};
+use crate::feed::{Feed, Subscriber};
+
+impl JobContext<'_> {
+    pub(super) fn encode(&self, message: &ServerMessage) -> Frame {
+        Frame::encode(message, self.client.protocol.serialization)
+    }
+
+    pub(super) fn ack(&self, feed: &Feed, subscriber: &Subscriber, control: BatchControl) -> Frame {
+        let mut ack = acknowledgement(feed, subscriber.id.clone(), control, (self.clock)());
+        if feed.is_window()
+            && feed.ttl_seconds().is_some()
+            && self.client.protocol.has(Feature::Seq)
+        {
+            remove_key(&mut ack);
+        }
+        self.encode(&ServerMessage::SubscriptionAck(ack))
+    }
+
+    pub(super) fn rows(
+        &self,
+        feed: &Feed,
+        subscriber: &Subscriber,
+        step: &LoadBatch,
+        control: &BatchControl,
+    ) -> Frame {
+        let serialization = self.client.protocol.serialization;
+        let mut rows = Vec::new();
+        for (index, (seq, row)) in step.rows.iter().enumerate() {
+            if index > 0 && serialization == kalam_link_core::message::Serialization::Json {
+                rows.push(b',');
+            }
+            feed.shape
+                .append_row(serialization, self.client.bytes, row, *seq, &mut rows);
+        }
+        let bytes = batch_frame(
+            serialization,
+            &subscriber.id,
+            &rows,
+            step.rows.len(),
+            control,
+        );
+        Frame::from_bytes(bytes, serialization)
+    }
+
+    pub(super) fn delete_frame(
+        &self,
+        feed: &Feed,
+        subscriber: &Subscriber,
+        removed: &RemovedRow,
+    ) -> Frame {
+        let mut old = Vec::new();
+        let serialization = self.client.protocol.serialization;
+        feed.shape.append_key(
+            serialization,
+            self.client.bytes,
+            &removed.key,
+            removed.seq,
+            &mut old,
+        );
+        let parts = ChangeParts {
+            change_type: ChangeType::Delete,
+            new: None,
+            old: Some(&old),
+            seq: removed.seq,
+            old_seq: removed.old_seq,
+            reason: None,
+        };
+        self.change(subscriber, &parts)
+    }
+
+    /// Encodes a change that was read from storage. It is marked as incomplete, because the client's rows are
+    /// consistent only after the last batch or a `commit` message.
+    pub(super) fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
+        let protocol = &self.client.protocol;
+        change_frame(
+            protocol,
+            &subscriber.id,
+            &ChangeBody::new(protocol.serialization, parts),
+            true,
+        )
+    }
+}

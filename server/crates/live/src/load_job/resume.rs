@@ -1,0 +1,96 @@
+//! Decides whether a subscription can resume from a sequence number or needs a resync (I6).
+
+use kalam_link_core::message::ResyncReason;
+use kalam_model::{GroupId, PolicyPurpose, SeqId};
+use kalam_state::{Error, Permissions};
+use kalam_store::{Slice, raft_groups, system_records};
+
+use crate::feed::Feed;
+use crate::feed::read_snapshot_or_changes::{LoadError, TableSnapshot};
+use crate::seq_gaps;
+
+/// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
+pub(crate) fn cannot_resume(
+    feed: &Feed,
+    view: &TableSnapshot,
+    from: SeqId,
+) -> Result<Option<ResyncReason>, LoadError> {
+    if feed.is_window() {
+        return Ok(Some(ResyncReason::WindowReloaded));
+    }
+    let TableSnapshot::Stored(snapshot) = view else {
+        return Ok(Some(ResyncReason::BelowResumeFloor));
+    };
+    let owner = raft_groups::owner(snapshot, &feed.key.slice)?;
+    // A user group raises its floor only when the catalog's version reaches it.
+    let version = (owner, feed.key.slice.table(), feed.key.schema_version);
+    let lacks_schema =
+        owner != GroupId::LOCAL && system_records::SCHEMAS.get(snapshot, &version)?.is_none();
+    let group = system_records::RESUME_FLOOR
+        .get(snapshot, &owner)?
+        .unwrap_or_default();
+    let table = system_records::TABLE_FLOORS
+        .get(snapshot, &(owner, feed.key.slice.table()))?
+        .unwrap_or_default();
+    let slice = Slice::clone(&feed.key.slice);
+    let truncated = system_records::TRUNCATIONS
+        .get(snapshot, &(slice.table(), slice))?
+        .unwrap_or_default();
+    Ok(
+        if from > view.seq(feed)? || seq_gaps::is_in_gap(snapshot, from)? {
+            Some(ResyncReason::AheadOfServer)
+        } else if from < table.schema || lacks_schema {
+            Some(ResyncReason::SchemaChanged)
+        } else if from < group || from < table.tombstones || from < truncated {
+            Some(ResyncReason::BelowResumeFloor)
+        } else {
+            None
+        },
+    )
+}
+
+/// Returns whether a resuming client may have had different permissions at `from`, because its memberships or its role
+/// changed (I16). The feed's policy filter must be valid in the snapshot of `permissions`.
+pub(crate) fn permissions_changed_since(
+    permissions: Permissions<'_>,
+    feed: &Feed,
+    from: SeqId,
+) -> Result<bool, Error> {
+    let table = &feed.table().def;
+    if table.policies.is_none() {
+        return Ok(false);
+    }
+    let (snapshot, user) = (permissions.snapshot, &permissions.caller.user);
+    let has_changed = match system_records::ROLE_CHANGES.get(snapshot, user)? {
+        Some(last_seq) => last_seq >= from,
+        // Formats 1 to 4 record only the wall-clock time of a change, and seqs can run ahead of that clock.
+        None => system_records::USERS
+            .get(snapshot, user)?
+            .is_some_and(|account| {
+                account.version > 1 && account.updated_at.unix_ms() >= from.unix_ms()
+            }),
+    };
+    let Some(filter) = feed.policy_filter() else {
+        return Ok(has_changed);
+    };
+    // If none of the rows that the current filter looked up has changed, the filter at `from` looked up the same rows.
+    Ok(has_changed
+        || (permissions.changed_at(table, PolicyPurpose::Read)? > from
+            && !permissions.is_current(table, filter, from)?))
+}
+
+/// Returns the error message for a client without the `resync` feature.
+pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
+    match reason {
+        ResyncReason::SchemaChanged => "the table was altered: subscribe again",
+        ResyncReason::BelowResumeFloor => {
+            "the resume point is older than the retained history of deletes: subscribe again"
+        }
+        ResyncReason::AheadOfServer => {
+            "the resume point does not come from this server: subscribe again"
+        }
+        ResyncReason::WindowReloaded => "a query with LIMIT cannot be resumed: subscribe again",
+        ResyncReason::RightsChanged => "the permissions on the table have changed: subscribe again",
+        ResyncReason::Unknown => "subscribe again",
+    }
+}

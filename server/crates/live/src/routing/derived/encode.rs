@@ -1,0 +1,140 @@
+//! Encodes the results of a derived feed as WebSocket frames. To a client they look like a subscription with LIMIT,
+//! which it does not try to resume.
+
+use std::sync::Arc;
+
+use kalam_link_core::codec::{Cell, ChangeBody, ChangeParts, Frame, batch_frame};
+use kalam_link_core::message::{
+    BatchControl, ChangeType, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
+};
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{BytesEncoding, SubscriptionId, Value};
+use kalam_model::{OrderColumn, SeqId, Timestamp};
+use kalam_store::arrow_types::SEQ_COLUMN;
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
+
+use super::query::{RESULT_ROWS_MAX, ResultLayout};
+use super::result::{DerivedResult, ResultRow, RowChange};
+use crate::feed::row_deltas::{DeltaSlots, HashedDelta};
+
+/// An encoder for the messages about one result to one subscriber.
+pub(crate) struct ResultEncoder<'a> {
+    pub(crate) result: &'a DerivedResult,
+    pub(crate) id: &'a SubscriptionId,
+    pub(crate) protocol: &'a Protocol,
+    pub(crate) bytes: BytesEncoding,
+}
+
+impl ResultEncoder<'_> {
+    pub(crate) fn ack(&self, batch_control: BatchControl, now: Timestamp) -> SubscriptionAck {
+        let layout = &self.result.layout;
+        // Clients take flagged columns for the key, so a table's primary key must not be flagged unless it is that.
+        let mut schema = layout.fields[..layout.selected].to_vec();
+        let is_key_selected = layout.key.iter().all(|column| *column < layout.selected);
+        for (column, field) in schema.iter_mut().enumerate() {
+            field.flags.retain(|flag| *flag != FieldFlag::PrimaryKey);
+            if is_key_selected && layout.key.contains(&column) {
+                field.flags.insert(0, FieldFlag::PrimaryKey);
+            }
+        }
+        let key_field = |column: &usize| KeyField {
+            name: layout.fields[*column].name.clone(),
+            data_type: layout.fields[*column].data_type,
+        };
+        let order_term = |term: &OrderColumn| OrderBy {
+            column: layout.fields[term.column].name.clone(),
+            data_type: layout.fields[term.column].data_type,
+            descending: term.is_descending,
+            nulls_first: term.nulls_first,
+        };
+        SubscriptionAck {
+            subscription_id: self.id.clone(),
+            total_rows: 0,
+            batch_control,
+            schema,
+            key: layout.key.iter().map(key_field).collect(),
+            order_by: layout.order_by.iter().map(order_term).collect(),
+            limit: Some(RESULT_ROWS_MAX as u64),
+            ttl_ms: None,
+            server_time_ms: Some(now.unix_ms()),
+        }
+    }
+
+    pub(crate) fn batch(&self, rows: &[Arc<ResultRow>], control: &BatchControl) -> Frame {
+        let serialization = self.protocol.serialization;
+        let mut encoded = Vec::new();
+        for (index, row) in rows.iter().enumerate() {
+            if index > 0 && serialization == Serialization::Json {
+                encoded.push(b',');
+            }
+            encoded.extend_from_slice(self.row(row, row.seq).as_bytes());
+        }
+        let bytes = batch_frame(serialization, self.id, &encoded, rows.len(), control);
+        Frame::from_bytes(bytes, serialization)
+    }
+
+    /// Encodes a change. `more` is true unless it is the last change to the result.
+    pub(crate) fn change(&self, change: &RowChange, more: bool, deltas: &mut DeltaSlots) -> Frame {
+        let seq = self.result.seq;
+        let new = change.new.as_ref().map(|new| self.row(new, new.seq));
+        // The old values of a delete carry the seq of the delete.
+        let old = (change.old.as_ref())
+            .map(|old| self.row(old, if new.is_some() { old.seq } else { seq }));
+        let change_type = match (&old, &new) {
+            (None, _) => ChangeType::Insert,
+            (_, None) => ChangeType::Delete,
+            _ => ChangeType::Update,
+        };
+        let deleted = change.old.as_ref().filter(|_| new.is_none());
+        let parts = ChangeParts {
+            change_type,
+            new: new.as_ref().map(Frame::as_bytes),
+            old: old.as_ref().map(Frame::as_bytes),
+            seq,
+            old_seq: deleted.map(|old| old.seq),
+            reason: None,
+        };
+        let body = ChangeBody::new(self.protocol.serialization, &parts);
+        deltas.frame(self.protocol, self.id, &body, more, HashedDelta::of)
+    }
+
+    fn row(&self, row: &ResultRow, seq: SeqId) -> Frame {
+        let object = RowObject {
+            layout: &self.result.layout,
+            values: &row.row.0,
+            seq,
+            bytes: self.bytes,
+        };
+        Frame::encode(&object, self.protocol.serialization)
+    }
+}
+
+/// A `Serialize` adapter that writes a row as an object. It adds `_seq` unless the query selects such a column.
+struct RowObject<'a> {
+    layout: &'a ResultLayout,
+    values: &'a [Value],
+    seq: SeqId,
+    bytes: BytesEncoding,
+}
+
+impl Serialize for RowObject<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let fields = &self.layout.fields;
+        let adds_seq = fields.iter().all(|field| field.name != SEQ_COLUMN);
+        let mut object = serializer.serialize_map(Some(fields.len() + usize::from(adds_seq)))?;
+        for (column, (field, value)) in fields.iter().zip(self.values).enumerate() {
+            if let Value::Json(text) = value
+                && self.layout.nested.contains(&column)
+                && let Ok(nested) = serde_json::from_str::<serde_json::Value>(text)
+            {
+                object.serialize_entry(&field.name, &nested)?;
+            } else {
+                object.serialize_entry(&field.name, &Cell(&self.bytes.apply(value)))?;
+            }
+        }
+        if adds_seq {
+            object.serialize_entry(SEQ_COLUMN, &self.seq.0.to_string())?;
+        }
+        object.end()
+    }
+}

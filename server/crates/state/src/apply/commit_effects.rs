@@ -1,0 +1,78 @@
+//! The side effects of a commit, which `apply` collects and the proposer publishes once the commit has succeeded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kalam_model::topic::TopicNumber;
+use kalam_model::{Change, RaftGroup, Scope, SeqId, TableNumber, UserId};
+use kalam_store::Slice;
+
+use super::membership_changes::MembershipChange;
+use crate::catalog::Catalog;
+use crate::usage_cache::UsageChange;
+
+/// The table and scope that identify a slice.
+pub type SliceName = (TableNumber, Scope);
+
+/// The in-memory updates and notifications that must be published after a commit.
+#[derive(Clone, Debug, Default)]
+pub struct Effects {
+    pub group: RaftGroup,
+    pub(crate) durable: bool,
+    pub catalog: Option<Arc<Catalog>>,
+    pub users: BTreeSet<UserId>,
+    /// STREAM tables that received rows, each with its newest sequence number.
+    pub streams: BTreeMap<TableNumber, SeqId>,
+    /// The row changes of watched tables, in commit order.
+    pub changes: Vec<Change>,
+    /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
+    /// are in the cold tier and the command did not include them.
+    pub incomplete_slices: BTreeSet<Slice>,
+    /// Changes to the membership rows that policies read.
+    pub membership_changes: Vec<MembershipChange>,
+    /// An upper bound on the hot rows that each slice gained. Only tables with a flush policy are counted.
+    pub added_hot_rows: Vec<(SliceName, u64)>,
+    /// Topics whose messages or consumer groups changed.
+    pub topics: BTreeSet<TopicNumber>,
+    pub has_file_work: bool,
+    /// Whether data of a purged account was deleted.
+    pub(crate) has_erasure_work: bool,
+    /// Whether an index must be built, or swept of stale entries.
+    pub(crate) has_index_work: bool,
+    /// Whether a job of EXECUTE FOR ALL USERS was started, has advanced or has finished.
+    pub(crate) has_changed_all_users_jobs: bool,
+    pub(crate) has_changed_connectors: bool,
+    /// The changes to the storage usage of users with a quota.
+    pub(crate) usage_changes: Vec<UsageChange>,
+    /// Whether rows were dropped, expired or flushed, which `usage_changes` does not report.
+    pub(crate) may_lower_usage: bool,
+    /// The data group's newest sequence number after the commit.
+    pub last_seq: SeqId,
+}
+
+impl Effects {
+    /// Returns whether the commit must be fsynced before it is acknowledged (I12). Data that expires on its own needs
+    /// no fsync.
+    #[must_use]
+    pub fn needs_sync(&self) -> bool {
+        self.durable
+    }
+
+    /// Marks the slices of the changes that have an older schema version than `catalog`. A user group can write such rows
+    /// after a subscriber has loaded the new version, and that subscriber must read them from storage (I6).
+    pub fn mark_outdated_changes(&mut self, catalog: &Catalog) {
+        for Change { table, scope, .. } in &self.changes {
+            if catalog
+                .table_by_number(table.number)
+                .is_some_and(|current| current.def.schema_version > table.schema_version)
+            {
+                self.incomplete_slices
+                    .insert(Slice::new(table.number, scope));
+            }
+        }
+    }
+
+    pub fn has_stream_rows(&self) -> bool {
+        !self.streams.is_empty()
+    }
+}

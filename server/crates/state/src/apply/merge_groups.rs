@@ -1,0 +1,78 @@
+//! Merges the Raft groups of a split cluster's database, after a restore or `--recover-single` has made it a single node's.
+//!
+//! One node's replicas can be at different moments, and an outbox may already lack records that they have not applied. The
+//! merge therefore compares each user group with the catalog and the accounts. Both ways of leaving a cluster raise the
+//! resume floor, so the groups' own floors are discarded.
+
+use std::ops::ControlFlow;
+
+use kalam_model::Command;
+use kalam_store::system_records::{EmptyKey, INDEXES, USERS};
+use kalam_store::{Batch, Store, Sync, raft_groups, replicated_keys};
+
+use super::Applier;
+use crate::error::Error;
+
+/// Merges the groups atomically. Does nothing unless the database is split.
+pub fn merge_groups(store: &Store) -> Result<(), Error> {
+    let snapshot = store.snapshot();
+    let layout = raft_groups::layout(&snapshot)?;
+    if !layout.is_split() {
+        return Ok(());
+    }
+    let (mut main, mut batch) = (Applier::load(store)?, store.batch());
+    for group in layout.user_groups() {
+        let mut user_group = Applier::load_group(&snapshot, group)?;
+        if user_group.definitions_received() < Some(main.outbox.end()) {
+            user_group.catch_up_with(&main, &mut batch)?;
+        }
+        let mut received = main.outbox.received_from(group);
+        while received < user_group.outbox.end() {
+            let relay = user_group
+                .outbox
+                .relay_to(&snapshot, main.group, received)?;
+            received = relay.first + relay.records.len().max(1) as u64;
+            for record in relay.records {
+                main.apply_record(&mut batch, record)?;
+            }
+        }
+        main.last_seq = main.last_seq.max(user_group.last_seq);
+        replicated_keys::clear_group_records(&mut batch, group)?;
+    }
+    main.outbox.delete(&mut batch)?;
+    raft_groups::delete_layout(&mut batch)?;
+    main.finish(&mut batch);
+    Ok(batch.commit(Sync::Yes)?)
+}
+
+impl Applier {
+    /// Removes the data that the main group has dropped or purged, and has the indexes built again that may be incomplete
+    /// in this user group.
+    fn catch_up_with(&mut self, main: &Self, batch: &mut Batch) -> Result<(), Error> {
+        let mut commands = Vec::new();
+        for &table in self.schemas.keys() {
+            let indexes = main.indexes_of(table).to_vec();
+            for index in indexes
+                .iter()
+                .filter(|index| !self.indexes_of(table).contains(index))
+            {
+                INDEXES.put(batch, &(table, index.number), &index.clone().unbuilt());
+            }
+            commands.push(match main.schema_of(table) {
+                Some(_) => Command::PutIndexes { table, indexes },
+                None => Command::DropTable { table },
+            });
+        }
+        USERS.visit(batch, &EmptyKey, |account| {
+            commands.extend(
+                account
+                    .purged_at
+                    .map(|_| Command::PurgeUser { user: account.id }),
+            );
+            ControlFlow::Continue(())
+        })?;
+        commands
+            .into_iter()
+            .try_for_each(|command| self.apply(batch, command).map(drop))
+    }
+}

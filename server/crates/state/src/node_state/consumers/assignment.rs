@@ -1,0 +1,352 @@
+//! Assigns each user's pending messages to one consumer of a group, which keeps them in order (I17). It covers one
+//! partition, does no I/O, and takes the time as an argument.
+//!
+//! Each user has a queue of pending messages. The oldest ones are leased, all to the same holder, and the rest wait
+//! behind them. Messages of different users may overtake each other.
+//!
+//! Only the front of a queue is in memory. Those messages are *open*. The rest of the queue is *deferred*: the group
+//! reads past those messages, remembers the offset of the first, and opens them one by one when they can be delivered.
+//! A backlog of any length therefore takes constant memory, and does not hide the messages of other users behind it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use kalam_model::UserId;
+use kalam_model::topic::{AckedOffsets, Incarnation};
+use tokio::time::Instant;
+
+/// The maximum number of queues. At the limit, reading pauses until a queue is empty.
+const QUEUES_MAX: usize = 100_000;
+
+/// The maximum number of open messages in one queue.
+const QUEUE_OPEN_MAX: usize = 100_000;
+
+/// The maximum number of open messages, at about 100 bytes each. A queue without open messages may always open one.
+const OPEN_MAX: usize = 2 * QUEUE_OPEN_MAX;
+
+/// A newly read message is deferred if its queue has this many waiting messages.
+const QUEUE_READ_AHEAD_MAX: usize = 256;
+
+/// A newly read message is deferred if this many messages are open, which keeps the rest of [`OPEN_MAX`] for leases.
+const READ_AHEAD_MAX: usize = 50_000;
+
+/// The holder of the leased messages in a user's queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseHolder {
+    Socket(u64),
+    /// All HTTP requests.
+    Http,
+    /// No consumer: the message was nacked with a delay that has not yet elapsed.
+    Delay,
+}
+
+/// The pending messages of one consumer group in one partition, and their leases.
+pub struct Assignment {
+    /// The incarnation of the consumer group.
+    pub incarnation: Incarnation,
+    /// The first offset that has not been read yet.
+    pub unread: u64,
+    /// Skipped messages that are not yet recorded in the database. They are not open.
+    pub skipped: BTreeSet<u64>,
+    open: BTreeMap<u64, OpenMessage>,
+    /// The queue of each user. No queue is empty.
+    queues: HashMap<UserId, UserQueue>,
+    /// The [head](UserQueue::head) of each queue.
+    heads: BTreeMap<u64, UserId>,
+    /// The leased messages, ordered by lease expiry.
+    expiries: BTreeSet<(Instant, u64)>,
+}
+
+/// A message that was read from the topic and is not yet acknowledged.
+struct OpenMessage {
+    user: UserId,
+    is_shared: bool,
+    attempts: u32,
+    /// The worker to which the message was last delivered.
+    receiver: Option<LeaseHolder>,
+    /// The lease expiry, if the message is leased.
+    until: Option<Instant>,
+}
+
+/// The pending messages of one user.
+#[derive(Default)]
+struct UserQueue {
+    leased: BTreeSet<u64>,
+    /// The lease holder. It is set exactly if `leased` is not empty.
+    holder: Option<LeaseHolder>,
+    /// The open messages that are not leased. Their offsets are above all leased ones.
+    waiting: BTreeSet<u64>,
+    /// The first deferred message. It is above all open ones, and below [`Assignment::unread`].
+    deferred: Option<u64>,
+}
+
+impl UserQueue {
+    /// Returns the first message that is not leased.
+    fn head(&self) -> Option<u64> {
+        self.waiting.first().copied().or(self.deferred)
+    }
+}
+
+impl Assignment {
+    pub fn new(incarnation: Incarnation) -> Self {
+        Self {
+            incarnation,
+            unread: 0,
+            skipped: BTreeSet::new(),
+            open: BTreeMap::new(),
+            queues: HashMap::new(),
+            heads: BTreeMap::new(),
+            expiries: BTreeSet::new(),
+        }
+    }
+
+    /// Returns how many more messages may be read. Each of them may start a queue.
+    pub fn remaining_capacity(&self) -> usize {
+        QUEUES_MAX.saturating_sub(self.queues.len())
+    }
+
+    /// Returns whether the user has deferred messages. The user's later messages are then deferred too.
+    pub fn is_deferring(&self, user: &UserId) -> bool {
+        let queue = self.queues.get(user);
+        queue.is_some_and(|queue| queue.deferred.is_some())
+    }
+
+    /// Opens or defers a newly read message of a user who has no deferred messages.
+    pub fn enqueue(&mut self, offset: u64, user: UserId, is_shared: bool) {
+        let queue = self.queues.get(&user);
+        let waiting = queue.map_or(0, |queue| queue.waiting.len());
+        if waiting < QUEUE_READ_AHEAD_MAX && self.open.len() < READ_AHEAD_MAX {
+            self.open(offset, user, is_shared);
+        } else {
+            self.defer_from(&user, Some(offset));
+        }
+    }
+
+    /// Opens a message, whose offset must be above those of the user's open messages.
+    pub fn open(&mut self, offset: u64, user: UserId, is_shared: bool) {
+        self.update_queue(&user, |queue| queue.waiting.insert(offset));
+        let open = OpenMessage {
+            user,
+            is_shared,
+            attempts: 0,
+            receiver: None,
+            until: None,
+        };
+        self.open.insert(offset, open);
+    }
+
+    /// Returns the user who owns the row of an open message, or `None` for a shared row.
+    pub fn owner(&self, offset: u64) -> Option<&UserId> {
+        let open = self.open.get(&offset)?;
+        (!open.is_shared).then_some(&open.user)
+    }
+
+    /// Returns the lowest deliverable offset at or after `from`. A message is deliverable if its queue has no holder,
+    /// or is held by `allowed_holder`.
+    pub fn next(&self, from: u64, allowed_holder: Option<LeaseHolder>) -> Option<u64> {
+        let head = self.heads.range(from..).find(|&(_, user)| {
+            let holder = self.queues.get(user).and_then(|queue| queue.holder);
+            holder.is_none() || holder == allowed_holder
+        });
+        head.map(|(offset, _)| *offset)
+    }
+
+    /// Returns the user of a message that [`next`](Self::next) returned, if the message is deferred.
+    pub fn deferred_user(&self, offset: u64) -> Option<&UserId> {
+        let user = self.heads.get(&offset)?;
+        (!self.open.contains_key(&offset)).then_some(user)
+    }
+
+    /// Returns whether the user's first deferred message may be opened.
+    pub fn may_open_deferred(&self, user: &UserId) -> bool {
+        let queue = self.queues.get(user);
+        let open = queue.map_or(0, |queue| queue.leased.len() + queue.waiting.len());
+        open == 0 || (open < QUEUE_OPEN_MAX && self.open.len() < OPEN_MAX)
+    }
+
+    /// Sets or clears the user's first deferred message.
+    pub fn defer_from(&mut self, user: &UserId, offset: Option<u64>) {
+        self.update_queue(user, |queue| queue.deferred = offset);
+    }
+
+    /// Leases an open message that [`next`](Self::next) returned, and returns its delivery count.
+    pub fn lease(&mut self, offset: u64, holder: LeaseHolder, until: Instant) -> u32 {
+        self.hold(offset, holder, until);
+        self.open.get_mut(&offset).map_or(0, |open| {
+            open.attempts = open.attempts.saturating_add(1);
+            open.receiver = Some(holder);
+            open.attempts
+        })
+    }
+
+    /// Returns the worker to which an open message was last delivered, even if its lease has expired.
+    pub fn last_receiver(&self, offset: u64) -> Option<LeaseHolder> {
+        self.open.get(&offset)?.receiver
+    }
+
+    pub fn open_below(&self, end: u64) -> impl Iterator<Item = u64> {
+        self.open.range(..end).map(|(offset, _)| *offset)
+    }
+
+    /// Removes a message that was acknowledged or no longer exists.
+    pub fn close(&mut self, offset: u64) {
+        self.set_expiry(offset, None);
+        if let Some(open) = self.open.remove(&offset) {
+            self.update_queue(&open.user, |queue| {
+                queue.waiting.remove(&offset);
+                queue.leased.remove(&offset);
+            });
+        }
+    }
+
+    /// Closes the messages whose acknowledgement by `holder` has been committed.
+    pub fn acknowledged(&mut self, holder: LeaseHolder, messages: &AckedOffsets) {
+        match messages {
+            AckedOffsets::UpTo(offset) => self.close_below(offset + 1, holder),
+            AckedOffsets::Offsets(offsets) => {
+                for &offset in offsets {
+                    self.close_for(offset, holder);
+                }
+            }
+        }
+    }
+
+    /// Closes the messages below `end` on behalf of `holder`. The database must have them as acknowledged or removed.
+    pub fn close_below(&mut self, end: u64, holder: LeaseHolder) {
+        for offset in Vec::from_iter(self.open_below(end)) {
+            self.close_for(offset, holder);
+        }
+    }
+
+    /// Closes a message, unless another connection has leased it. That connection is still processing it, so the user's
+    /// next message waits until that connection reports or its lease expires.
+    fn close_for(&mut self, offset: u64, holder: LeaseHolder) {
+        match self.holder_of(offset) {
+            Some(other @ LeaseHolder::Socket(_)) if other != holder => {}
+            _ => self.close(offset),
+        }
+    }
+
+    /// Releases the queues of the given messages that `holder` has leased, for redelivery at `again_at`. Returns how
+    /// many of the messages it held.
+    pub fn nack(&mut self, holder: LeaseHolder, offsets: &[u64], again_at: Instant) -> usize {
+        let held = self.held_by(holder, offsets);
+        for &offset in &held {
+            if let Some(first) = self.release_queue(offset) {
+                self.hold(first, LeaseHolder::Delay, again_at);
+            }
+        }
+        held.len()
+    }
+
+    /// Extends the leases that `holder` has on the given messages. Returns how many it held.
+    pub fn extend_leases(&mut self, holder: LeaseHolder, offsets: &[u64], until: Instant) -> usize {
+        let held = self.held_by(holder, offsets);
+        for &offset in &held {
+            self.set_expiry(offset, Some(until));
+        }
+        held.len()
+    }
+
+    /// Releases all queues of a holder.
+    pub fn release_all(&mut self, holder: LeaseHolder) {
+        let leased = Vec::from_iter(self.expiries.iter().map(|(_, offset)| *offset));
+        for offset in self.held_by(holder, &leased) {
+            self.release_queue(offset);
+        }
+    }
+
+    /// Releases the queues that contain a message whose lease has expired.
+    pub fn expire_leases(&mut self, now: Instant) {
+        while let Some(&(until, offset)) = self.expiries.first()
+            && until <= now
+        {
+            self.release_queue(offset);
+        }
+    }
+
+    /// Returns the time at which the next lease expires.
+    pub fn next_expiry(&self) -> Option<Instant> {
+        self.expiries.first().map(|(until, _)| *until)
+    }
+
+    /// Returns the messages that workers have leased.
+    pub fn leased(&self, now: Instant) -> impl Iterator<Item = u64> {
+        let held = self.expiries.range((now, 0)..).map(|(_, offset)| *offset);
+        held.filter(|offset| self.holder_of(*offset) != Some(LeaseHolder::Delay))
+    }
+
+    fn held_by(&self, holder: LeaseHolder, offsets: &[u64]) -> Vec<u64> {
+        let has = |offset: &u64| self.holder_of(*offset) == Some(holder);
+        offsets.iter().copied().filter(has).collect()
+    }
+
+    /// Returns the holder of a message, if it is leased.
+    fn holder_of(&self, offset: u64) -> Option<LeaseHolder> {
+        let queue = self.queue_of(offset)?;
+        queue.holder.filter(|_| queue.leased.contains(&offset))
+    }
+
+    fn queue_of(&self, offset: u64) -> Option<&UserQueue> {
+        self.queues.get(&self.open.get(&offset)?.user)
+    }
+
+    fn hold(&mut self, offset: u64, holder: LeaseHolder, until: Instant) {
+        let Some(user) = self.open.get(&offset).map(|open| open.user.clone()) else {
+            return;
+        };
+        self.set_expiry(offset, Some(until));
+        self.update_queue(&user, |queue| {
+            queue.waiting.remove(&offset);
+            queue.leased.insert(offset);
+            queue.holder = Some(holder);
+        });
+    }
+
+    /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them.
+    fn release_queue(&mut self, offset: u64) -> Option<u64> {
+        let user = self.open.get(&offset)?.user.clone();
+        let leased = self.update_queue(&user, |queue| {
+            queue.waiting.extend(&queue.leased);
+            std::mem::take(&mut queue.leased)
+        });
+        for &offset in &leased {
+            self.set_expiry(offset, None);
+        }
+        leased.first().copied()
+    }
+
+    /// Sets or clears a message's lease expiry. No other function modifies `expiries`.
+    fn set_expiry(&mut self, offset: u64, until: Option<Instant>) {
+        let Some(open) = self.open.get_mut(&offset) else {
+            return;
+        };
+        if let Some(before) = std::mem::replace(&mut open.until, until) {
+            self.expiries.remove(&(before, offset));
+        }
+        self.expiries.extend(until.map(|until| (until, offset)));
+    }
+
+    /// Modifies a user's queue and keeps `heads` consistent with it. No other function modifies a queue.
+    fn update_queue<T>(&mut self, user: &UserId, change: impl FnOnce(&mut UserQueue) -> T) -> T {
+        let queue = self.queues.entry(user.clone()).or_default();
+        let old_head = queue.head();
+        let outcome = change(queue);
+        let head = queue.head();
+        if head != old_head {
+            if let Some(old_head) = old_head {
+                self.heads.remove(&old_head);
+            }
+            self.heads.extend(head.map(|head| (head, user.clone())));
+        }
+        if queue.leased.is_empty() {
+            queue.holder = None;
+            if head.is_none() {
+                self.queues.remove(user);
+            }
+        }
+        outcome
+    }
+}
+
+#[cfg(test)]
+mod tests;

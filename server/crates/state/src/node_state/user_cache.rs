@@ -1,0 +1,57 @@
+//! A bounded cache of user accounts. Each commit invalidates the accounts that it changed.
+
+use std::sync::Arc;
+
+use kalam_model::{UserId, UserRecord};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+
+use crate::error::Error;
+
+/// The number of cached accounts. Others are read on demand.
+const USERS_CACHED: usize = 16_384;
+
+/// Accounts by name. A name without an account is cached too.
+pub struct UserCache {
+    users: Cache<UserId, Option<Arc<UserRecord>>>,
+    /// A count of invalidations, which keeps a reader from caching a record that it read before one.
+    changes: Mutex<u64>,
+}
+
+impl UserCache {
+    pub(super) fn new() -> Self {
+        Self {
+            users: Cache::new(USERS_CACHED),
+            changes: Mutex::new(0),
+        }
+    }
+
+    pub fn get_or_load(
+        &self,
+        id: &UserId,
+        load: impl FnOnce() -> Result<Option<UserRecord>, Error>,
+    ) -> Result<Option<Arc<UserRecord>>, Error> {
+        if let Some(known) = self.users.get(id) {
+            return Ok(known);
+        }
+        let seen = *self.changes.lock();
+        let loaded = load()?.map(Arc::new);
+        let changes = self.changes.lock();
+        if *changes == seen {
+            self.users.insert(id.clone(), loaded.clone());
+        }
+        Ok(loaded)
+    }
+
+    pub fn clear(&self) {
+        let mut changes = self.changes.lock();
+        *changes += 1;
+        self.users.clear();
+    }
+
+    pub(super) fn invalidate(&self, id: &UserId) {
+        let mut changes = self.changes.lock();
+        *changes += 1;
+        self.users.remove(id);
+    }
+}
