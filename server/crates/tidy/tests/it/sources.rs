@@ -99,7 +99,7 @@ fn comments_have_no_planning_references() {
     let mut violations = Vec::new();
     for file in files(&["rs", "ts", "tsx"]) {
         for (number, line) in file.text.lines().enumerate() {
-            if file.path.ends_with("tidy/sources.rs") {
+            if file.path.ends_with("tidy/tests/it/sources.rs") {
                 continue;
             }
             if let Some(code) = comment(line).and_then(planning_reference) {

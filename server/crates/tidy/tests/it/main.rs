@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::ErrorCode;
 
 mod docs;
 mod imports;
@@ -33,7 +33,7 @@ fn root() -> PathBuf {
     Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets the package directory"))
         .join("../../..")
         .canonicalize()
-        .expect("the workspace is two directories up")
+        .expect("the workspace is three directories up")
 }
 
 /// A text file of the repository.

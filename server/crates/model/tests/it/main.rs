@@ -1,3 +1,0 @@
-//! Tests of the repository as a whole. They are in this crate because it compiles quickly.
-
-mod tidy;
