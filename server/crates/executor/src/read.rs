@@ -174,7 +174,7 @@ pub(crate) async fn collect(
     let QueryStream {
         fields, mut stream, ..
     } = query_stream;
-    let memory = env.state.planner.reservation(env.caller);
+    let memory = env.state.planner.output_memory(env.caller);
     let mut encoded = Vec::new();
     let mut row_count = 0_u64;
     while let Some(batch) = stream.next().await {
@@ -185,8 +185,7 @@ pub(crate) async fn collect(
         row_count += batch.num_rows() as u64;
         env.result_budget.check(row_count, encoded.len())?;
         json_encoding::json_rows(&batch, env.meta.bytes, &env.result_budget, &mut encoded)?;
-        let counted = memory.try_resize(encoded.len());
-        counted.map_err(|_| env.state.planner.out_of_memory())?;
+        memory.try_resize(encoded.len())?;
     }
     let result = result::encoded_rows(&env.caller.user, fields, encoded, row_count);
     result::try_reserve_unsent(result, &env.state.unsent)

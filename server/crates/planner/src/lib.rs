@@ -32,4 +32,4 @@ pub mod system;
 
 pub use error::Error;
 pub use limits::{CACHED_SQL_BYTES_MAX, Limits, ResultBudget};
-pub use planner::{ExplainMode, Planner, QueryStream};
+pub use planner::{ExplainMode, OutputMemory, Planner, QualifiedColumn, QueryStream};

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arrow::datatypes::{Schema, SchemaRef};
-use datafusion::common::{Column, DFSchemaRef, Result as PlanResult};
+use datafusion::common::{DFSchemaRef, Result as PlanResult};
 use datafusion::execution::context::{SQLOptions, SessionState, TaskContext};
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
@@ -70,6 +70,35 @@ pub struct QueryStream {
     /// The batches. The stream fails when the query's own running time reaches the statement timeout. It has no size
     /// limit, so a consumer that buffers the batches must enforce one.
     pub stream: BatchStream,
+}
+
+/// A result column, with the qualifiers by which the query can refer to it.
+pub struct QualifiedColumn {
+    pub namespace: Option<String>,
+    pub table: Option<String>,
+    pub name: String,
+}
+
+/// A reservation in the caller's share of the query memory, for the rows that a statement keeps from a query.
+pub struct OutputMemory {
+    reservation: MemoryReservation,
+    bytes_max: u64,
+}
+
+impl OutputMemory {
+    pub fn try_grow(&self, bytes: usize) -> Result<(), Error> {
+        self.try_resize(self.reservation.size() + bytes)
+    }
+
+    #[inline]
+    pub fn shrink(&self, bytes: usize) {
+        self.reservation.shrink(bytes);
+    }
+
+    pub fn try_resize(&self, bytes: usize) -> Result<(), Error> {
+        let (resized, bytes_max) = (self.reservation.try_resize(bytes), self.bytes_max);
+        resized.map_err(|_| Error::QueryMemory { bytes_max })
+    }
 }
 
 /// The combination of EXPLAIN's ANALYZE and VERBOSE options.
@@ -185,12 +214,14 @@ impl Planner {
         self.run(caller, query, context, target).await
     }
 
-    /// Returns an empty reservation in the caller's share of the query memory, to account for a query's output.
-    pub fn reservation(&self, caller: &Caller) -> MemoryReservation {
+    /// Returns an empty reservation for the output of one of the caller's queries.
+    pub fn output_memory(&self, caller: &Caller) -> OutputMemory {
         let memory = &self.shared.resources.memory;
-        memory
-            .for_query(&caller.user, CancellationToken::new(), RunMode::Parallel)
-            .reservation()
+        let account = memory.for_query(&caller.user, CancellationToken::new(), RunMode::Parallel);
+        OutputMemory {
+            reservation: account.reservation(),
+            bytes_max: self.shared.limits.query_memory_bytes,
+        }
     }
 
     pub fn resource_usage(&self) -> ResourceUsage {
@@ -203,10 +234,6 @@ impl Planner {
 
     pub fn queries(&self) -> &RunningQueries {
         &self.shared.queries
-    }
-
-    pub fn out_of_memory(&self) -> Error {
-        self.shared.out_of_memory()
     }
 
     /// Plans a query without running it, and returns its result columns.
@@ -240,10 +267,19 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<Vec<Column>, Error> {
+    ) -> Result<Vec<QualifiedColumn>, Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         let task = self.task(caller, query, context, target)?;
-        Ok(task.plan(RunMode::Parallel).await?.logical.columns())
+        let columns = task.plan(RunMode::Parallel).await?.logical.columns();
+        let qualified = columns.into_iter().map(|column| {
+            let table = column.relation.as_ref();
+            QualifiedColumn {
+                namespace: table.and_then(|table| table.schema()).map(str::to_owned),
+                table: table.map(|table| table.table().to_owned()),
+                name: column.name,
+            }
+        });
+        Ok(qualified.collect())
     }
 
     async fn run(

@@ -5,7 +5,6 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::tokenizer::Span;
 use kalam_dialect::{folded_name, has_join};
 use kalam_model::TableId;
 use kalam_planner::Error;
@@ -13,6 +12,7 @@ use kalam_planner::names::visibility;
 use kalam_sql::ast::{self, Visitor};
 use kalam_sql::walk;
 use kalam_store::Slice;
+use sqlparser::tokenizer::Span;
 
 use crate::prepared::row_projection::SEQ;
 use crate::request::statement_env::StatementEnv;

@@ -2,11 +2,10 @@
 //! soon as it reaches its limit, and does not read the remaining rows.
 
 use arrow::array::RecordBatch;
-use datafusion::execution::memory_pool::MemoryReservation;
 use futures::StreamExt as _;
 use kalam_link_core::{Field, Value};
 use kalam_planner::output::{arrow_conversion, json_encoding};
-use kalam_planner::{Error, QueryStream};
+use kalam_planner::{Error, OutputMemory, QueryStream};
 use kalam_sql::ast;
 
 use super::pending_seqs;
@@ -81,7 +80,7 @@ pub(crate) struct PlannedRows {
     /// The remaining parts of the current batch.
     parts: std::vec::IntoIter<RecordBatch>,
     /// The query memory of all rows returned so far, which the statement keeps in some form.
-    memory: MemoryReservation,
+    memory: OutputMemory,
 }
 
 impl PlannedRows {
@@ -91,7 +90,7 @@ impl PlannedRows {
         Ok(Self {
             query: Box::pin(planner.select_for_statement(env.caller, query, &context)).await?,
             parts: Vec::new().into_iter(),
-            memory: planner.reservation(env.caller),
+            memory: planner.output_memory(env.caller),
         })
     }
 
@@ -120,9 +119,7 @@ impl PlannedRows {
         env.check_time()?;
         let rows = arrow_conversion::rows_of(&self.query.fields, &part)?;
         let bytes = rows.iter().map(|row| arrow_conversion::row_bytes(row));
-        self.memory
-            .try_grow(bytes.sum())
-            .map_err(|_| env.state.planner.out_of_memory())?;
+        self.memory.try_grow(bytes.sum())?;
         Ok(Some(rows))
     }
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use datafusion::catalog::TableProvider;
 use futures::FutureExt as _;
 use kalam_backup::Backups;
 use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
@@ -18,7 +17,7 @@ use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_planner::context::id_generator::IdGenerator;
 use kalam_planner::context::read_view::ReadView;
 use kalam_planner::context::running_queries::SQL_CHARS_MAX;
-use kalam_planner::context::statement_context::StatementContext;
+use kalam_planner::context::statement_context::{CteResult, StatementContext};
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::output::unsent_responses::UnsentResponses;
 use kalam_planner::resources::fair_budget::RequestReservation;
@@ -146,7 +145,7 @@ pub(crate) struct StatementEnv<'a> {
     /// Whether the read view includes the writes of a transaction's earlier statements.
     pub has_pending_writes: bool,
     /// The rows that the earlier writes of the statement's WITH clause have returned.
-    pub cte_results: &'a [Arc<dyn TableProvider>],
+    pub cte_results: &'a [CteResult],
     pub deadline: Instant,
     pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,

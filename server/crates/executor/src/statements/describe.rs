@@ -3,14 +3,11 @@
 mod parameter_types;
 mod write_probe;
 
-use std::sync::Arc;
-
-use datafusion::catalog::TableProvider;
-use datafusion::datasource::empty::EmptyTable;
 use kalam_link_core::Field;
 use kalam_model::DataType;
 use kalam_planner::Error;
-use kalam_planner::output::{arrow_conversion, result};
+use kalam_planner::context::statement_context::CteResult;
+use kalam_planner::output::result;
 use kalam_sql::parse::api_key::ApiKeyStatement;
 use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cluster::ClusterStatement;
@@ -60,7 +57,7 @@ pub(crate) async fn parameters(
                         part,
                     )
                     .await?;
-                    returned.push(empty_table(&fields)?);
+                    returned.push(CteResult::new(&fields, Vec::new())?);
                 }
             }
         }
@@ -96,7 +93,7 @@ pub(crate) async fn columns(
                     part,
                 ))
                 .await?;
-                returned.push(empty_table(&fields)?);
+                returned.push(CteResult::new(&fields, Vec::new())?);
             }
             Ok(fields)
         }
@@ -147,10 +144,4 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
         Statement::Cluster(statement) => cluster::action_columns(statement),
         _ => &[],
     }
-}
-
-fn empty_table(fields: &[Field]) -> Result<Arc<dyn TableProvider>, Error> {
-    Ok(Arc::new(EmptyTable::new(
-        arrow_conversion::batch_of(fields, &[])?.0,
-    )))
 }

@@ -4,12 +4,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
+use datafusion::datasource::MemTable;
+use kalam_link_core::Field;
 use kalam_model::{Namespace, Timestamp, UserId};
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 
 use super::id_generator::IdGenerator;
 use super::read_view::ReadView;
+use crate::error::Error;
+use crate::output::arrow_conversion::batch_of;
 use crate::resources::fair_budget::RequestReservation;
 
 /// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
@@ -34,7 +39,7 @@ pub struct StatementContext {
     /// The state of the database that the statement reads.
     pub read_view: ReadView,
     /// The rows that the earlier writes of the statement's WITH clause have returned.
-    pub cte_results: Vec<Arc<dyn TableProvider>>,
+    pub cte_results: Vec<CteResult>,
     /// The memory of the request's syntax trees and plans.
     pub memory: Option<Arc<RequestReservation>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
@@ -52,5 +57,17 @@ impl StatementContext {
             ids: &self.ids,
             budget: ScanBudget::new(ScanBudget::TINY),
         }
+    }
+}
+
+/// The rows that one write of a WITH clause has returned, which the rest of the statement reads as a table.
+#[derive(Clone)]
+pub struct CteResult(pub(crate) Arc<dyn TableProvider>);
+
+impl CteResult {
+    pub fn new(fields: &[Field], batches: Vec<RecordBatch>) -> Result<Self, Error> {
+        let (schema, _) = batch_of(fields, &[])?;
+        let table = MemTable::try_new(schema, vec![batches]).map_err(Error::library)?;
+        Ok(Self(Arc::new(table)))
     }
 }

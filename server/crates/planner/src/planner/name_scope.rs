@@ -46,7 +46,7 @@ use super::tie_breaking;
 use crate::context::read_view::ReadView;
 use crate::context::result_cache::ResultCache;
 use crate::context::server_facts::ServerFacts;
-use crate::context::statement_context::StatementContext;
+use crate::context::statement_context::{CteResult, StatementContext};
 use crate::error::Error;
 use crate::error::from_datafusion::planning_error;
 use crate::names::visibility::{self, VIEW_DEPTH_MAX};
@@ -67,7 +67,7 @@ pub(crate) struct NameScope<'a> {
     /// The tables that the statement reads through `all_users`, which must be audited before it runs.
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
-    cte_results: Vec<Arc<dyn TableProvider>>,
+    cte_results: Vec<CteResult>,
     /// The tables and views used by the query that is being planned.
     sources: RefCell<PlanDependencies>,
     /// Whether only the columns of a view are being looked up. A view over `information_schema` then does not need that
@@ -362,7 +362,7 @@ impl NameResolver<'_> {
             && let Some(rows) = scope.cte_results.get(part)
         {
             scope.sources.borrow_mut().has_rows = true;
-            return Ok(Arc::clone(rows));
+            return Ok(Arc::clone(&rows.0));
         }
         if system::is_reserved_name(namespace, name.table()) {
             scope.sources.borrow_mut().has_rows = true;

@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use datafusion::catalog::TableProvider;
-use datafusion::datasource::MemTable;
-use datafusion::execution::memory_pool::MemoryReservation;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::{BytesEncoding, Field, Value};
 use kalam_model::{Scope, TableNumber};
-use kalam_planner::Error;
+use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
+use kalam_planner::{Error, OutputMemory};
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
@@ -49,7 +47,7 @@ pub(super) async fn evaluate(
         tables.extend(written_table(&Step::new(env.clone(), part))?);
     }
     check_disjoint(&env.catalog(), &tables)?;
-    let memory = env.state.planner.reservation(env.caller);
+    let memory = env.state.planner.output_memory(env.caller);
     let (mut returned, mut budget) = (Vec::new(), env.result_budget);
     for write in writes {
         let mut part = Step::new(env.clone(), write);
@@ -124,8 +122,8 @@ fn cascaded_tables(catalog: &Catalog, mut parents: Vec<TableNumber>) -> BTreeSet
 async fn returned_rows(
     env: &StatementEnv<'_>,
     result: &PendingResult,
-    memory: &MemoryReservation,
-) -> Result<Arc<dyn TableProvider>, Error> {
+    memory: &OutputMemory,
+) -> Result<CteResult, Error> {
     if result.has_placeholders() {
         return Err(Error::unsupported(
             "RETURNING the `_seq` of an uncommitted row inside WITH",
@@ -137,15 +135,12 @@ async fn returned_rows(
     for chunk in rows.chunks(BATCH_ROWS) {
         let values = chunk.iter().map(|row| decode(fields, row));
         let (_, batch) = batch_of(fields, &values.collect::<Result<Vec<_>, _>>()?)?;
-        let counted = memory.try_grow(batch.get_array_memory_size());
-        counted.map_err(|_| env.state.planner.out_of_memory())?;
+        memory.try_grow(batch.get_array_memory_size())?;
         batches.push(batch);
         env.check_time()?;
         tokio::task::yield_now().await;
     }
-    let (schema, _) = batch_of(fields, &[])?;
-    let table = MemTable::try_new(schema, vec![batches]).map_err(Error::library)?;
-    Ok(Arc::new(table))
+    CteResult::new(fields, batches)
 }
 
 fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {

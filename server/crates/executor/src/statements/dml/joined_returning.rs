@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use datafusion::common::Column;
 use kalam_dialect::{folded_name, unnamed_column};
 use kalam_link_core::Field;
 use kalam_model::{ColumnDef, ColumnId, TableDef};
-use kalam_planner::Error;
+use kalam_planner::{Error, QualifiedColumn};
 use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
 use kalam_sql::plain_query::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
@@ -197,9 +196,9 @@ fn name_of(expr: &Expr) -> String {
     }
 }
 
-fn reference_to(found: &Column) -> Expr {
-    match &found.relation {
-        Some(relation) => column(relation.table(), &found.name),
+fn reference_to(found: &QualifiedColumn) -> Expr {
+    match &found.table {
+        Some(table) => column(table, &found.name),
         None => Expr::Identifier(quoted(&found.name)),
     }
 }

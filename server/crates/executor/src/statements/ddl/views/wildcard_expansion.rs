@@ -1,10 +1,9 @@
 //! Expands `*` in a view that has a column list, using the columns that exist when the view is created. The query then
 //! still matches the column list after columns are added to a table.
 
-use datafusion::common::{Column, TableReference};
 use kalam_dialect::{folded_name, name_subqueries};
-use kalam_planner::Error;
 use kalam_planner::context::statement_context::StatementContext;
+use kalam_planner::{Error, QualifiedColumn};
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
@@ -81,7 +80,7 @@ fn select_only(item: SelectItem, select: &Select, with: Option<With>) -> Result<
 }
 
 /// Returns the expression for one column of a wildcard.
-fn column_expr(column: Column, options: &WildcardAdditionalOptions) -> Expr {
+fn column_expr(column: QualifiedColumn, options: &WildcardAdditionalOptions) -> Expr {
     let replaced = options
         .opt_replace
         .iter()
@@ -91,18 +90,12 @@ fn column_expr(column: Column, options: &WildcardAdditionalOptions) -> Expr {
             return element.expr.clone();
         }
     }
-    let table = match &column.relation {
-        None => Vec::new(),
-        Some(TableReference::Bare { table }) => vec![table],
-        Some(
-            TableReference::Partial { schema, table } | TableReference::Full { schema, table, .. },
-        ) => vec![schema, table],
-    };
     let quoted = |name: &str| Ident::with_quote('"', name);
     let last = quoted(&column.name);
-    if table.is_empty() {
+    if column.table.is_none() {
         return Expr::Identifier(last);
     }
-    let parts = table.into_iter().map(|name| quoted(name));
+    let table = column.namespace.iter().chain(&column.table);
+    let parts = table.map(|name| quoted(name));
     Expr::CompoundIdentifier(parts.chain([last]).collect())
 }
