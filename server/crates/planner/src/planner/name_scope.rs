@@ -40,6 +40,7 @@ use kalam_store::Snapshot;
 
 use super::plan_cache::{PlanCache, PlanDependencies};
 use super::statement_functions::StatementFunctions;
+use super::table_provider::provider_of;
 use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
 use super::table_scan::text_search_source::{TextSearch, TextSearchSource};
 use super::tie_breaking;
@@ -345,7 +346,10 @@ impl NameResolver<'_> {
                 if let Some(table) = all_users_calls::table(&self.scope.catalog, parts)
                     && self.scope.all_users_tables.borrow().contains(&table.def.id)
                 {
-                    return Ok(Arc::new(AllUsersSource::new(Arc::clone(table), self.seq)));
+                    return Ok(provider_of(AllUsersSource::new(
+                        Arc::clone(table),
+                        self.seq,
+                    )));
                 }
                 let namespace = format!("{catalog}.{}", name.schema().unwrap_or_default());
                 return Err(self.not_found(&namespace, name.table()));
@@ -354,7 +358,7 @@ impl NameResolver<'_> {
             (None, None) => self.namespace.as_str(),
         };
         if let Some(search) = text_search_calls::find(&self.searches, namespace, name.table()) {
-            return Ok(Arc::new(TextSearchSource::new(search.clone(), self.seq)));
+            return Ok(provider_of(TextSearchSource::new(search.clone(), self.seq)));
         }
         let scope = self.scope;
         if namespace == CteWrites::NAMESPACE

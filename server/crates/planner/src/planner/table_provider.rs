@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
-use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
+use futures::future::BoxFuture;
 use kalam_dialect::SeqColumn;
 use kalam_engine::{PolicyCache, Table};
 use kalam_model::{Caller, TableDef, Timestamp};
@@ -30,7 +30,72 @@ pub(crate) struct ReadContext {
     pub now: Timestamp,
 }
 
-/// The DataFusion table provider for one schema version of a table.
+impl ReadContext {
+    pub fn of(state: &dyn Session) -> Result<Arc<Self>> {
+        let context = state.config().get_extension();
+        context.ok_or_else(|| internal_datafusion_err!("the session has no read context"))
+    }
+}
+
+pub(crate) type ScanFuture<'a> = BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>>;
+
+/// Stored rows that a query can scan. [`provider_of`] adapts a source to DataFusion.
+pub(crate) trait ScanSource: std::fmt::Debug + Send + Sync + 'static {
+    fn schema(&self) -> SchemaRef;
+
+    /// Returns whether the scan evaluates a filter.
+    fn placement(&self, filter: &Expr) -> TableProviderFilterPushDown {
+        filter_pushdown::placement(filter)
+    }
+
+    fn scan<'a>(
+        &'a self,
+        state: &'a dyn Session,
+        projection: Vec<usize>,
+        filters: &'a [Expr],
+        limit: Option<usize>,
+    ) -> ScanFuture<'a>;
+}
+
+pub(crate) fn provider_of(source: impl ScanSource) -> Arc<dyn TableProvider> {
+    Arc::new(SourceProvider(Box::new(source)))
+}
+
+#[derive(Debug)]
+struct SourceProvider(Box<dyn ScanSource>);
+
+impl TableProvider for SourceProvider {
+    fn schema(&self) -> SchemaRef {
+        self.0.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(filters.iter().map(|one| self.0.placement(one)).collect())
+    }
+
+    // This is the signature that `#[async_trait]` generates. Its lifetime bounds bypass the compiler's trait cache, so
+    // an async block here would prove `Send` and `Sync` again for every syntax tree type that `Expr` contains.
+    fn scan<'s: 'f, 't: 'f, 'p: 'f, 'e: 'f, 'f>(
+        &'s self,
+        state: &'t dyn Session,
+        projection: Option<&'p Vec<usize>>,
+        filters: &'e [Expr],
+        limit: Option<usize>,
+    ) -> ScanFuture<'f> {
+        let all_columns = || (0..self.0.schema().fields().len()).collect();
+        let projection = projection.cloned().unwrap_or_else(all_columns);
+        self.0.scan(state, projection, filters, limit)
+    }
+}
+
+/// The source for one schema version of a table.
 pub(crate) struct TableSource {
     pub table: Arc<Table>,
     schema: SchemaRef,
@@ -47,9 +112,7 @@ impl TableSource {
     /// Returns a reader for the rows of the session's caller. Access to the table was already checked during name
     /// resolution.
     pub async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
-        let context = state.config().get_extension::<ReadContext>();
-        let context =
-            context.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
+        let context = ReadContext::of(state)?;
         let permissions = context
             .read_view
             .permissions(&context.policy_cache, &context.caller);
@@ -82,39 +145,22 @@ impl std::fmt::Debug for TableSource {
     }
 }
 
-#[async_trait]
-impl TableProvider for TableSource {
+impl ScanSource for TableSource {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
 
-    fn table_type(&self) -> TableType {
-        TableType::Base
-    }
-
-    fn supports_filters_pushdown(
-        &self,
-        filters: &[&Expr],
-    ) -> Result<Vec<TableProviderFilterPushDown>> {
-        Ok(filters
-            .iter()
-            .map(|filter| filter_pushdown::placement(filter))
-            .collect())
-    }
-
-    async fn scan(
-        &self,
-        state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    fn scan<'a>(
+        &'a self,
+        state: &'a dyn Session,
+        projection: Vec<usize>,
+        filters: &'a [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let projection = match projection {
-            Some(projection) => projection.clone(),
-            None => (0..self.schema.fields().len()).collect(),
-        };
-        let reader = self.reader(state).await?;
-        let scan = Scan::new(self, reader, state, projection, filters).await?;
-        Ok(Arc::new(TableScan::new(scan, limit)?))
+    ) -> ScanFuture<'a> {
+        Box::pin(async move {
+            let reader = self.reader(state).await?;
+            let scan = Scan::new(self, reader, state, projection, filters).await?;
+            Ok(Arc::new(TableScan::new(scan, limit)?) as Arc<dyn ExecutionPlan>)
+        })
     }
 }

@@ -41,7 +41,7 @@ use kalam_model::{Restriction, SeqRange, TableKind};
 use kalam_store::{BatchScan, CandidateRows, Direction, IndexSelector, ScanRequest, SliceReader};
 
 use super::filter_pushdown::{self, SEQ_COLUMN};
-use super::table_provider::TableSource;
+use super::table_provider::{ScanSource as _, TableSource};
 use clear_null_slots::clear_null_slots;
 use distribute_ranges::RangeQueue;
 use join_key_lookup::JoinKeyLookup;
@@ -77,7 +77,6 @@ impl Scan {
         projection: Vec<usize>,
         filters: &[Expr],
     ) -> Result<Self> {
-        use datafusion::catalog::TableProvider as _;
         let whole = source.schema();
         let table = Arc::clone(&source.table);
         let (filter, condition) = row_filter::compile(&whole, state, filters)?.unzip();

@@ -18,7 +18,7 @@ use kalam_sql::walk;
 
 use crate::error::Error;
 use crate::planner::filter_pushdown::SEQ_COLUMN;
-use crate::planner::table_provider::TableSource;
+use crate::planner::table_provider::{TableSource, provider_of};
 
 /// Returns the columns that the query can use, each with its name in the query.
 pub(super) fn columns<'a>(
@@ -51,7 +51,7 @@ pub(super) fn provider(
     reference: &TableReference,
     seq: SeqColumn,
 ) -> Result<Arc<dyn TableProvider>> {
-    let source = Arc::new(TableSource::new(Arc::clone(table), seq));
+    let source = provider_of(TableSource::new(Arc::clone(table), seq));
     let columns = columns(table, binding);
     let current = table
         .def

@@ -10,10 +10,9 @@ use std::sync::Arc;
 
 use arrow::compute::SortOptions;
 use arrow::datatypes::{Schema, SchemaRef};
-use async_trait::async_trait;
-use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::{Result, internal_datafusion_err};
-use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::catalog::Session;
+use datafusion::common::Result;
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
 use datafusion::physical_plan::ExecutionPlan;
@@ -29,12 +28,12 @@ use super::all_users_scan::{AllUsersPartition, AllUsersScan};
 use super::row_filter;
 use crate::output::json_encoding::PRIMARY_KEY_METADATA;
 use crate::planner::filter_pushdown;
-use crate::planner::table_provider::{ReadContext, TableSource};
+use crate::planner::table_provider::{ReadContext, ScanFuture, ScanSource, TableSource};
 
 /// The name of the column that has the owner of a row.
 pub(crate) const USER_COLUMN: &str = "_user";
 
-/// The table provider whose columns are `_user`, followed by those of a table.
+/// The source whose columns are `_user`, followed by those of a table.
 #[derive(Debug)]
 pub(crate) struct AllUsersSource {
     rows: TableSource,
@@ -71,74 +70,60 @@ impl AllUsersSource {
     }
 }
 
-#[async_trait]
-impl TableProvider for AllUsersSource {
+impl ScanSource for AllUsersSource {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
 
-    fn table_type(&self) -> TableType {
-        TableType::Base
+    fn placement(&self, filter: &Expr) -> TableProviderFilterPushDown {
+        if names_user(filter) && !selects_accounts(filter) {
+            TableProviderFilterPushDown::Unsupported
+        } else {
+            filter_pushdown::placement(filter)
+        }
     }
 
-    fn supports_filters_pushdown(
-        &self,
-        filters: &[&Expr],
-    ) -> Result<Vec<TableProviderFilterPushDown>> {
-        let placement = |filter: &Expr| {
-            if names_user(filter) && !selects_accounts(filter) {
-                TableProviderFilterPushDown::Unsupported
-            } else {
-                filter_pushdown::placement(filter)
-            }
-        };
-        Ok(filters.iter().copied().map(placement).collect())
-    }
-
-    async fn scan(
-        &self,
-        state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    fn scan<'a>(
+        &'a self,
+        state: &'a dyn Session,
+        projection: Vec<usize>,
+        filters: &'a [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let context = state.config().get_extension::<ReadContext>();
-        let context =
-            context.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
-        let projection = match projection {
-            Some(projection) => projection.clone(),
-            None => (0..self.schema.fields().len()).collect(),
-        };
-        let (on_user, on_rows): (Vec<Expr>, Vec<Expr>) =
-            filters.iter().cloned().partition(names_user);
-        let filter = row_filter::compile(&self.rows.schema(), state, &on_rows)?;
-        let columns = projection.iter().filter_map(|index| index.checked_sub(1));
-        let user_position = projection.iter().position(|index| *index == 0);
-        let schema = Arc::new(self.schema.project(&projection)?);
-        let scan = AllUsersScan {
-            table: Arc::clone(&self.rows.table),
-            context,
-            accounts: self.account_filter(state, &on_user)?,
-            request: Arc::new(ScanRequest {
-                columns: columns.collect(),
-                filter: filter.map(|(filter, _)| filter),
-            }),
-            restrictions: filter_pushdown::all_restrictions(&on_rows, &self.rows.table.def),
-            user_position,
-            schema: Arc::clone(&schema),
-            limit,
-        };
-        let order = user_position.and_then(|position| {
-            let options = SortOptions {
-                descending: false,
-                nulls_first: false,
+    ) -> ScanFuture<'a> {
+        Box::pin(async move {
+            let context = ReadContext::of(state)?;
+            let (on_user, on_rows): (Vec<Expr>, Vec<Expr>) =
+                filters.iter().cloned().partition(names_user);
+            let filter = row_filter::compile(&self.rows.schema(), state, &on_rows)?;
+            let columns = projection.iter().filter_map(|index| index.checked_sub(1));
+            let user_position = projection.iter().position(|index| *index == 0);
+            let schema = Arc::new(self.schema.project(&projection)?);
+            let scan = AllUsersScan {
+                table: Arc::clone(&self.rows.table),
+                context,
+                accounts: self.account_filter(state, &on_user)?,
+                request: Arc::new(ScanRequest {
+                    columns: columns.collect(),
+                    filter: filter.map(|(filter, _)| filter),
+                }),
+                restrictions: filter_pushdown::all_restrictions(&on_rows, &self.rows.table.def),
+                user_position,
+                schema: Arc::clone(&schema),
+                limit,
             };
-            let column = Arc::new(Column::new(USER_COLUMN, position));
-            LexOrdering::new([PhysicalSortExpr::new(column, options)])
-        });
-        let partition: Arc<dyn PartitionStream> = Arc::new(AllUsersPartition(Arc::new(scan)));
-        let plan = StreamingTableExec::try_new(schema, vec![partition], None, order, false, None)?;
-        Ok(Arc::new(plan))
+            let order = user_position.and_then(|position| {
+                let options = SortOptions {
+                    descending: false,
+                    nulls_first: false,
+                };
+                let column = Arc::new(Column::new(USER_COLUMN, position));
+                LexOrdering::new([PhysicalSortExpr::new(column, options)])
+            });
+            let partition: Arc<dyn PartitionStream> = Arc::new(AllUsersPartition(Arc::new(scan)));
+            let plan =
+                StreamingTableExec::try_new(schema, vec![partition], None, order, false, None)?;
+            Ok(Arc::new(plan) as Arc<dyn ExecutionPlan>)
+        })
     }
 }
 

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::{SortOptions, filter_record_batch};
 use arrow::datatypes::SchemaRef;
-use async_trait::async_trait;
-use datafusion::catalog::{Session, TableProvider};
+use datafusion::catalog::Session;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
 use datafusion::physical_plan::ExecutionPlan;
@@ -28,7 +27,7 @@ use kalam_store::{ColumnBatch, RankedRows, ScanFilter, SliceReader};
 
 use super::{external, row_filter};
 use crate::planner::filter_pushdown;
-use crate::planner::table_provider::{TableSource, schema_of};
+use crate::planner::table_provider::{ScanFuture, ScanSource, TableSource, schema_of};
 
 /// The maximum number of postings that a search reads.
 const POSTINGS_MAX: usize = 1_000_000;
@@ -51,7 +50,7 @@ pub(crate) struct TextSearch {
     pub query: Arc<TextQuery>,
 }
 
-/// The table provider for one call.
+/// The source for one call.
 #[derive(Clone, Debug)]
 pub(crate) struct TextSearchSource {
     search: TextSearch,
@@ -102,76 +101,61 @@ impl TextSearchSource {
     }
 }
 
-#[async_trait]
-impl TableProvider for TextSearchSource {
+impl ScanSource for TextSearchSource {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
 
-    fn table_type(&self) -> TableType {
-        TableType::Base
-    }
-
-    fn supports_filters_pushdown(
-        &self,
-        filters: &[&Expr],
-    ) -> Result<Vec<TableProviderFilterPushDown>> {
-        Ok(filters
-            .iter()
-            .copied()
-            .map(filter_pushdown::placement)
-            .collect())
-    }
-
-    async fn scan(
-        &self,
-        state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    fn scan<'a>(
+        &'a self,
+        state: &'a dyn Session,
+        projection: Vec<usize>,
+        filters: &'a [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let table = &self.search.table;
-        let projection = projection
-            .cloned()
-            .unwrap_or_else(|| (0..self.schema.fields().len()).collect());
-        let filter = row_filter::compile(&self.schema, state, filters)?.map(|(filter, _)| filter);
-        let mut columns = BTreeSet::from_iter(
-            filter
-                .iter()
-                .flat_map(|filter| &filter.columns)
-                .chain(&projection)
-                .copied(),
-        );
-        columns.extend(
-            self.search
-                .query
-                .needs_recheck()
-                .then_some(self.search.column),
-        );
-        let reader = TableSource::new(Arc::clone(table), SeqColumn::Hidden)
-            .reader(state)
-            .await?;
-        let (schema, ordering) = (
-            Arc::new(self.schema.project(&projection)?),
-            self.ordering(&projection),
-        );
-        let scan = RankedScan {
-            source: self.clone(),
-            reader: reader.of_columns(columns.range(..table.def.columns.len()).copied().collect()),
-            restrictions: filter_pushdown::all_restrictions(filters, &table.def),
-            filter,
-            projection,
-            schema: Arc::clone(&schema),
-            batch_rows: FIRST_BATCH_ROWS,
-        };
-        Ok(Arc::new(StreamingTableExec::try_new(
-            schema,
-            vec![Arc::new(scan)],
-            None,
-            ordering,
-            false,
-            limit,
-        )?))
+    ) -> ScanFuture<'a> {
+        Box::pin(async move {
+            let table = &self.search.table;
+            let filter =
+                row_filter::compile(&self.schema, state, filters)?.map(|(filter, _)| filter);
+            let mut columns = BTreeSet::from_iter(
+                filter
+                    .iter()
+                    .flat_map(|filter| &filter.columns)
+                    .chain(&projection)
+                    .copied(),
+            );
+            columns.extend(
+                self.search
+                    .query
+                    .needs_recheck()
+                    .then_some(self.search.column),
+            );
+            let reader = TableSource::new(Arc::clone(table), SeqColumn::Hidden)
+                .reader(state)
+                .await?;
+            let (schema, ordering) = (
+                Arc::new(self.schema.project(&projection)?),
+                self.ordering(&projection),
+            );
+            let scan = RankedScan {
+                source: self.clone(),
+                reader: reader
+                    .of_columns(columns.range(..table.def.columns.len()).copied().collect()),
+                restrictions: filter_pushdown::all_restrictions(filters, &table.def),
+                filter,
+                projection,
+                schema: Arc::clone(&schema),
+                batch_rows: FIRST_BATCH_ROWS,
+            };
+            Ok(Arc::new(StreamingTableExec::try_new(
+                schema,
+                vec![Arc::new(scan)],
+                None,
+                ordering,
+                false,
+                limit,
+            )?) as Arc<dyn ExecutionPlan>)
+        })
     }
 }
 
