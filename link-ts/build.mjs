@@ -8,17 +8,19 @@ import {
   writeFileSync,
 } from "node:fs";
 import { homedir } from "node:os";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build } from "tsup";
 
 const here = dirname(fileURLToPath(import.meta.url));
 const wasm = join(here, "wasm");
 const dist = join(here, "dist");
-const target =
-  process.env.CARGO_TARGET_DIR ?? join(homedir(), ".cache/kalamdb/target");
-const CRATE = "kalam_link_wasm";
-const TRIPLE = "wasm32-unknown-unknown";
+const root = join(here, "..");
+const target = resolve(
+  root,
+  process.env.CARGO_TARGET_DIR ?? join(homedir(), ".cache/kalamdb/target"),
+);
+const MODULE = "kalam_link_wasm";
 // The WebAssembly features that Rust's target enables by default. All recent runtimes support them.
 const FEATURES = [
   "--enable-bulk-memory",
@@ -28,7 +30,7 @@ const FEATURES = [
   "--enable-reference-types",
   "--enable-sign-ext",
 ];
-const WASM_FILE = join(wasm, `${CRATE}_bg.wasm`);
+const WASM_FILE = join(wasm, `${MODULE}_bg.wasm`);
 
 /**
  * Recompiles the standard library for size, and makes a panic trap immediately. A panic traps in any case, and its message
@@ -44,7 +46,7 @@ const SMALL_STD = {
 
 const run = (command, args, env = {}) =>
   execFileSync(command, args, {
-    cwd: join(here, ".."),
+    cwd: root,
     stdio: "inherit",
     env: { ...process.env, ...env },
   });
@@ -52,18 +54,16 @@ const run = (command, args, env = {}) =>
 function compile() {
   rmSync(wasm, { recursive: true, force: true });
   run(
-    "cargo",
+    "wasm-pack",
     [
-      ...["rustc", "--package", "kalam-link-wasm", "--lib", "--locked"],
-      ...["--target", TRIPLE, "--profile", "wasm", "--target-dir", target],
-      ...["--features", "small-allocator"],
-      // Cargo skips link-time optimisation if it also builds the crate's rlib. wasm-pack cannot pass this option.
-      ...["--crate-type", "cdylib"],
+      ...["build", "--target", "web", "--profile", "wasm"],
+      // scripts/setup.sh installs wasm-bindgen, and this script optimises and packages the module.
+      ...["--mode", "no-install", "--no-opt", "--no-pack"],
+      ...["--out-dir", wasm, "--out-name", MODULE, "link-wasm/link-npm"],
+      "--locked",
     ],
-    SMALL_STD,
+    { ...SMALL_STD, CARGO_TARGET_DIR: target },
   );
-  const compiled = join(target, TRIPLE, "wasm", `${CRATE}.wasm`);
-  run("wasm-bindgen", ["--target", "web", "--out-dir", wasm, compiled]);
   const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
   run(process.execPath, [
     optimizer,
@@ -116,7 +116,7 @@ const packagedWasm = {
   name: "packaged-wasm",
   setup({ onResolve }) {
     onResolve({ filter: /\.wasm$/ }, () => ({
-      path: `./wasm/${CRATE}_bg.wasm`,
+      path: `./wasm/${MODULE}_bg.wasm`,
       external: true,
     }));
   },
@@ -190,7 +190,7 @@ async function bundle() {
   // Bundling drops directives.
   for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
   mkdirSync(join(dist, "wasm"), { recursive: true });
-  copyFileSync(WASM_FILE, join(dist, "wasm", `${CRATE}_bg.wasm`));
+  copyFileSync(WASM_FILE, join(dist, "wasm", `${MODULE}_bg.wasm`));
 }
 
 if (!process.argv.includes("--js-only")) compile();
