@@ -2,10 +2,10 @@
 //!
 //! Cargo builds `kalam` and `kalamdb-server` next to `kalam-bench` when the whole workspace is tested.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
+use kalam_testkit::{Log, Process, isolate};
 use tempfile::TempDir;
 
 pub const BENCH_BINARY: &str = env!("CARGO_BIN_EXE_kalam-bench");
@@ -15,10 +15,7 @@ pub fn shell_binary() -> PathBuf {
 }
 
 pub fn server_binary() -> PathBuf {
-    match std::env::var_os("KALAMDB_SERVER_BINARY") {
-        Some(path) => path.into(),
-        None => Path::new(BENCH_BINARY).with_file_name("kalamdb-server"),
-    }
+    kalam_testkit::server_binary(BENCH_BINARY)
 }
 
 /// A temporary home directory that isolates a test from the user's configuration.
@@ -37,16 +34,7 @@ impl Sandbox {
     /// Returns a command that uses this home directory and inherits no KalamDB environment variables.
     pub fn command(&self, binary: &Path) -> Command {
         let mut command = Command::new(binary);
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("KALAM") {
-                command.env_remove(name);
-            }
-        }
-        command
-            .env("HOME", self.0.path())
-            .env("XDG_CONFIG_HOME", self.path("config"))
-            .env("XDG_CACHE_HOME", self.path("cache"))
-            .env("XDG_STATE_HOME", self.path("state"));
+        isolate(&mut command, self.0.path());
         command
     }
 
@@ -68,18 +56,10 @@ impl Sandbox {
 
     /// Starts an ordinary server and kills it, which leaves its discovery file in the configuration directory.
     pub fn register_server(&self) {
-        let mut server = self
-            .command(&server_binary())
-            .args(["--port", "0", "--data-dir"])
-            .arg(self.path("data"))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
-        let is_ready = lines.any(|line| line.unwrap().contains("ready at "));
-        server.kill().unwrap();
-        server.wait().unwrap();
-        assert!(is_ready);
+        let mut server =
+            Process::spawn(&server_binary(), self.0.path(), Log::default(), |command| {
+                command.args(["--port", "0"])
+            });
+        server.wait_until_ready().unwrap();
     }
 }

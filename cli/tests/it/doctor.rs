@@ -54,9 +54,7 @@ async fn healthy_server_fails_no_check() {
 #[tokio::test]
 async fn connection_and_sign_in_problems_fail_a_check() {
     let node = Node::start();
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", closed.local_addr().unwrap());
-    drop(closed);
+    let url = format!("http://{}", kalam_testkit::unused_address());
     let mut command = node.kalam(&["doctor"]);
     let output = command.env("KALAM_URL", url).output().unwrap();
     assert_eq!(output.status.code(), Some(1));

@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 use kalam_link::{FileInfo, json};
 
 use crate::import_export_harness::{CommandOutput, Node};
-use crate::test_server::{Server, set_up};
+use crate::test_server::Server;
 
 const SCHEMA: &str =
     "CREATE NAMESPACE app; CREATE USER TABLE app.docs (id INT PRIMARY KEY, body FILE)";
@@ -153,7 +153,7 @@ fn start_download(directory: &Path) -> (Child, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("--url=http://{}", listener.local_addr().unwrap());
     let mut command = Command::new(env!("CARGO_BIN_EXE_kalam"));
-    set_up(&mut command, directory);
+    kalam_testkit::isolate(&mut command, directory);
     command.args(["file", "download", "a.b", "1", "--token=t", &url]);
     let mut child = command.current_dir(directory).spawn().unwrap();
     let (mut socket, _) = listener.accept().unwrap();

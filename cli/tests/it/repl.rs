@@ -170,7 +170,7 @@ fn ten_thousand_rows_go_through_the_pager() {
 
 #[test]
 fn prompt_survives_a_server_restart() {
-    let mut server = Server::start();
+    let mut server = Server::start_restartable();
     let mut terminal = prompt(&server);
     server.kill();
     terminal.send("SELECT 'gone';\r");
@@ -199,7 +199,7 @@ fn live_table_follows_resizes_and_changes() {
 
 #[test]
 fn live_queries_resume_after_a_server_restart() {
-    let mut server = Server::start();
+    let mut server = Server::start_restartable();
     server.out(&[
         "-c",
         "CREATE NAMESPACE c; CREATE TABLE c.t (id INT PRIMARY KEY); INSERT INTO c.t VALUES (1)",

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::test_server::{server_binary, set_up};
+use crate::test_server::server_binary;
 
 fn check(page: &str) {
     let work = tempfile::tempdir().unwrap();
@@ -17,7 +17,7 @@ fn check(page: &str) {
     let output = File::create(&transcript).unwrap();
 
     let mut command = Command::new("bash");
-    set_up(&mut command, work.path());
+    kalam_testkit::isolate(&mut command, work.path());
     let mut child = command
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/runbooks/harness.sh"))
         .arg(page)

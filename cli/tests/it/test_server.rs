@@ -1,28 +1,28 @@
 //! Starts a server for one test, and runs `kalam` against it with isolated directories.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
 
+use kalam_testkit::{Log, Process, isolate, member_settings, unused_address};
 use tempfile::TempDir;
 
 /// A `kalamdb-server` process on a free port, which is killed on drop.
 pub struct Server {
-    child: Child,
+    child: Process,
     pub url: String,
+    address: String,
     directory: TempDir,
     settings: Settings,
 }
 
 /// The names and values of a server's environment variables.
-type Settings = Vec<(&'static str, String)>;
+type Settings = BTreeMap<String, String>;
 
 /// Returns the path of the server binary, which Cargo builds next to `kalam`.
 pub fn server_binary() -> PathBuf {
-    match std::env::var_os("KALAMDB_SERVER_BINARY") {
-        Some(path) => path.into(),
-        None => Path::new(env!("CARGO_BIN_EXE_kalam")).with_file_name("kalamdb-server"),
-    }
+    kalam_testkit::server_binary(env!("CARGO_BIN_EXE_kalam"))
 }
 
 impl Server {
@@ -35,54 +35,62 @@ impl Server {
         Self::launch(vec![("KALAMDB_ROOT_PASSWORD", password.to_owned())])
     }
 
-    /// Starts a cluster of three nodes. Each test process has its own loopback address for the traffic between them.
+    /// Starts a server on an address that no other test can take while the server is down.
+    pub fn start_restartable() -> Self {
+        Self::launch_at(unused_address(), Settings::new())
+    }
+
+    /// Starts a cluster of three restartable nodes.
     pub fn start_cluster(password: &'static str, heartbeat_ms: u32) -> [Self; 3] {
-        let [_, high, middle, low] = std::process::id().to_be_bytes();
-        let peers = [1, 2, 3].map(|node| format!("127.{}.{middle}.{low}:2100{node}", high + 1));
-        let starting = peers.clone().map(|address| {
-            let settings = vec![
-                ("KALAMDB_ROOT_PASSWORD", password.to_owned()),
-                ("KALAMDB_CLUSTER_ADDRESS", address),
-                ("KALAMDB_CLUSTER_PEERS", peers.join(",")),
-                (
-                    "KALAMDB_CLUSTER_SECRET",
-                    "cluster-secret-of-tests-0123456789".to_owned(),
-                ),
-                ("KALAMDB_CLUSTER_HEARTBEAT_MS", heartbeat_ms.to_string()),
-            ];
-            std::thread::spawn(move || Self::launch(settings))
+        let peers = [(); 3].map(|()| unused_address());
+        let heartbeat_ms = heartbeat_ms.to_string();
+        let extra = [
+            ("KALAMDB_ROOT_PASSWORD", password),
+            ("KALAMDB_CLUSTER_HEARTBEAT_MS", &heartbeat_ms),
+        ];
+        let starting = peers.each_ref().map(|address| {
+            let settings = member_settings(address, &peers, &extra);
+            std::thread::spawn(move || Self::launch_at(unused_address(), settings))
         });
         starting.map(|thread| thread.join().unwrap())
     }
 
     /// Starts a server with these environment variables.
-    pub fn launch(settings: Settings) -> Self {
+    pub fn launch(settings: Vec<(&str, String)>) -> Self {
+        let settings = settings
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value));
+        Self::launch_at("127.0.0.1:0".to_owned(), settings.collect())
+    }
+
+    fn launch_at(address: String, settings: Settings) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (child, url) = spawn(&directory, "0", &settings);
+        let (child, url) = spawn(&directory, &address, &settings);
         Self {
             child,
             url,
+            address,
             directory,
             settings,
         }
     }
 
-    /// Kills the server abruptly. [`start_again`](Self::start_again) restarts it on the same port.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.kill();
     }
 
     /// Sends a signal. SIGSTOP makes the server hang, and SIGCONT resumes it.
     pub fn send(&self, signal: libc::c_int) {
-        // SAFETY: the call only sends a signal, and the child has not been reaped yet.
-        let sent = unsafe { libc::kill(self.child.id().cast_signed(), signal) };
-        assert_eq!(sent, 0);
+        self.child.signal(signal);
     }
 
     pub fn start_again(&mut self) {
-        let port = self.url.rsplit(':').next().unwrap().to_owned();
-        (self.child, self.url) = spawn(&self.directory, &port, &self.settings);
+        assert!(
+            self.url.ends_with(&self.address),
+            "the server is not restartable"
+        );
+        (self.child, self.url) = spawn(&self.directory, &self.address, &self.settings);
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -97,7 +105,7 @@ impl Server {
     }
 
     pub fn set_up(&self, command: &mut Command) {
-        set_up(command, self.directory.path());
+        isolate(command, self.directory.path());
     }
 
     /// Runs `kalam` with the given arguments and standard input.
@@ -124,49 +132,19 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Isolates a command from the environment, and puts its home and configuration into `directory`.
-pub fn set_up(command: &mut Command, directory: &Path) {
-    for (name, _) in std::env::vars_os() {
-        // This covers both the CLI's KALAM_… and the server's KALAMDB_… variables.
-        if name.to_string_lossy().starts_with("KALAM") {
-            command.env_remove(name);
-        }
-    }
-    command
-        .env_remove("NO_COLOR")
-        .env_remove("PAGER")
-        .env("TZ", "UTC")
-        .env("HOME", directory)
-        .env("XDG_CONFIG_HOME", directory.join("config"))
-        .env("XDG_CACHE_HOME", directory.join("cache"))
-        .env("XDG_STATE_HOME", directory.join("state"));
-}
-
-fn spawn(directory: &TempDir, port: &str, settings: &Settings) -> (Child, String) {
-    let mut command = Command::new(server_binary());
-    set_up(&mut command, directory.path());
-    command.envs(settings.iter().cloned());
-    let mut child = command
-        .args(["--port", port, "--data-dir"])
-        .arg(directory.path().join("data"))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let url = lines
-        .find_map(|line| {
-            line.unwrap()
-                .split_once("ready at ")
-                .map(|(_, url)| url.to_owned())
-        })
-        .unwrap();
+fn spawn(directory: &TempDir, address: &str, settings: &Settings) -> (Process, String) {
+    let (host, port) = address.split_once(':').unwrap();
+    let mut child = Process::spawn(
+        &server_binary(),
+        directory.path(),
+        Log::default(),
+        |command| {
+            command
+                .args(["--port", port])
+                .env("KALAMDB_SERVER_HOST", host)
+                .envs(settings)
+        },
+    );
+    let url = child.wait_until_ready().unwrap();
     (child, url)
 }

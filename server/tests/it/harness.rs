@@ -21,7 +21,8 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub use cluster::{CLUSTER_SECRET, ClusterProcess, TestCluster, eventually, unused_address};
+pub use cluster::{ClusterProcess, TestCluster, eventually};
+pub use kalam_testkit::{CLUSTER_SECRET, unused_address};
 pub use pg_client::{PgClient, Protocol};
 pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;

@@ -1,11 +1,11 @@
 //! Startup of the real binary: its arguments, its configuration and its startup errors.
 
-use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
+use kalam_testkit::{Log, Process};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -264,39 +264,14 @@ fn check_config_lists_unknown_environment_variables() {
     }
 }
 
-/// A running server process, which is killed when it is dropped.
-struct RunningServer(Child);
-
-impl Drop for RunningServer {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Starts the binary without a root password in the environment, and returns its output up to the ready line.
-fn start(dir: &Path) -> (RunningServer, Vec<String>) {
-    let mut command = server_command(dir);
-    command
-        .env_remove("KALAMDB_ROOT_PASSWORD")
-        .args(["--port", "0", "--data-dir", "data"]);
-    let mut running = RunningServer(
-        command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap(),
-    );
-    let mut printed = Vec::new();
-    for line in BufReader::new(running.0.stdout.take().unwrap()).lines() {
-        printed.push(line.unwrap());
-        if printed
-            .last()
-            .is_some_and(|line| line.contains(" is ready at "))
-        {
-            break;
-        }
-    }
+fn start(dir: &Path) -> (Process, Vec<String>) {
+    let binary = Path::new(env!("CARGO_BIN_EXE_kalamdb-server"));
+    let mut running = Process::spawn(binary, dir, Log::default(), |command| {
+        command.args(["--port", "0"])
+    });
+    running.wait_until_ready().unwrap();
+    let printed = running.printed.clone();
     (running, printed)
 }
 
@@ -304,10 +279,8 @@ fn start(dir: &Path) -> (RunningServer, Vec<String>) {
 fn a_server_shuts_down_gracefully_as_soon_as_it_is_ready() {
     let dir = temp_dir();
     let (mut running, _) = start(dir.path());
-    let pid = i32::try_from(running.0.id()).unwrap();
-    // SAFETY: the child has not been reaped, so its pid cannot have been reused.
-    unsafe { libc::kill(pid, libc::SIGTERM) };
-    let status = running.0.wait().unwrap();
+    running.signal(libc::SIGTERM);
+    let status = running.wait();
     assert!(status.success(), "{status}");
 }
 

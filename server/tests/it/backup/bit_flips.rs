@@ -153,7 +153,7 @@ async fn check_backup(server: &ServerProcess, backups: &Path, expected: &Content
 #[tokio::test]
 async fn a_flip_in_a_running_database_reaches_no_full_or_incremental_backup() {
     let mut original = filled_server().await;
-    original.kill_and_wait();
+    original.kill();
     for seed in seeds() {
         let mut random = SeededRng::seeded(seed);
         for kind in COPIED.into_iter().chain(ONLY_IN_DATABASE) {
@@ -177,7 +177,7 @@ async fn a_flip_in_a_running_database_reaches_no_full_or_incremental_backup() {
 async fn a_flip_before_a_restart_reaches_no_backup() {
     let mut original = filled_server().await;
     let expected = contents(&original).await;
-    original.kill_and_wait();
+    original.kill();
     let mut starts = 0;
     for seed in seeds() {
         let mut random = SeededRng::seeded(seed);

@@ -164,7 +164,7 @@ async fn a_sink_sends_only_what_its_owner_may_read_and_nothing_of_an_erased_user
         insert(&root, user, 1, 1).await;
     }
     run(&root, "DROP USER 'ann'").await;
-    server.kill_and_wait();
+    server.kill();
     tokio::task::block_in_place(|| purge_dropped_users(&server.data()));
     let server = server.start_again().await;
     let root = server.session();

@@ -4,37 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
-use std::process::{Child, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use kalam_testkit::{Log, Process, member_settings, unused_address};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::process::collect;
-use super::{DATA, ROOT_PASSWORD, Session, TestNode, client, login, server_command};
-
-pub const CLUSTER_SECRET: &str = "cluster-secret-of-tests-0123456789";
-
-/// Twice the default, so that a busy machine rarely causes an election.
-const HEARTBEAT_MS: &str = "200";
+use super::process::spawn_server;
+use super::{DATA, ROOT_PASSWORD, Session, TestNode, client, login};
 
 /// How long a test waits for a condition before it fails.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-
-/// Returns an address that no other test uses, and that stays free while its node restarts. Each test process has its
-/// own loopback address, and the ports are below those that the operating system assigns.
-pub fn unused_address() -> String {
-    static NEXT_PORT: AtomicU16 = AtomicU16::new(21_000);
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    format!(
-        "127.{}.{middle}.{low}:{}",
-        high + 1,
-        NEXT_PORT.fetch_add(1, Ordering::Relaxed)
-    )
-}
 
 /// Calls `check` until it returns a value.
 pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
@@ -46,27 +28,6 @@ pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-}
-
-fn member_settings(
-    address: &str,
-    peers: &[String],
-    extra: &[(&str, &str)],
-) -> BTreeMap<String, String> {
-    let peers = peers.join(",");
-    let groups = std::env::var("KALAMDB_TEST_GROUPS").unwrap_or_else(|_| "0".to_owned());
-    let settings = [
-        ("KALAMDB_CLUSTER_ADDRESS", address),
-        ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
-        ("KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET),
-        ("KALAMDB_CLUSTER_INITIAL_GROUPS", groups.as_str()),
-        ("KALAMDB_CLUSTER_HEARTBEAT_MS", HEARTBEAT_MS),
-    ];
-    settings
-        .iter()
-        .chain(extra)
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-        .collect()
 }
 
 impl TestNode {
@@ -168,8 +129,8 @@ pub struct ClusterProcess {
     /// The `host:port` of the HTTP server. Change it only before the first start.
     pub http_address: String,
     dir: TempDir,
-    child: Option<Child>,
-    log: Arc<Mutex<String>>,
+    child: Option<Process>,
+    log: Log,
     session: Option<Session>,
 }
 
@@ -181,7 +142,7 @@ impl ClusterProcess {
             dir: tempfile::tempdir().unwrap(),
             http_address: unused_address(),
             child: None,
-            log: Arc::default(),
+            log: Log::default(),
             session: None,
         }
     }
@@ -196,20 +157,13 @@ impl ClusterProcess {
     pub fn spawn(&mut self, arguments: &[&str]) {
         assert!(self.child.is_none(), "the node is running");
         let (host, port) = self.http_address.split_once(':').unwrap();
-        let mut child = server_command(self.dir.path())
-            .args(["--host", host, "--port", port, "--data-dir"])
-            .arg(self.data())
-            .args(arguments)
-            .current_dir(self.dir.path())
-            .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
-            .envs(&self.settings)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        collect(child.stderr.take().unwrap(), Arc::clone(&self.log));
-        self.child = Some(child);
+        let arguments = [&["--host", host, "--port", port], arguments].concat();
+        self.child = Some(spawn_server(
+            self.dir.path(),
+            self.log.clone(),
+            &arguments,
+            &self.settings,
+        ));
     }
 
     pub async fn wait_until_ready(&mut self) {
@@ -228,10 +182,7 @@ impl ClusterProcess {
 
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            child.wait().unwrap();
-        }
+        self.child = None;
     }
 
     /// Shuts the process down gracefully, and asserts that it exits successfully.
@@ -241,12 +192,11 @@ impl ClusterProcess {
     }
 
     pub fn pid(&self) -> libc::pid_t {
-        self.child.as_ref().unwrap().id().try_into().unwrap()
+        self.child.as_ref().unwrap().pid().cast_signed()
     }
 
     pub fn signal(&self, signal: libc::c_int) {
-        // SAFETY: the child has not been reaped, so its pid cannot have been reused.
-        unsafe { libc::kill(self.pid(), signal) };
+        self.child.as_ref().unwrap().signal(signal);
     }
 
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
@@ -254,7 +204,7 @@ impl ClusterProcess {
     }
 
     fn exit_status(&mut self) -> Option<ExitStatus> {
-        let status = self.child.as_mut().unwrap().try_wait().unwrap()?;
+        let status = self.child.as_mut().unwrap().exit_status()?;
         self.child = None;
         Some(status)
     }
@@ -296,7 +246,7 @@ impl ClusterProcess {
 
     /// Returns what all runs of the node have written to standard error.
     pub fn log(&self) -> String {
-        self.log.lock().unwrap().clone()
+        self.log.text()
     }
 
     /// Returns a client that runs statements on this node as root.

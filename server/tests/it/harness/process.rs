@@ -1,25 +1,27 @@
 //! Runs the real binary as a child process.
 
-use std::io::{BufRead, BufReader, Read};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kalam_testkit::{Log, Process, isolate};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{ROOT_PASSWORD, client, try_login};
+use super::{ROOT_PASSWORD, client, eventually, try_login};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_kalamdb-server");
 
 /// How long a server may take to return unused memory to the OS.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
 /// A `kalamdb-server` process on a free port. It is killed when it is dropped.
 pub struct ServerProcess {
-    child: Child,
+    child: Process,
     dir: Arc<TempDir>,
-    settings: Vec<(String, String)>,
-    log: Arc<Mutex<String>>,
+    settings: BTreeMap<String, String>,
     session: Session,
 }
 
@@ -43,13 +45,6 @@ impl Session {
     }
 }
 
-impl Drop for ServerProcess {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 impl ServerProcess {
     /// Starts a server with settings given by their environment variable names.
     pub async fn start(settings: &[(&str, &str)]) -> Self {
@@ -62,17 +57,17 @@ impl ServerProcess {
 
     /// Starts a server on the existing directory `data` inside `dir`.
     pub async fn start_on(dir: TempDir) -> Self {
-        Self::start_in(Arc::new(dir), Vec::new(), &[]).await
+        Self::start_in(Arc::new(dir), BTreeMap::new(), &[]).await
     }
 
     /// Works like `start_on`, but returns the log if the server exits or rejects the login.
     pub async fn try_start_on(dir: TempDir) -> Result<Self, String> {
-        Self::try_start_in(Arc::new(dir), Vec::new(), &[]).await
+        Self::try_start_in(Arc::new(dir), BTreeMap::new(), &[]).await
     }
 
     async fn start_in(
         dir: Arc<TempDir>,
-        settings: Vec<(String, String)>,
+        settings: BTreeMap<String, String>,
         arguments: &[&str],
     ) -> Self {
         let started = Self::try_start_in(dir, settings, arguments).await;
@@ -81,38 +76,28 @@ impl ServerProcess {
 
     async fn try_start_in(
         dir: Arc<TempDir>,
-        settings: Vec<(String, String)>,
+        settings: BTreeMap<String, String>,
         arguments: &[&str],
     ) -> Result<Self, String> {
-        let mut command = command(&dir, &settings);
-        let mut child = command.args(arguments).spawn().unwrap();
-        let log = Arc::new(Mutex::new(String::new()));
-        collect(child.stderr.take().unwrap(), Arc::clone(&log));
-        let output = child.stdout.take().unwrap();
-        let ready = tokio::task::spawn_blocking(move || address(output))
-            .await
-            .unwrap();
-        let session = Session {
-            client: client(),
-            url: String::new(),
-            token: String::new(),
-        };
-        let mut server = Self {
+        let arguments = [&["--port", "0"], arguments].concat();
+        let mut child = spawn_server(dir.path(), Log::default(), &arguments, &settings);
+        let starting = tokio::task::spawn_blocking(move || (child.wait_until_ready(), child));
+        let (url, child) = starting.await.unwrap();
+        let (client, url) = (client(), url?);
+        let token = try_login(&client, &url, "root", ROOT_PASSWORD).await;
+        let token = token.map_err(|response| format!("{}{response}", child.log.text()))?;
+        let session = Session { client, url, token };
+        Ok(Self {
             child,
             dir,
             settings,
-            log,
             session,
-        };
-        server.session.url = ready.ok_or_else(|| server.log())?;
-        let token = try_login(server.client(), server.url(), "root", ROOT_PASSWORD).await;
-        server.session.token = token.map_err(|response| format!("{}{response}", server.log()))?;
-        Ok(server)
+        })
     }
 
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
+        self.child.kill();
     }
 
     /// Kills the process if it is still running, and starts a new one on the same data directory.
@@ -122,21 +107,21 @@ impl ServerProcess {
 
     /// Restarts as `start_again` does, with extra command-line arguments.
     pub async fn start_again_with(mut self, arguments: &[&str]) -> Self {
-        self.kill_and_wait();
+        self.kill();
         Self::start_in(Arc::clone(&self.dir), self.settings.clone(), arguments).await
     }
 
     /// Kills the process, starts a new one that must fail to start, and returns its standard error.
     pub fn failed_start(&mut self) -> String {
-        self.kill_and_wait();
-        let output = command(&self.dir, &self.settings).output().unwrap();
-        assert!(!output.status.success());
-        String::from_utf8(output.stderr).unwrap()
-    }
-
-    pub fn kill_and_wait(&mut self) {
-        let _ = self.child.kill();
-        self.child.wait().unwrap();
+        self.kill();
+        let mut child = spawn_server(
+            self.dir.path(),
+            Log::default(),
+            &["--port", "0"],
+            &self.settings,
+        );
+        assert!(!child.wait().success());
+        child.log.text()
     }
 
     /// Returns the server's data directory.
@@ -153,22 +138,15 @@ impl ServerProcess {
 
     /// Shuts the process down gracefully, and asserts that it exits successfully.
     pub async fn stop(mut self) {
-        let pid = i32::try_from(self.pid()).unwrap();
-        // SAFETY: the child has not been reaped, so its pid cannot have been reused.
-        unsafe { libc::kill(pid, libc::SIGTERM) };
+        self.child.signal(libc::SIGTERM);
         // Poll instead of blocking this thread, because the process may be waiting for connections that this runtime
         // holds.
-        let status = loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                break status;
-            }
-            tokio::task::yield_now().await;
-        };
+        let status = eventually("the exit", async || self.child.exit_status()).await;
         assert!(status.success(), "{status}: {}", self.log());
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.pid()
     }
 
     /// Returns the resident set size.
@@ -196,7 +174,7 @@ impl ServerProcess {
 
     /// Returns what the process has written to standard error so far.
     pub fn log(&self) -> String {
-        self.log.lock().unwrap().clone()
+        self.child.log.text()
     }
 
     pub fn url(&self) -> &str {
@@ -229,51 +207,24 @@ impl ServerProcess {
     }
 }
 
-/// Returns a command for the binary, isolated from the developer's environment. It inherits no `KALAMDB_*` variables,
-/// and its discovery file is written under `dir`.
+/// Returns an isolated command for the binary, whose home directory is `dir`.
 pub fn server_command(dir: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kalamdb-server"));
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("KALAMDB_") {
-            command.env_remove(name);
-        }
-    }
-    command
-        .env("HOME", dir)
-        .env("XDG_CONFIG_HOME", dir.join("config"));
+    let mut command = Command::new(BINARY);
+    isolate(&mut command, dir);
     command
 }
 
-fn command(dir: &TempDir, settings: &[(String, String)]) -> Command {
-    let data: PathBuf = dir.path().join("data");
-    let mut command = server_command(dir.path());
-    command
-        .args(["--port", "0", "--data-dir"])
-        .arg(data)
-        .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
-        .envs(settings.iter().map(|(name, value)| (name, value)))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    command
-}
-
-/// Returns the URL in the server's ready line, or `None` if the server exits first.
-fn address(output: impl Read) -> Option<String> {
-    let mut lines = BufReader::new(output).lines().map_while(Result::ok);
-    lines.find_map(|line| {
-        line.split_once(" is ready at ")
-            .map(|(_, address)| address.to_owned())
+/// Starts the binary with [`ROOT_PASSWORD`], and returns immediately.
+pub(super) fn spawn_server(
+    dir: &Path,
+    log: Log,
+    arguments: &[&str],
+    settings: &BTreeMap<String, String>,
+) -> Process {
+    Process::spawn(Path::new(BINARY), dir, log, |command| {
+        command
+            .args(arguments)
+            .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
+            .envs(settings)
     })
-}
-
-/// Collects a stream until it closes, so that the process never blocks on a full pipe.
-pub(super) fn collect(stream: impl Read + Send + 'static, into: Arc<Mutex<String>>) {
-    std::thread::spawn(move || {
-        for line in BufReader::new(stream).lines().map_while(Result::ok) {
-            let mut log = into.lock().unwrap();
-            log.push_str(&line);
-            log.push('\n');
-        }
-    });
 }
