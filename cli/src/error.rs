@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use kalam_cli_common::text::with_causes;
+use kalam_link::core::diagnostics::Position;
 
 /// Exit code when a statement or a command failed.
 pub const FAILED: u8 = 1;
@@ -18,6 +19,9 @@ pub const INTERRUPTED: u8 = 130;
 pub enum Error {
     #[error(transparent)]
     Link(#[from] kalam_link::Error),
+    /// A server error that has a position in the statement.
+    #[error("{0}")]
+    Syntax(Box<kalam_link::Error>, Position),
     #[error(transparent)]
     Transfer(#[from] crate::import_export::Error),
     #[error(transparent)]
@@ -96,6 +100,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Adds the position that the server has reported, if any.
+    #[must_use]
+    pub fn at(self, position: Option<Position>) -> Self {
+        match (self, position) {
+            (Self::Link(error), Some(position)) => Self::Syntax(Box::new(error), position),
+            (other, _) => other,
+        }
+    }
+
     /// Returns advice on how to fix the error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
@@ -156,6 +169,7 @@ impl Error {
             Self::Link(error)
             | Self::Transfer(crate::import_export::Error::Link(error))
             | Self::Generate(crate::codegen::Error::Link(error)) => Some(error),
+            Self::Syntax(error, _) => Some(error),
             _ => None,
         }
     }

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use kalam_cli_common::text::with_causes;
+use kalam_link::core::diagnostics::Position;
 use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
@@ -32,9 +33,14 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
     };
     // The message may quote row data.
     let message = escape_for_terminal(message);
-    let position = sql.and_then(|sql| error_position(&message).map(|position| (sql, position)));
+    let position = sql.zip(match error {
+        Error::Syntax(_, position) => Some(*position),
+        // The client returns no fields for a subscription or for BEGIN.
+        _ => Position::split_off(&message).map(|(_, position)| position),
+    });
+    let position = position.filter(|(_, at)| at.line > 0 && at.column > 0);
     if let Some(file) = origin.file {
-        let line = origin.line + position.map_or(0, |(_, (line, _))| line - 1);
+        let line = origin.line + position.map_or(0, |(_, at)| at.line - 1);
         let _ = write!(out, "{file}:{line}: ");
     }
     let label = colors.error_label();
@@ -44,7 +50,7 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
         let _ = write!(out, " {code}");
     }
     out.push('\n');
-    if let Some((sql, (line, column))) = position {
+    if let Some((sql, Position { line, column })) = position {
         out.push_str(&excerpt(sql, line, column, colors));
     }
     if let Some(hint) = error.hint() {
@@ -52,24 +58,6 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
         let _ = writeln!(out, "{label} {}", escape_for_terminal(hint));
     }
     out
-}
-
-/// Extracts the position from a message that contains text such as `line 1, column 15`.
-fn error_position(message: &str) -> Option<(u64, u64)> {
-    const LINE: &str = "line ";
-    const COLUMN: &str = ", column ";
-    let number = |text: &str| -> Option<(u64, usize)> {
-        let end = text
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(text.len());
-        Some((text[..end].parse().ok()?, end))
-    };
-    message.match_indices(LINE).find_map(|(at, _)| {
-        let rest = &message[at + LINE.len()..];
-        let (line, length) = number(rest)?;
-        let (column, _) = number(rest[length..].strip_prefix(COLUMN)?)?;
-        (line > 0 && column > 0).then_some((line, column))
-    })
 }
 
 /// Returns a line of the statement with a caret under the given column.

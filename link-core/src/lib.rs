@@ -11,6 +11,7 @@ mod bytes_encoding;
 pub mod cell;
 pub mod codec;
 pub mod decimal;
+pub mod diagnostics;
 pub mod error;
 pub mod file;
 pub mod http;

@@ -192,12 +192,7 @@ impl Runner<'_> {
                 self.data_loss.check(&request).await?;
             }
             match request.send().await? {
-                StepOutcome::Applied(messages) => {
-                    let warnings = messages
-                        .iter()
-                        .filter(|one| one.contains("Warning: ") || one.contains("Notice: "));
-                    warnings.for_each(|warning| print(warning));
-                }
+                StepOutcome::Applied(messages) => messages.iter().for_each(|one| print(one)),
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),
                 StepOutcome::Failed(error) => {
                     return Err(self.report(&request, &error, "had no effect. Correct it, then"));

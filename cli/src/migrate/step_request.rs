@@ -1,7 +1,8 @@
 //! Applies one step. The fence, the step and its record are one request, so that the server finishes all three even if
 //! the runner is suspended.
 
-use kalam_link::{QueryResult, ServerError, SqlRequest, Transport};
+use kalam_link::core::diagnostics::{ErrorFields, Position};
+use kalam_link::{Diagnostics, ErrorCode, QueryResult, ServerError, SqlRequest};
 
 use super::files::Migration;
 use super::history::History;
@@ -24,7 +25,7 @@ pub struct StepRequest<'a> {
 
 /// The outcome of a step's request.
 pub enum StepOutcome {
-    /// The step was applied. The server's messages about it may contain warnings.
+    /// The step was applied. These are the messages of the results that have notices.
     Applied(Vec<String>),
     /// Another runner has taken the lock or applied the step.
     Overtaken,
@@ -42,18 +43,22 @@ impl StepRequest<'_> {
             namespace_id: self.step.namespace.clone(),
             request_id: None,
         };
-        let (error, completed) = match self.history.client.request(request, Transport::Http).await {
+        let (client, mut diagnostics) = (&self.history.client, Diagnostics::default());
+        let response = client.request_with_diagnostics(request, &mut diagnostics);
+        let (error, completed) = match response.await {
             Ok(response) => {
-                let messages = response.results.into_iter().filter_map(|one| one.message);
+                let messages = std::iter::zip(response.results, diagnostics.results)
+                    .filter_map(|(result, one)| result.message.filter(|_| !one.notices.is_empty()));
                 return Ok(StepOutcome::Applied(messages.collect()));
             }
             Err(kalam_link::Error::Server { error, completed }) => (error, completed),
             Err(error) => return Ok(StepOutcome::Unknown(error.into())),
         };
+        let fields = diagnostics.error.unwrap_or_default();
         let is_claimed =
             self.step.kind == StepKind::Standalone && completed.len() >= BEFORE_STANDALONE;
         if may_have_taken_effect(&error) || (is_claimed && completed.len() > BEFORE_STANDALONE) {
-            return Ok(StepOutcome::Unknown(in_step(error)));
+            return Ok(StepOutcome::Unknown(in_step(error, fields)));
         }
         if is_claimed {
             let sql = format!("DELETE FROM {} WHERE {}", self.table(), self.own_row());
@@ -61,7 +66,7 @@ impl StepRequest<'_> {
         } else if is_fenced(&error, &completed) || self.is_recorded().await? {
             return Ok(StepOutcome::Overtaken);
         }
-        Ok(StepOutcome::Failed(in_step(error)))
+        Ok(StepOutcome::Failed(in_step(error, fields)))
     }
 
     /// Returns the statement that records the step as applied.
@@ -134,22 +139,15 @@ fn may_have_taken_effect(error: &ServerError) -> bool {
 }
 
 /// Makes an error refer to the step instead of the request: without a statement number, and with the step's own lines.
-fn in_step(mut error: ServerError) -> Error {
-    const AT_LINE: &str = " at line ";
-    if error.message.starts_with("Statement ")
-        && let Some((_, cause)) = error.message.split_once(" failed: ")
-    {
-        error.message = cause.to_owned();
+fn in_step(mut error: ServerError, mut fields: ErrorFields) -> Error {
+    error.message = fields.reason.unwrap_or(error.message);
+    if error.code == ErrorCode::BatchParseError {
+        error.code = ErrorCode::InvalidSql;
     }
-    if error.code.as_str() == "BATCH_PARSE_ERROR" {
-        error.code = kalam_link::ErrorCode::InvalidSql;
-        if let Some((problem, position)) = error.message.rsplit_once(AT_LINE)
-            && let Some((line, column)) = position.split_once(',')
-            && let Ok(line @ 2..) = line.parse::<u64>()
-        {
-            error.message = format!("{problem}{AT_LINE}{},{column}", line - 1);
-        }
+    if let Some(Position { line, column }) = &mut fields.position {
+        *line = line.saturating_sub(1).max(1);
+        error.message += &format!(" at line {line}, column {column}");
     }
     let completed = Vec::new();
-    Error::Link(kalam_link::Error::Server { error, completed })
+    Error::Link(kalam_link::Error::Server { error, completed }).at(fields.position)
 }

@@ -2,7 +2,7 @@
 
 use kalam_link::core::http::Status;
 use kalam_link::core::statements::split;
-use kalam_link::{SqlResponse, Transaction, TransactionState};
+use kalam_link::{Diagnostics, SqlResponse, Transaction, TransactionState};
 
 use crate::error::Error;
 use crate::script_parser::{TransactionEnd, is_begin, transaction_end};
@@ -58,14 +58,22 @@ impl TransactionBlock {
 
 impl Shell {
     /// Sends one of the user's statements, in the open transaction if there is one.
-    pub(super) async fn execute(&mut self, sql: &str) -> Result<SqlResponse, Error> {
+    pub(super) async fn execute(
+        &mut self,
+        sql: &str,
+        diagnostics: &mut Diagnostics,
+    ) -> Result<SqlResponse, Error> {
         match &self.transaction {
             TransactionBlock::Outside if is_begin(sql) && split(sql).count() == 1 => {
                 self.begin(sql).await
             }
-            TransactionBlock::Outside => self.query(sql).await,
+            TransactionBlock::Outside => {
+                let request = self.request(sql);
+                self.wait_for(self.client.request_with_diagnostics(request, diagnostics))
+                    .await
+            }
             TransactionBlock::Inside(transaction) => {
-                self.execute_in(transaction.clone(), sql).await
+                self.execute_in(transaction.clone(), sql, diagnostics).await
             }
             TransactionBlock::Aborted => self.execute_aborted(sql),
         }
@@ -86,8 +94,10 @@ impl Shell {
         &mut self,
         transaction: Transaction,
         sql: &str,
+        diagnostics: &mut Diagnostics,
     ) -> Result<SqlResponse, Error> {
-        let result = self.wait_for(transaction.request(self.request(sql))).await;
+        let response = transaction.request_with_diagnostics(self.request(sql), diagnostics);
+        let result = self.wait_for(response).await;
         let end = last_transaction_end(sql);
         let has_response = matches!(
             result,

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::auth::Tokens;
 use crate::builder::ClientBuilder;
+use crate::diagnostics::Diagnostics;
 use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
 use crate::error::Error;
 use crate::files::Files;
@@ -212,6 +213,17 @@ impl Client {
         }
     }
 
+    /// Runs a request over HTTP. If a response arrives, stores its error fields and notices in `diagnostics`.
+    pub async fn request_with_diagnostics(
+        &self,
+        request: SqlRequest,
+        diagnostics: &mut Diagnostics,
+    ) -> Result<SqlResponse, Error> {
+        let Shared { http, tokens, .. } = &*self.shared;
+        http.sql_with_diagnostics(request, tokens, diagnostics)
+            .await
+    }
+
     /// Runs a request over the WebSocket, and repeats it while the cluster is unavailable. The session moves to another
     /// server when the current one closes the WebSocket.
     async fn retry_over_socket(&self, mut request: SqlRequest) -> Result<SqlResponse, Error> {
@@ -250,7 +262,7 @@ impl Client {
         request: SqlRequest,
         wait: Duration,
     ) -> Result<SqlResponse, Error> {
-        let (response, _) = self.send_query(request, None, wait).await?;
+        let (response, ..) = self.send_query(request, None, wait).await?;
         accept(response)
     }
 

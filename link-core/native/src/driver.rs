@@ -500,7 +500,7 @@ impl Driver {
             SessionEvent::Query { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
                     // The caller may have stopped waiting.
-                    let response = outcome.and_then(|text| parse_response(&text));
+                    let response = outcome.and_then(parse_response);
                     let _ = reply.send(response.map_err(|error| self.query_error(error)));
                 }
             }

@@ -6,6 +6,7 @@ mod retry;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use kalam_link_core::JsonText;
 use kalam_link_core::http::{SqlRequest, SqlResponse};
 use kalam_link_core::message::TransactionState;
 use kalam_link_core::session::QueryError;
@@ -14,6 +15,7 @@ use serde_json::Value as Json;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::{Client, request};
+use crate::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::http::accept;
 pub use options::{Isolation, TransactionOptions};
@@ -90,15 +92,40 @@ impl Transaction {
     }
 
     /// Like [`query`](Self::query), with the request's own default namespace. The server rejects a `request_id`.
-    pub async fn request(&self, mut request: SqlRequest) -> Result<SqlResponse, Error> {
+    pub async fn request(&self, request: SqlRequest) -> Result<SqlResponse, Error> {
+        self.send(request, &mut None).await
+    }
+
+    /// Like [`request`](Self::request). If a response arrives, stores its error fields and notices in `diagnostics`.
+    pub async fn request_with_diagnostics(
+        &self,
+        request: SqlRequest,
+        diagnostics: &mut Diagnostics,
+    ) -> Result<SqlResponse, Error> {
+        let mut text = None;
+        let result = self.send(request, &mut text).await;
+        if let Some(text) = text {
+            *diagnostics = Diagnostics::read(text.as_str().as_bytes(), &result)?;
+        }
+        result
+    }
+
+    async fn send(
+        &self,
+        mut request: SqlRequest,
+        response_text: &mut Option<JsonText>,
+    ) -> Result<SqlResponse, Error> {
         let shared = &*self.0;
         request.namespace_id = request.namespace_id.or_else(|| shared.namespace.clone());
         let is_commit = has_commit(&request.sql);
         let closed = Some(TransactionState::Closed);
         let (result, state) =
             match shared.client.request_in(shared.id, request).await {
-                Ok((response, Some(state))) => (accept(response), Some(state)),
-                Ok((_, None)) => (Err(Error::TransactionsUnsupported), closed),
+                Ok((response, Some(state), text)) => {
+                    *response_text = Some(text);
+                    (accept(response), Some(state))
+                }
+                Ok((_, None, _)) => (Err(Error::TransactionsUnsupported), closed),
                 Err(
                     Error::Query(QueryError::Interrupted) | Error::Timeout { .. } | Error::Closed,
                 ) if is_commit => (Err(Error::CommitUnknown), None),

@@ -6,9 +6,9 @@ use kalam_link_core::session::QueryError;
 use kalam_link_core::{JsonText, ServerError};
 use serde::Deserialize;
 
-/// A response, with the state of the query's transaction. There is no state outside a transaction, or from an older
-/// server.
-pub(crate) type SocketResponse = (SqlResponse, Option<TransactionState>);
+/// A response, the state of the query's transaction, and the message's text. There is no state outside a transaction,
+/// or from an older server.
+pub(crate) type SocketResponse = (SqlResponse, Option<TransactionState>, JsonText);
 
 /// The fields of a `query_result` that the caller needs.
 #[derive(Deserialize)]
@@ -20,7 +20,7 @@ struct Message {
     transaction: Option<TransactionState>,
 }
 
-pub(super) fn parse_response(text: &JsonText) -> Result<SocketResponse, QueryError> {
+pub(super) fn parse_response(text: JsonText) -> Result<SocketResponse, QueryError> {
     let message: Message = serde_json::from_str(text.as_str())?;
     let response = SqlResponse {
         status: message.status,
@@ -28,5 +28,5 @@ pub(super) fn parse_response(text: &JsonText) -> Result<SocketResponse, QueryErr
         took: message.took,
         error: message.error,
     };
-    Ok((response, message.transaction))
+    Ok((response, message.transaction, text))
 }
