@@ -9,14 +9,18 @@ export INSTA_WORKSPACE_ROOT := $(CURDIR)
 # One test more than there are cores, because many tests mostly wait for a timer or a child process.
 export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 
-CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
+SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui setup-docs
 
-.PHONY: setup setup-rust setup-postgres setup-clients setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
+# With `--workspace --examples`, Cargo enables the same dependency features as for `make test`, so both commands share
+# the compiled crates.
+BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-setup: setup-rust setup-postgres setup-clients setup-js
+.PHONY: setup $(SETUP) ui build run cluster shell chat test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs release dist
 
-setup-rust setup-postgres setup-clients setup-js setup-ui: setup-%:
+setup: $(SETUP)
+
+$(SETUP): setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -25,10 +29,11 @@ setup-rust setup-postgres setup-clients setup-js setup-ui: setup-%:
 # The npm package takes a minute to build, so it is rebuilt only when its sources change. LINK stands for all its files.
 LINK := link-ts/dist/wasm/kalam_link_wasm_bg.wasm
 LINK_SOURCES := Cargo.toml Cargo.lock rust-toolchain.toml package-lock.json LICENSE link-core/Cargo.toml link-wasm/Cargo.toml \
-	link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-core/src)
+	link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
 
 $(LINK): $(LINK_SOURCES) | setup-ui
-	npm run --silent --workspace kalam-link build
+	@echo "Building the JavaScript client and its WebAssembly module."
+	@npm run --silent --workspace kalam-link build
 
 # The server embeds the Admin UI. The UI is rebuilt only when its sources change, because that recompiles the server.
 UI_SOURCES := $(LINK) ui/index.html ui/vite.config.ts $(shell find ui/src)
@@ -36,35 +41,41 @@ UI_SOURCES := $(LINK) ui/index.html ui/vite.config.ts $(shell find ui/src)
 ui: ui/dist/index.html.gz
 
 ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
-	npm run --silent --workspace ui build
+	@echo "Building the Admin UI."
+	@npm run --silent --workspace ui build
 
-# Runs a development build. With `--workspace --examples`, Cargo enables the same dependency features as for
-# `make test`, so both commands share the compiled dependencies.
+build: setup-rust ui
+	@echo "Building the server and the shell. The first build takes about 15 minutes on two cores."
+	@$(BUILD)
+
+# Runs a development build.
 run: export KALAMDB_DATA_DIR ?= $(CURDIR)/data
-run: setup-rust ui
-	cargo build --locked --workspace --bins --examples
+run: build
 	@echo "KalamDB stores its data in $(KALAMDB_DATA_DIR). The initial password of root is in $(KALAMDB_DATA_DIR)/root-credential."
 	@echo "It will listen on http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080}, with the Admin UI at /ui. Run 'make shell' for a SQL shell. Press Ctrl-C to stop."
 	@exec "$(CARGO_TARGET_DIR)/debug/kalamdb-server"
 
 # Runs three nodes of a development build on the ports 8081 to 8083.
-cluster: setup-rust ui
-	cargo build --locked --workspace --bins --examples
+cluster: build
 	@exec scripts/cluster.sh "$(CARGO_TARGET_DIR)/debug/kalamdb-server" "$(or $(KALAMDB_DATA_DIR),$(CURDIR)/data)/cluster"
 
 # Opens a SQL shell on the local server. ARGS passes options: `make shell ARGS="--url https://…"`.
 shell: setup-rust
-	@cargo build --quiet --locked --workspace --bins --examples
+	@$(BUILD) --quiet
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
 # Serves the web app in docs/examples/chat, which connects to the server of `make run`.
 chat: setup-rust setup-js $(LINK)
 	npm run --workspace kalam-example-chat dev
 
-test: test-rust test-wasm test-js
+test: setup-js test-rust test-wasm test-js
 
-test-rust: setup-rust setup-postgres ui
-	cargo $(CARGO_TEST) --workspace --locked --no-fail-fast
+# Runs the long form of each test, and the tests that `make test` skips.
+test-long:
+	KALAMDB_LONG_TESTS=1 $(MAKE) test
+
+test-rust: setup-rust setup-tests setup-postgres ui
+	cargo nextest run --workspace --locked --no-fail-fast $(if $(KALAMDB_LONG_TESTS),--profile long --run-ignored all)
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
 test-wasm: setup-rust setup-js
@@ -80,7 +91,7 @@ test-wasm: setup-rust setup-js
 # Tests the npm package and the Admin UI in Node and Chromium, and PostgreSQL clients, against a development build of
 # the server.
 test-js: setup-rust setup-clients setup-js ui
-	cargo build --quiet --locked --workspace --bins --examples
+	$(BUILD) --quiet
 	npm run --silent --workspace kalam-link test
 	npm run --silent --workspace ui test
 	npm run --silent --workspace kalam-postgres-clients test
@@ -88,7 +99,7 @@ test-js: setup-rust setup-clients setup-js ui
 check: check-rust check-js
 
 check-rust: lint-rust
-	cargo test --quiet --locked --package kalam-model --test it tidy
+	cargo test --quiet --locked --package kalam-tidy
 
 lint-rust: setup-rust
 	cargo fmt --all --check
@@ -100,6 +111,10 @@ check-js: setup-rust setup-js $(LINK)
 	npm run --silent --workspace kalam-link check
 	npm run --silent --workspace ui check
 	npm run --silent --workspace kalam-postgres-clients check
+
+docs: setup-docs
+	scripts/build-docs.py
+	@echo "built the documentation site: open dist/docs/index.html"
 
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.

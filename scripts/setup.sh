@@ -2,11 +2,13 @@
 # Installs the missing build dependencies of KalamDB. Changes nothing if they are all installed.
 # Supports Debian and Ubuntu. On other systems, it prints what to install.
 #   scripts/setup.sh            everything
-#   scripts/setup.sh rust       the dependencies of the server and its tests, except PostgreSQL
-#   scripts/setup.sh postgres   the PostgreSQL binaries, with which a test compares row-level security
+#   scripts/setup.sh rust       the dependencies of the server and the CLI
+#   scripts/setup.sh tests      the tools of the Rust tests, except PostgreSQL
+#   scripts/setup.sh postgres   the PostgreSQL binaries, with which tests compare results
 #   scripts/setup.sh clients    psql and the Python drivers for the listener's tests; with KALAMDB_LONG_TESTS=1 also JDBC
 #   scripts/setup.sh js         the dependencies of the npm packages and their tests
-#   scripts/setup.sh ui         the same without a browser, which is enough to build the Admin UI
+#   scripts/setup.sh ui         only the tools that build kalam-link and the Admin UI
+#   scripts/setup.sh docs       the tools that build the documentation site
 #   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -16,8 +18,12 @@ NODE_MAJOR=20
 NODE_INSTALLED=22
 NPM_INSTALLED=10
 WASM_PACK=0.14.0
-node_home=$HOME/.cache/kalamdb/node
-PATH=$node_home/node_modules/.bin:$PATH
+NEXTEST=0.9.132
+MDBOOK=0.5.2
+cache=$HOME/.cache/kalamdb
+node_home=$cache/node
+cargo_bin=${CARGO_HOME:-$HOME/.cargo}/bin
+PATH=$node_home/node_modules/.bin:$cargo_bin:$PATH
 
 part=${1:-all}
 wants() { [ "$part" = all ] || [ "$part" = "$1" ]; }
@@ -40,18 +46,17 @@ has_libclang() {
 # Ubuntu uses different package names for Chromium.
 on_ubuntu() { grep -qs '^ID=ubuntu' /etc/os-release; }
 
+# Prints the commands that are not installed. Each must have the same name as its package.
+missing() { for command in "$@"; do has "$command" || echo "$command"; done; }
+
 missing_packages() {
     has c++ && has cc && has ar || echo build-essential
-    if wants rust; then
-        has_libclang || echo libclang-dev
-        # The durability tests use strace to make system calls fail.
-        has strace || echo strace
-        # The TLS tests create their certificates with openssl, and the runbooks use curl.
-        has openssl || echo openssl
-        has curl || echo curl
-        # The connector tests use kcat as a Kafka client, and its mock cluster as the brokers.
-        has kcat || echo kcat
-    fi
+    # scripts/prebuilt.sh needs these.
+    if has apt-get; then missing curl unzip zstd; fi
+    if wants rust; then has_libclang || echo libclang-dev; fi
+    # strace makes system calls fail, openssl creates certificates, and kcat is a Kafka client with mock brokers.
+    if wants tests; then missing strace openssl kcat; fi
+    if wants docs; then missing python3; fi
     if wants js || wants ui; then
         has node || echo nodejs
         has npm || echo npm
@@ -77,7 +82,7 @@ as_root() {
 
 install_packages() {
     local packages=("$@")
-    has apt-get || fail "please install a C++ compiler, libclang, node 20 and npm, then try again"
+    has apt-get || fail "please install the equivalents of these Debian packages, then try again: ${packages[*]}"
     say "installing ${packages[*]}"
     as_root apt-get update -qq
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >&2
@@ -107,7 +112,7 @@ missing_client_packages() {
     fi
 }
 
-python_home=$HOME/.cache/kalamdb/python
+python_home=$cache/python
 python_requirements=server/tests/postgres-clients/python/requirements.txt
 
 # The virtual environment keeps a copy of the requirements that it was installed from. The import fails if the
@@ -163,7 +168,7 @@ compiled_config=.cargo/compiled.toml
 
 # The RocksDB version is the build metadata of the librocksdb-sys version: 0.19.0+11.8.1.
 rocksdb_version() { locked_version librocksdb-sys | sed 's/.*+//'; }
-rocksdb_home() { echo "$HOME/.cache/kalamdb/rocksdb-$(rocksdb_version)"; }
+rocksdb_home() { echo "$cache/rocksdb-$(rocksdb_version)"; }
 
 # Succeeds if the library and all libraries that it loads are installed.
 has_rocksdb() {
@@ -172,12 +177,9 @@ has_rocksdb() {
 }
 
 install_rocksdb() {
-    has micromamba && has ldd || return 1
-    say "installing RocksDB $(rocksdb_version) into $(rocksdb_home)"
-    rm -rf "$(rocksdb_home)"
-    micromamba create --quiet --yes --prefix "$(rocksdb_home)" --override-channels --channel conda-forge \
-        "rocksdb=$(rocksdb_version)=*default" >&2 && has_rocksdb && return
-    say "no prebuilt RocksDB is available, so cargo will compile it (ROCKSDB_COMPILE=1 skips this attempt)"
+    has ldd && scripts/prebuilt.sh rocksdb "$(rocksdb_version)" '*default' && has_rocksdb && return
+    say "no prebuilt RocksDB is available, so cargo will compile it, which takes about 50 minutes of CPU time"
+    say "ROCKSDB_COMPILE=1 skips the attempt to download it"
     return 1
 }
 
@@ -213,33 +215,49 @@ install_node() {
     ln -sf "../node-linux-$arch/bin/node" "$node_home/node_modules/.bin/node"
 }
 
-# wasm-bindgen generates the JavaScript bindings. The CLI must have exactly the same version as the library.
-bindgen_version() { locked_version wasm-bindgen; }
-has_bindgen() { [ "$(wasm-bindgen --version 2>/dev/null)" = "wasm-bindgen $(bindgen_version)" ]; }
-install_bindgen() {
-    say "installing wasm-bindgen $(bindgen_version)"
-    cargo install --quiet --version "$(bindgen_version)" --target-dir "${CARGO_TARGET_DIR:-target}/tools" wasm-bindgen-cli >&2
+# Compiles one binary of a crate. These tools run for seconds, so optimising them would cost more time than it saves.
+compile_tool() {
+    local crate=$1 version=$2 binary=$3
+    say "compiling $binary $version, which takes a few minutes"
+    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false cargo install --debug --locked --force \
+        --version "$version" --bin "$binary" --target-dir "${CARGO_TARGET_DIR:-$cache/target}/tools" "$crate" >&2
 }
 
-# Prefers conda-forge's build to compiling wasm-pack.
-install_wasm_pack() {
-    local home=$HOME/.cache/kalamdb/wasm-pack bin=${CARGO_HOME:-$HOME/.cargo}/bin
-    say "installing wasm-pack $WASM_PACK"
-    if has micromamba && micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "wasm-pack=$WASM_PACK" >&2; then
-        mkdir -p "$bin"
-        ln -sf "$home/bin/wasm-pack" "$bin/wasm-pack"
+# Prefers an installed tool to a prebuilt one, and a prebuilt one to compiling.
+need_tool() {
+    local name=$1 version=$2 prebuilt=$cache/$1-$2/bin/$1
+    has "$name" && return
+    if scripts/prebuilt.sh "$name" "$version" && "$prebuilt" --version >/dev/null; then
+        mkdir -p "$cargo_bin"
+        ln -sf "$prebuilt" "$cargo_bin/$name"
     else
-        cargo install --quiet --debug --version "$WASM_PACK" --target-dir "${CARGO_TARGET_DIR:-target}/tools" wasm-pack >&2
+        compile_tool "$name" "$version" "$name"
     fi
 }
 
-# node_modules keeps a copy of the lock file that it was installed from.
-has_npm_packages() { cmp -s package-lock.json node_modules/.kalamdb-lock; }
+# The binaries of wasm-bindgen must have exactly the same version as the library.
+need_bindgen() {
+    local binary=$1 version
+    version=$(locked_version wasm-bindgen)
+    [[ $("$binary" --version 2>/dev/null) = *" $version" ]] || compile_tool wasm-bindgen-cli "$version" "$binary"
+}
 
-install_npm_packages() {
+need_wasm_tools() {
+    need_toolchain
+    need_bindgen wasm-bindgen
+    need_tool wasm-pack "$WASM_PACK"
+}
+
+# node_modules keeps a copy of the lock file that it was installed from, named after the workspaces that it serves.
+has_npm_packages() { cmp -s package-lock.json "node_modules/.kalamdb-lock-$1"; }
+
+need_npm_packages() {
+    local scope=$1
+    shift
+    has_npm_packages all || has_npm_packages "$scope" && return
     say "installing npm packages"
-    npm ci --loglevel=error --no-fund --no-audit >&2
-    cp package-lock.json node_modules/.kalamdb-lock
+    npm ci --loglevel=error --no-fund --no-audit "$@" >&2
+    cp package-lock.json "node_modules/.kalamdb-lock-$scope"
 }
 
 need_toolchain() {
@@ -250,8 +268,7 @@ need_toolchain() {
 }
 
 if [ "$part" = wasm ]; then
-    need_toolchain
-    has_bindgen || install_bindgen
+    need_wasm_tools
     exit
 fi
 
@@ -263,27 +280,33 @@ if wants rust; then
     choose_rocksdb
 fi
 
+if wants tests; then
+    need_tool cargo-nextest "$NEXTEST"
+fi
+
+if wants docs; then
+    need_tool mdbook "$MDBOOK"
+fi
+
 if wants postgres; then
     has_postgres || install_postgres
 fi
 
 if wants clients; then
     mapfile -t packages < <(missing_client_packages)
-    if [ "${#packages[@]}" -gt 0 ]; then
-        has apt-get || fail "please install the equivalents of these Debian packages, then try again: ${packages[*]}"
-        install_packages "${packages[@]}"
-    fi
+    [ "${#packages[@]}" -eq 0 ] || install_packages "${packages[@]}"
     has_python_packages || install_python_packages
+fi
+
+if wants js || wants ui; then
+    need_wasm_tools
+    [ "$(node_major)" -ge "$NODE_MAJOR" ] || install_node
 fi
 
 if wants js; then
     has_localhost || name_localhost
-fi
-
-if wants js || wants ui; then
-    need_toolchain
-    [ "$(node_major)" -ge "$NODE_MAJOR" ] || install_node
-    has_npm_packages || install_npm_packages
-    has_bindgen || install_bindgen
-    has wasm-pack || install_wasm_pack
+    need_bindgen wasm-bindgen-test-runner
+    need_npm_packages all
+elif wants ui; then
+    need_npm_packages ui --workspace link-ts --workspace ui
 fi

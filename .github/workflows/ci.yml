@@ -28,10 +28,6 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      # This lets `make setup` install a prebuilt RocksDB.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       # The tests of full disks mount a small file system in a user namespace, which Ubuntu restricts by default.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make check-rust test-rust
@@ -57,8 +53,4 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      # This lets `make setup` install a prebuilt RocksDB.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: make check-js test-js
+      - run: make check-js test-js docs
