@@ -82,7 +82,8 @@ async fn respond(
         let message = "the path is not valid UTF-8";
         return Err(RequestError::new(ErrorCode::InvalidInput, message));
     };
-    let download = state.exports.download(&caller, &user, &id, from).await?;
+    let download = state.exports.download(&caller, &user, &id, from).await;
+    let download = download.map_err(kalam_executor::Error::from)?;
     // An error closes the connection, which the client notices because the body is shorter than its stated length.
     let headers = [
         (CONTENT_TYPE, "application/zip".to_owned()),

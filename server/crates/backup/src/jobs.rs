@@ -116,7 +116,7 @@ impl Backups {
 
     /// Copies a backup's database and the segments of one user into a temporary directory, and opens the copy. Stops
     /// once `job` is cancelled. Blocks.
-    pub fn open_for_user(
+    pub(crate) fn open_for_user(
         &self,
         source: &BackupSource,
         user: &UserId,

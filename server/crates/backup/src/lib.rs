@@ -1,12 +1,14 @@
 //! Backups of the whole database: creating, listing, verifying and restoring them. `docs/operations/backups.md` describes
-//! the format.
+//! the format. This crate also exports and restores the rows of one user.
 //!
-//! Everything here blocks. A running server uses [`Backups`], which runs the work as jobs. The commands `restore` and
+//! Work on a backup blocks. A running server uses [`Backups`], which runs the work as jobs. The commands `restore` and
 //! `verify` use a [`Repository`] directly. The modules are layers, listed from top to bottom. A module may use only the
 //! modules below it, and a test checks the code against this table.
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `user_restore` | Restores one user's rows from a backup. |
+//! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 //! | `schedule` | Starts backups at a fixed interval. |
 //! | `jobs` | `Backups`: the backup and restore jobs of a running server. |
 //! | `create` | Copies a checkpoint and its segments into a repository. |
@@ -20,11 +22,13 @@
 //! | `manifest` | The description of one backup. |
 //! | `transfer` | Parallel copying, with progress and cancellation. |
 //! | `private_files` | File operations that keep files private to their owner. |
-//! | `error` | The error type of this crate. |
+//! | `user_data_error` | The error type of exports and per-user restores. |
+//! | `error` | The error type of backups. |
 
 mod create;
 mod data_directory;
 mod error;
+mod exports;
 mod jobs;
 mod listing;
 mod manifest;
@@ -35,16 +39,21 @@ mod repository;
 mod restore;
 mod schedule;
 mod transfer;
+mod user_data_error;
+mod user_restore;
 mod verify;
 
 pub use data_directory::{
     DATABASE_DIR, JWT_SECRET, STORAGE_DIR, STORAGE_KEY, check_destination, finish_restore,
 };
 pub use error::Error;
+pub use exports::{Download, ExportFilter, ExportOptions, ExportRecord, Exports};
 pub use jobs::{BackupJob, Backups, PreparedRestore};
 pub use listing::ListedBackup;
 pub use manifest::BackupInfo;
 pub use repository::Repository;
-pub use restore::{OpenBackup, Restored, restore_into_empty};
+pub use restore::{Restored, restore_into_empty};
 pub use schedule::Schedule;
+pub use user_data_error::UserDataError;
+pub use user_restore::{UserRestore, UserRestores};
 pub use verify::{Verified, verify};

@@ -29,7 +29,7 @@ pub struct Restored {
 }
 
 /// A temporary copy of a backup, from which one user's rows can be read. Dropping it deletes the copy.
-pub struct OpenBackup {
+pub(crate) struct OpenBackup {
     id: String,
     /// It is declared before its directory, so that it is closed first.
     store: Store,

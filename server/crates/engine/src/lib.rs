@@ -13,6 +13,8 @@
 //! | `connectors` | The definitions and the status of sinks and sources. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
 //! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
+//! | `id_generator` | The ids that a statement generates, which a replay repeats. |
+//! | `read_view` | A storage snapshot together with the catalog. |
 //! | `engine` | `Engine`: startup, shutdown, writes and DDL. It owns the components below. |
 //! | `users` | User accounts, passwords, API keys and refresh tokens. |
 //! | `audit_scope` | Commits an audit record together with the audited change. |
@@ -25,9 +27,11 @@ mod cluster_sockets;
 pub mod connectors;
 mod disk_monitor;
 mod engine;
+mod id_generator;
 mod leader_calls;
 mod local_proposer;
 mod presence;
+mod read_view;
 mod recovered_format;
 mod socket_monitor;
 pub mod topics;
@@ -50,7 +54,9 @@ pub use disk_monitor::DiskMonitor;
 pub use engine::{
     COMMAND_BYTES_MAX, Engine, KeyGuard, NewUpload, RejectedWrites, UploadGuard, UploadWriter,
 };
+pub use id_generator::{DrawnIds, IdGenerator};
 pub use presence::Presence;
+pub use read_view::ReadView;
 pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
 pub use users::{Credential, NewUser, UserChange, Users};

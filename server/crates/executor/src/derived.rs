@@ -8,12 +8,12 @@ mod row_identity;
 
 use std::sync::Arc;
 
+use kalam_engine::ReadView;
 use kalam_engine::cluster::BoxFuture;
 use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, QuerySources};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::{Caller, Change, Namespace, Timestamp};
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::names::query_sources;
 use kalam_planner::{Error, ResultBudget};
 use kalam_sql::{LiveSelect, ast};

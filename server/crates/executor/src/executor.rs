@@ -17,14 +17,13 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
-use kalam_backup::Backups;
-use kalam_engine::Engine;
+use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
 use kalam_engine::cluster::{BoxFuture, UserRows};
+use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp, UserId};
 use kalam_planner::cluster::overview::ClusterOverview;
-use kalam_planner::context::id_generator::IdGenerator;
 use kalam_planner::context::server_facts::ServerFacts;
 use kalam_planner::output::json_encoding;
 use kalam_planner::output::result::StatementResult;
@@ -39,7 +38,6 @@ use kalam_sql::statement::{ImpersonatedUser, Statement};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::exports::{ExportOptions, Exports};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
@@ -52,7 +50,6 @@ use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
     live_queries, read_barrier, routing, saved_queries, topics, user_data, users,
 };
-use crate::user_restore::UserRestores;
 use slow_query_log::{SlowQueryLog, StatementTimer};
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -108,7 +105,7 @@ impl Executor {
                 planner,
                 ids,
                 exports: OnceLock::new(),
-                user_restores: UserRestores::new(),
+                user_restores: UserRestores::default(),
                 job_tasks: TaskTracker::new(),
                 unsent,
                 transactions: TransactionCounters::default(),

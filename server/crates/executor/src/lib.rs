@@ -16,27 +16,23 @@
 //! | `prepared` | Caches parsed statements and the forms compiled from them. |
 //! | `write_set` | Collects the pending writes of a statement or transaction. |
 //! | `request` | Holds the environment of a statement, the idempotency key and the audit record. |
-//! | `user_restore` | Restores one user's rows from a backup. |
-//! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 
 // Proving that a statement's future is `Send` descends through every layer, down to the requests to a bucket.
 #![recursion_limit = "256"]
 
 mod derived;
 mod executor;
-mod exports;
 mod prepared;
 mod read;
 mod request;
 mod session;
 mod statements;
-mod user_restore;
 mod write_set;
 
 pub use executor::describe::VisibleSchema;
 pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
 pub use executor::{Executor, Outcome, RowStream};
-pub use exports::{Download, ExportOptions, Exports};
+pub use kalam_backup::{Download, ExportOptions, Exports};
 pub use kalam_planner::cluster::node_report::NodeReport;
 pub use kalam_planner::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use kalam_planner::context::server_facts::{

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use arrow::array::{RecordBatch, StringArray};
 use futures::{StreamExt as _, stream};
-use kalam_planner::context::read_view::ReadView;
+use kalam_engine::ReadView;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::output::{arrow_conversion, json_encoding};

@@ -14,13 +14,12 @@ mod seal;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use kalam_engine::Table;
+use kalam_engine::{ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::{
     IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
 };
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_store::index::IndexEntries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 

@@ -5,7 +5,6 @@ pub mod node_report;
 pub mod node_tasks;
 pub mod overview;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kalam_engine::cluster::{Call, Cluster, Target};
@@ -13,12 +12,6 @@ use kalam_model::MemberId;
 
 /// How long a system table or a status report waits for the other nodes.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// Returns all voters and learners, which may include this node.
-pub fn replicas(cluster: &dyn Cluster) -> BTreeSet<MemberId> {
-    let status = cluster.status();
-    &status.voters | &status.learners
-}
 
 /// Sends a request to one node. Returns `None` if the node is unreachable or does not respond in time.
 pub(crate) async fn ask<C: Call>(

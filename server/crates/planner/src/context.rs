@@ -1,7 +1,5 @@
 //! State that the planner, the system tables and the statements all share.
 
-pub mod id_generator;
-pub mod read_view;
 pub mod result_cache;
 pub mod running_queries;
 pub mod server_facts;

@@ -7,8 +7,8 @@ pub(crate) mod from_datafusion;
 mod missing_functions;
 pub mod name_suggestions;
 pub mod transaction;
-pub mod user_data;
 
+use kalam_backup::UserDataError;
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::topic::TopicRejection;
@@ -28,7 +28,7 @@ pub enum Error {
     #[error(transparent)]
     File(#[from] file::FileError),
     #[error(transparent)]
-    UserData(#[from] user_data::UserDataError),
+    UserData(UserDataError),
     #[error(transparent)]
     Constraint(#[from] constraint::ConstraintError),
 
@@ -291,6 +291,15 @@ pub enum Error {
 impl From<kalam_segment::Error> for Error {
     fn from(error: kalam_segment::Error) -> Self {
         Self::Store(error.into())
+    }
+}
+
+impl From<UserDataError> for Error {
+    fn from(error: UserDataError) -> Self {
+        match error {
+            UserDataError::Engine(error) => Self::Engine(error),
+            other => Self::UserData(other),
+        }
     }
 }
 

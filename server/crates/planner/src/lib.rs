@@ -11,7 +11,7 @@
 //! | `names` | Resolves table and view names with the permissions of the caller. |
 //! | `system` | Builds the tables of `system` and `information_schema`. |
 //! | `cluster` | Asks the other nodes of a cluster for their state. |
-//! | `context` | Holds shared state: the read view, running queries and facts about the server. |
+//! | `context` | Holds shared state: the result cache, running queries and facts about the server. |
 //! | `resources` | Divides the memory, threads and temporary disk space of queries between users. |
 //! | `output` | Encodes results as JSON or Arrow. |
 //! | `limits` | Defines the limits on time, memory and result size. |

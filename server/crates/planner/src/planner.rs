@@ -36,7 +36,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_dialect::{
     ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, short_circuit_plan,
 };
-use kalam_engine::Engine;
+use kalam_engine::{Engine, IdGenerator, ReadView};
 use kalam_link_core::Field;
 use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
 use kalam_sql::text_search_call;
@@ -44,8 +44,6 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 
 use crate::cluster::node_ids::own_id;
-use crate::context::id_generator::IdGenerator;
-use crate::context::read_view::ReadView;
 use crate::context::result_cache::ResultCache;
 use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;

@@ -9,14 +9,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_engine::Catalog;
+use kalam_engine::{Catalog, IdGenerator, ReadView};
 use kalam_link_core::{Field, SeqId, UserId, Value};
 use kalam_model::{
     Change, ChangeKind, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, Timestamp,
 };
 use kalam_planner::Error;
-use kalam_planner::context::id_generator::IdGenerator;
-use kalam_planner::context::read_view::ReadView;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
     SetExpr,

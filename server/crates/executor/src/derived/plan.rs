@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use futures::StreamExt as _;
-use kalam_engine::Catalog;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
+use kalam_engine::{Catalog, IdGenerator};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Field, Value};
 use kalam_model::{Change, Namespace, Row};
 use kalam_planner::Error;
-use kalam_planner::context::id_generator::IdGenerator;
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
 use kalam_store::arrow_types::SEQ_COLUMN;

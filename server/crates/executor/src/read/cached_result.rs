@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use kalam_engine::ReadView;
 use kalam_engine::live::QuerySources;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::context::result_cache::Key;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};

@@ -10,10 +10,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use kalam_engine::ReadView;
 use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::plain_query::{BoundQuery, PlainQuery};
 use kalam_store::SliceReader;

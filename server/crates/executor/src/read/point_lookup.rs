@@ -5,10 +5,9 @@
 use std::sync::Arc;
 
 use kalam_dialect::folded_name;
-use kalam_engine::{Catalog, Table};
+use kalam_engine::{Catalog, ReadView, Table};
 use kalam_model::{RowKey, TableKind};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};

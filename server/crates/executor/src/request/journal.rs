@@ -2,9 +2,9 @@
 
 use std::hash::Hasher as _;
 
+use kalam_engine::DrawnIds;
 use kalam_link_core::{BytesEncoding, ErrorCode};
 use kalam_model::{Caller, Namespace, Timestamp};
-use kalam_planner::context::id_generator::DrawnIds;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;

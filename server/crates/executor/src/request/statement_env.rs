@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use kalam_backup::Backups;
-use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
+use kalam_backup::{Backups, Exports, UserRestores};
+use kalam_engine::{
+    Catalog, Engine, IdGenerator, Job, JobInfo, JobStatus, Permissions, Presence, ReadView,
+};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
-use kalam_planner::context::id_generator::IdGenerator;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::context::running_queries::SQL_CHARS_MAX;
 use kalam_planner::context::statement_context::{CteResult, StatementContext};
 use kalam_planner::output::result::{self, StatementResult};
@@ -29,9 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
-use crate::exports::Exports;
 use crate::request::transaction_counters::TransactionCounters;
-use crate::user_restore::UserRestores;
 
 /// The context of a request that is not part of its body.
 #[derive(Clone, Copy, Debug, Default)]

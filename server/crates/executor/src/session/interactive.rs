@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kalam_engine::ConstraintChecks;
+use kalam_engine::{ConstraintChecks, DrawnIds};
 use kalam_link_core::{Role, UserId};
 use kalam_planner::Error;
-use kalam_planner::context::id_generator::DrawnIds;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::TransactionModes;

@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use kalam_backup::{ExportFilter, ExportRecord, Exports, UserDataError, UserRestore};
 use kalam_engine::JobStatus;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupSource, UserId, UserRecord};
 use kalam_planner::Error;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::unsigned;
 use kalam_sql::parse::user_data::UserDataStatement;
 
 use super::users;
-use crate::exports::{ExportFilter, ExportRecord, Exports};
 use crate::request::statement_env::StatementEnv;
-use crate::user_restore::UserRestore;
 
 pub(super) const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),

@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Table};
+use kalam_engine::{Catalog, ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::topic::Author;
 use kalam_model::{Mutation, RowKey, Scope, TableKind, TableNumber, TableWrite, is_provisional};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 
 use super::{Entry, PendingRowId, SliceId, WriteBudget, WriteSet, key_of};
 

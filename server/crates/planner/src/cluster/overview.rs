@@ -14,9 +14,9 @@ use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::raft_groups;
 use kalam_store::system_records::EmptyKey;
 
+use super::ask;
 use super::node_ids::own_id;
 use super::node_report::{DescribeNode, NodeReport};
-use super::{ask, replicas};
 use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
 
@@ -111,7 +111,7 @@ impl ClusterOverview {
         let Some(cluster) = engine.cluster() else {
             return Ok(Self::of_single_node(engine, facts));
         };
-        let mut others = replicas(cluster);
+        let mut others = cluster.replicas();
         others.remove(&own_id);
         let responses = join_all(others.into_iter().map(|id| report_of(cluster, id))).await;
         let mut reports: Reports = responses.into_iter().flatten().collect();

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kalam_engine::ReadView;
 use kalam_engine::live::QuerySources;
 use kalam_link_core::Field;
 use kalam_model::{Caller, PolicyPurpose, Scope, SeqId, SliceRead};
@@ -15,7 +16,6 @@ use kalam_store::{Slice, Snapshot, raft_groups};
 use quick_cache::sync::Cache;
 use serde_json::value::RawValue;
 
-use super::read_view::ReadView;
 use crate::error::Error;
 use crate::output::result::{self, EncodedColumns, StatementResult};
 

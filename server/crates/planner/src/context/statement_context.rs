@@ -7,12 +7,11 @@ use std::time::Instant;
 use arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
+use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::Field;
 use kalam_model::{Namespace, Timestamp, UserId};
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 
-use super::id_generator::IdGenerator;
-use super::read_view::ReadView;
 use crate::error::Error;
 use crate::output::arrow_conversion::batch_of;
 use crate::resources::fair_budget::RequestReservation;

@@ -29,7 +29,7 @@ use kalam_dialect::{
     align_recursive_cte_metadata, check_clauses, inherit_subquery_order, normalize_literals,
     number_duplicates, resolve_types, rewrite_names, rewrite_operators, table_function,
 };
-use kalam_engine::{Catalog, Engine, Table};
+use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::{
     Caller, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
 };
@@ -44,7 +44,6 @@ use super::table_provider::provider_of;
 use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
 use super::table_scan::text_search_source::{TextSearch, TextSearchSource};
 use super::tie_breaking;
-use crate::context::read_view::ReadView;
 use crate::context::result_cache::ResultCache;
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::{CteResult, StatementContext};

@@ -12,13 +12,12 @@ use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::BoxFuture;
 use kalam_dialect::SeqColumn;
-use kalam_engine::{PolicyCache, Table};
+use kalam_engine::{PolicyCache, ReadView, Table};
 use kalam_model::{Caller, TableDef, Timestamp};
 use kalam_store::{SliceReader, arrow_types};
 
 use super::filter_pushdown;
 use super::table_scan::{Scan, TableScan};
-use crate::context::read_view::ReadView;
 use crate::output::json_encoding::PRIMARY_KEY_METADATA;
 
 /// The session extension that holds the caller, and the state of the database when the statement started (I4).

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, charge_memory, find};
-use crate::cluster::{ask, replicas};
+use crate::cluster::ask;
 use crate::context::running_queries::RunningQueries;
 use crate::error::Error;
 
@@ -84,7 +84,7 @@ pub(super) fn gather(
         actor: context.caller.actor.clone(),
     };
     let mut silent = context.silent_nodes.borrow_mut();
-    let mut others = replicas(cluster);
+    let mut others = cluster.replicas();
     others.retain(|node| *node != cluster.member() && !silent.contains(node));
     let responses =
         kalam_segment::block_on_all(others.iter().map(|node| ask(cluster, *node, &request)));

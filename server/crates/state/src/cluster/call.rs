@@ -1,5 +1,6 @@
 //! Remote procedure calls between the members of a cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_model::{MemberId, RaftGroup, versioned_msgpack};
@@ -37,6 +38,12 @@ pub type CallHandler =
     Arc<dyn Fn(MemberId, Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
 
 impl dyn Cluster + '_ {
+    /// Returns all voters and learners, which may include this node.
+    pub fn replicas(&self) -> BTreeSet<MemberId> {
+        let status = self.status();
+        &status.voters | &status.learners
+    }
+
     /// Sends a request and waits for its response, with no time limit. Dropping the future cancels the handler.
     pub async fn call<C: Call>(&self, target: Target, request: &C) -> Result<C::Response, Error> {
         let request = versioned_msgpack::encode(request);

@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use kalam_engine::Catalog;
+use kalam_engine::{Catalog, ReadView};
 use kalam_model::{Namespace, Scope, TableId, TableKind};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{Cell, ColumnSource, InsertSource, Statement, TableRef, WriteSources};

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kalam_engine::Table;
 use kalam_engine::cluster::UserRows;
+use kalam_engine::{ReadView, Table};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::{Error, ResultBudget};
 use kalam_sql::statement::Statement;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};

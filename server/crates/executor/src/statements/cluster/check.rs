@@ -6,7 +6,6 @@ use kalam_model::{MemberCommand, MemberId, RaftGroup};
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
-use kalam_planner::cluster::replicas;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::{optional_text, unsigned};
 use kalam_store::raft_groups;
@@ -81,7 +80,8 @@ async fn checksums(
     let token = getrandom::u64().map_err(Error::library)?;
     propose(env, MemberCommand::Mark { token }).await?;
     let mut checked = Vec::from_iter(
-        replicas(cluster)
+        cluster
+            .replicas()
             .into_iter()
             .map(|node| (RaftGroup::MAIN, node)),
     );

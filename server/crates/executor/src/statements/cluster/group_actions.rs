@@ -11,7 +11,6 @@ use kalam_model::{AuditRecord, MemberId, Placement, RaftGroup};
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{HandOver, PurgeLog, run_on};
-use kalam_planner::cluster::replicas;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::optional_text;
 use kalam_store::raft_groups;
@@ -38,7 +37,7 @@ pub(super) async fn snapshot(env: &StatementEnv<'_>) -> Result<StatementResult, 
     let action = GroupAction::begin(env, "snapshot", "cluster").await?;
     let mut failures = Vec::new();
     if let Some(cluster) = env.state.engine.cluster() {
-        let nodes = replicas(cluster);
+        let nodes = cluster.replicas();
         let purged = join_all(
             nodes
                 .iter()

@@ -1,9 +1,9 @@
 //! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
 
+use kalam_engine::ReadView;
 use kalam_model::connector::SourceStep;
 use kalam_model::{JobStep, Read, TableDef};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{ForeignKeyLink, Table};
+use kalam_engine::{ForeignKeyLink, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::error::constraint::ConstraintError;
 use kalam_store::Slice;
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Engine, Overlay};
-use kalam_planner::context::read_view::ReadView;
+use kalam_engine::{Catalog, Engine, Overlay, ReadView};
 use kalam_store::{ReadLog, ReadTracking, Snapshot};
 
 /// The state of the database that the statements of a transaction share.

@@ -10,13 +10,12 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
+use kalam_engine::IdGenerator;
 use kalam_link_core::DataType;
 use kalam_link_core::cell::UuidText;
 use kalam_model::Timestamp;
 use kalam_sql::IdSource as _;
 use kalam_store::arrow_types::{arrow_type, typed_field};
-
-use crate::context::id_generator::IdGenerator;
 
 pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 4] {
     let source = Arc::new(ids.clone());

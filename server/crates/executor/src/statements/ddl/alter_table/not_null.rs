@@ -10,10 +10,9 @@
 use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
-use kalam_engine::{Engine, Table};
+use kalam_engine::{Engine, ReadView, Table};
 use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_store::RowSearch;
 
 use super::{ATTEMPTS_MAX, next_version};

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_engine::Error::Conflict;
-use kalam_engine::{Catalog, Table};
+use kalam_engine::{Catalog, ReadView, Table};
 use kalam_model::{Constraint, ConstraintRule, Row, Scope, TableDef, TableNumber};
 use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_planner::error::constraint::ConstraintError;
 use kalam_sql::CheckCondition;
 use kalam_store::foreign_key::ParentLookup;

@@ -7,19 +7,18 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kalam_engine::ForeignKeys;
+use kalam_engine::{ForeignKeys, ReadView};
 use kalam_model::{
     IndexDef, IndexValues, Mutation, Row, RowKey, Scope, SeqId, TableDef, TableNumber,
     versioned_msgpack,
 };
-use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_segment::block_on;
 use kalam_sql::EvalContext;
 use kalam_store::index::{IndexEntries, values_of};
 use kalam_store::{Lookup, Slice, Snapshot, hot_tier};
 
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// The size at which a command takes no further rows. Small commands let other users' writes commit in between.
 pub(super) const COMMAND_ROWS: usize = 1_000;
@@ -122,7 +121,7 @@ impl<'a> CommandPlanner<'a> {
         pair: &'a TablePair,
         view: &'a ReadView,
         context: &'a EvalContext<'a>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, UserDataError> {
         let table = view.catalog.table_by_number(pair.number());
         let table = table.filter(|table| table.def.schema_version == pair.table.def.schema_version);
         Ok(Self {
@@ -154,7 +153,7 @@ impl<'a> CommandPlanner<'a> {
     }
 
     /// Settles at least the first key, and returns the number of leading keys that it settled.
-    pub fn settle(&mut self, wanted: &[&(RowKey, Wanted)]) -> Result<usize, Error> {
+    pub fn settle(&mut self, wanted: &[&(RowKey, Wanted)]) -> Result<usize, UserDataError> {
         let mut settled = 0;
         let keys = Vec::from_iter(wanted.iter().map(|(key, _)| key.clone()));
         for (position, (key, wanted)) in wanted.iter().enumerate() {
@@ -178,7 +177,11 @@ impl<'a> CommandPlanner<'a> {
 
     /// Restores rows that must change for the foreign key `constraint` to hold. Returns false as soon as the mutations
     /// are larger than one command may be.
-    pub fn restore_related(&mut self, keys: &[RowKey], constraint: &str) -> Result<bool, Error> {
+    pub fn restore_related(
+        &mut self,
+        keys: &[RowKey],
+        constraint: &str,
+    ) -> Result<bool, UserDataError> {
         for (position, key) in keys.iter().enumerate() {
             if self.changed.contains(key) {
                 continue;
@@ -200,7 +203,7 @@ impl<'a> CommandPlanner<'a> {
         Ok(true)
     }
 
-    fn release_holders(&mut self) -> Result<(), Error> {
+    fn release_holders(&mut self) -> Result<(), UserDataError> {
         // All chains advance together, so that short ones finish first and cold rows are fetched in bulk.
         while !self.holders.is_empty() {
             let holders = std::mem::take(&mut self.holders);
@@ -215,7 +218,7 @@ impl<'a> CommandPlanner<'a> {
     }
 
     /// Makes a holder give up its values, by restoring or displacing it.
-    fn release(&mut self, holder: &Holder, upcoming: &[RowKey]) -> Result<(), Error> {
+    fn release(&mut self, holder: &Holder, upcoming: &[RowKey]) -> Result<(), UserDataError> {
         let (pair, key) = (self.pair, &holder.key);
         let wanted = self.saved_state(key, upcoming)?;
         let old = block_on(self.current.by_key(key, upcoming))?;
@@ -247,7 +250,7 @@ impl<'a> CommandPlanner<'a> {
         }
     }
 
-    fn saved_state(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Wanted, Error> {
+    fn saved_state(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Wanted, UserDataError> {
         Ok(match block_on(self.saved.by_key(key, upcoming))? {
             Some((_, row)) => Wanted::Saved(self.pair.convert(row)?.1),
             None => Wanted::Absent,
@@ -255,7 +258,7 @@ impl<'a> CommandPlanner<'a> {
     }
 
     /// Returns the whole row that a key must have, given its current row.
-    fn complete(&self, wanted: &Wanted, old: Option<&Row>) -> Result<Option<Row>, Error> {
+    fn complete(&self, wanted: &Wanted, old: Option<&Row>) -> Result<Option<Row>, UserDataError> {
         Ok(match wanted {
             Wanted::Absent => None,
             Wanted::Displaced(row) => Some(row.clone()),
@@ -283,7 +286,7 @@ impl<'a> CommandPlanner<'a> {
         key: &RowKey,
         old: Option<(SeqId, Row)>,
         new: Option<Row>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), UserDataError> {
         self.bytes += bytes_of(old.as_ref(), new.as_ref());
         self.changed.insert(key.clone());
         if let Some(row) = &new {
@@ -310,7 +313,7 @@ impl<'a> CommandPlanner<'a> {
         Ok(())
     }
 
-    fn find_missing_parents(&mut self, row: &Row) -> Result<(), Error> {
+    fn find_missing_parents(&mut self, row: &Row) -> Result<(), UserDataError> {
         for link in self.foreign_keys.of(self.pair.number()) {
             let table = link.parent_number();
             if let Some(key) = link.to_parent.key_of(row)
@@ -327,7 +330,7 @@ impl<'a> CommandPlanner<'a> {
         Ok(())
     }
 
-    fn find_children(&mut self, key: &RowKey) -> Result<(), Error> {
+    fn find_children(&mut self, key: &RowKey) -> Result<(), UserDataError> {
         for link in self.foreign_keys.referencing(self.pair.number()) {
             let (table, slice) = (link.child_number(), self.slice_of(link.child_number()));
             // One row beyond the limit is enough for the plan to fail.
@@ -349,7 +352,7 @@ impl<'a> CommandPlanner<'a> {
         Slice::new(table, &Scope::User(self.pair.user.clone()))
     }
 
-    fn find_holders(&mut self, key: &RowKey, row: &Row) -> Result<(), Error> {
+    fn find_holders(&mut self, key: &RowKey, row: &Row) -> Result<(), UserDataError> {
         for index in self.indexes.iter().filter(|index| index.is_unique) {
             let values = values_of(index, &self.pair.table.def, row);
             if !values.is_exclusive {

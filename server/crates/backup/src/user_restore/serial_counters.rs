@@ -3,12 +3,12 @@
 
 use kalam_engine::Engine;
 use kalam_model::{ColumnDef, ColumnId, Row, TableDef, TableNumber, Value};
-use kalam_planner::Error;
 use kalam_store::Snapshot;
 use kalam_store::system_records::SERIAL_COUNTERS;
 use tokio::runtime::Handle;
 
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// The highest number of a serial column in the restored rows.
 pub(super) struct UsedSerial {
@@ -23,7 +23,7 @@ pub(super) struct UsedSerial {
 
 impl UsedSerial {
     /// Returns one for each serial column whose values come from the backup.
-    pub fn of_table(pair: &TablePair, backup: &Snapshot) -> Result<Vec<Self>, Error> {
+    pub fn of_table(pair: &TablePair, backup: &Snapshot) -> Result<Vec<Self>, UserDataError> {
         let mut serials = Vec::new();
         for (position, column) in pair.table.def.columns.iter().enumerate() {
             if let Some(saved) = pair.saved_column(position).filter(|_| column.is_serial()) {
@@ -55,14 +55,18 @@ impl UsedSerial {
     }
 
     /// Makes the counter continue above the recorded rows. Blocks.
-    pub fn advance(&self, engine: &Engine) -> Result<(), Error> {
+    pub fn advance(&self, engine: &Engine) -> Result<(), UserDataError> {
         let advancing = engine.advance_serial(self.table, self.column, self.highest);
         Ok(Handle::current().block_on(advancing)?)
     }
 }
 
 /// Returns the position of a column's counter, or the largest number if the column has no counter.
-fn next_number(backup: &Snapshot, table: &TableDef, column: &ColumnDef) -> Result<u64, Error> {
+fn next_number(
+    backup: &Snapshot,
+    table: &TableDef,
+    column: &ColumnDef,
+) -> Result<u64, UserDataError> {
     if !column.is_serial() {
         return Ok(u64::MAX);
     }

@@ -6,16 +6,15 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use kalam_engine::Catalog;
+use kalam_engine::{Catalog, ReadView};
 use kalam_model::{RowKey, TableNumber};
-use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
 use kalam_sql::EvalContext;
 
 use super::plan_command::{
     CommandPlan, CommandPlanner, RELATED_BYTES_MAX, RELATED_ROWS_MAX, Wanted,
 };
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// Sorts tables so that parents come before their children, as far as cycles allow.
 pub(super) fn sort_parents_first(mut pairs: Vec<TablePair>, catalog: &Catalog) -> Vec<TablePair> {
@@ -42,7 +41,7 @@ pub(super) fn plan(
     view: &ReadView,
     context: &EvalContext<'_>,
     wanted: &[&(RowKey, Wanted)],
-) -> Result<Option<CommandPlan>, Error> {
+) -> Result<Option<CommandPlan>, UserDataError> {
     let mut first = CommandPlanner::new(pair, view, context)?;
     let settled = first.settle(wanted)?;
     let mut planners = BTreeMap::from([(pair.number(), first)]);

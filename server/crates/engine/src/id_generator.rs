@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_engine::Engine;
 use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_sql::IdSource;
+use kalam_state::Error;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+use crate::engine::Engine;
 
 /// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a journal.
 const RECORDED_IDS_MAX: usize = 1 << 20;
@@ -77,7 +79,7 @@ impl IdGenerator {
         table: &TableDef,
         column: &ColumnDef,
         count: usize,
-    ) -> Result<Vec<i64>, kalam_engine::Error> {
+    ) -> Result<Vec<i64>, Error> {
         let kind = IdKind::Serial(table.number, column.id);
         let missing = count.saturating_sub(self.recorded_left(kind));
         let mut new = self

@@ -7,11 +7,8 @@ use std::sync::Arc;
 use arrow::array::{Array as _, ArrayRef};
 use arrow::datatypes::{Schema, SchemaRef};
 use chrono::{Datelike as _, Timelike as _};
-use kalam_engine::{Engine, Job, Table};
+use kalam_engine::{Engine, Job, ReadView, Table};
 use kalam_model::{Scope, SeqRange, Timestamp, UserId};
-use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{EncodedSegment, Writer, block_on};
 use kalam_store::arrow_types::{arrow_field, seq_field};
@@ -20,6 +17,7 @@ use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
 use super::portable_name::portable_name;
+use crate::user_data_error::UserDataError;
 
 const BATCH_ROWS: usize = 4_096;
 
@@ -43,7 +41,7 @@ struct Archive<'a> {
     zip: ZipWriter<File>,
     entry_options: SimpleFileOptions,
     job: &'a Job,
-    reserve: &'a dyn Fn(u64) -> Result<(), Error>,
+    reserve: &'a dyn Fn(u64) -> Result<(), UserDataError>,
 }
 
 /// Writes and fsyncs the file. `reserve` is called before bytes are added, and may reject them. Blocks.
@@ -52,8 +50,8 @@ pub(super) fn write(
     user: &UserId,
     file: File,
     job: &Job,
-    reserve: &dyn Fn(u64) -> Result<(), Error>,
-) -> Result<Totals, Error> {
+    reserve: &dyn Fn(u64) -> Result<(), UserDataError>,
+) -> Result<Totals, UserDataError> {
     let (view, now) = (ReadView::now(engine), Timestamp::now());
     let mut archive = Archive {
         zip: ZipWriter::new(file),
@@ -87,7 +85,7 @@ pub(super) fn write(
 
 impl Archive<'_> {
     /// Adds the files of one table, and returns the number of rows.
-    fn add_table(&mut self, table: &Table, reader: &SliceReader) -> Result<u64, Error> {
+    fn add_table(&mut self, table: &Table, reader: &SliceReader) -> Result<u64, UserDataError> {
         let def = &table.def;
         let fields = def.columns.iter().map(arrow_field).chain([seq_field()]);
         let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
@@ -112,7 +110,7 @@ impl Archive<'_> {
         Ok(rows)
     }
 
-    fn add_upload(&mut self, table: &Table, file: &UploadedFile) -> Result<(), Error> {
+    fn add_upload(&mut self, table: &Table, file: &UploadedFile) -> Result<(), UserDataError> {
         let bytes = file.info.size;
         let name = format!(
             "{}/files/{}/{}",
@@ -126,7 +124,7 @@ impl Archive<'_> {
         self.zip.start_file(name, options).map_err(file_error)?;
         file.read_verified(file.storage.part_bytes(), |part| {
             if self.job.is_finished() {
-                return Err(UserDataError::Cancelled.into());
+                return Err(UserDataError::Cancelled);
             }
             self.zip.write_all(&part).map_err(file_error)
         })?;
@@ -142,13 +140,13 @@ impl Archive<'_> {
         &self,
         schema: &SchemaRef,
         batches: &mut BatchScan,
-    ) -> Result<Option<EncodedSegment>, Error> {
+    ) -> Result<Option<EncodedSegment>, UserDataError> {
         let (mut writer, mut bytes) = (Writer::new(Arc::clone(schema))?, 0_usize);
         while bytes < PART_BYTES
             && let Some(batch) = block_on(batches.next(BATCH_ROWS, usize::MAX))?
         {
             if self.job.is_finished() {
-                return Err(UserDataError::Cancelled.into());
+                return Err(UserDataError::Cancelled);
             }
             if batch.rows > 0 {
                 bytes += decoded_bytes(&batch.arrays)?;
@@ -182,12 +180,12 @@ fn entry_options() -> SimpleFileOptions {
         .last_modified_time(modified.unwrap_or_default())
 }
 
-fn decoded_bytes(arrays: &[ArrayRef]) -> Result<usize, Error> {
+fn decoded_bytes(arrays: &[ArrayRef]) -> Result<usize, UserDataError> {
     let bytes = |array: &ArrayRef| array.to_data().get_slice_memory_size();
     let total: Result<usize, _> = arrays.iter().map(bytes).sum();
-    total.map_err(Error::library)
+    total.map_err(|_| UserDataError::Internal("an array has no size"))
 }
 
-pub(super) fn file_error(error: impl Into<io::Error>) -> Error {
-    UserDataError::ExportFile(error.into()).into()
+pub(super) fn file_error(error: impl Into<io::Error>) -> UserDataError {
+    UserDataError::ExportFile(error.into())
 }

@@ -14,16 +14,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use kalam_engine::cluster::{Call, Target};
 use kalam_engine::{JobStatus, Jobs};
-use kalam_link_core::ServerError;
-use kalam_model::{AuditRecord, Caller, MemberId, Timestamp, UserId};
-use kalam_planner::Error;
-use kalam_planner::cluster::replicas;
-use kalam_planner::error::user_data::UserDataError;
+use kalam_model::{AuditRecord, Caller, MemberId, ServerError, Timestamp, UserId};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::archive::file_error;
 use super::{ExportFilter, ExportRecord, Exports};
+use crate::user_data_error::UserDataError;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 
@@ -111,20 +108,8 @@ pub(super) fn serve(exports: &Arc<Exports>) {
 }
 
 impl Exports {
-    /// Starts the download of an export of `user`, after checking that the caller may read it.
-    pub async fn download(
-        self: &Arc<Self>,
-        caller: &Caller,
-        user: &str,
-        id: &str,
-        client_ip: IpAddr,
-    ) -> Result<Download, ServerError> {
-        let opened = self.open_download(caller, user, id, client_ip).await;
-        opened.map_err(|error| error.to_server_error())
-    }
-
     /// Returns the matching exports of all nodes, newest first, and the nodes that did not respond.
-    pub(crate) async fn list(&self, filter: &ExportFilter) -> (Vec<ExportRecord>, Vec<MemberId>) {
+    pub async fn list(&self, filter: &ExportFilter) -> (Vec<ExportRecord>, Vec<MemberId>) {
         let (nodes, mut calls) = (self.other_nodes(), Vec::new());
         for node in &nodes {
             calls.push(self.call(*node, filter));
@@ -141,13 +126,14 @@ impl Exports {
         (records, silent)
     }
 
-    async fn open_download(
+    /// Starts the download of an export of `user`, after checking that the caller may read it.
+    pub async fn download(
         self: &Arc<Self>,
         caller: &Caller,
         user: &str,
         id: &str,
         client_ip: IpAddr,
-    ) -> Result<Download, Error> {
+    ) -> Result<Download, UserDataError> {
         let request = ReadChunk {
             user: self
                 .readable_user(caller, user)?
@@ -181,7 +167,7 @@ impl Exports {
 
     /// Checks that the caller may read the exports of a user. Only an administrator learns that the user does not
     /// exist.
-    fn readable_user(&self, caller: &Caller, name: &str) -> Result<Option<UserId>, Error> {
+    fn readable_user(&self, caller: &Caller, name: &str) -> Result<Option<UserId>, UserDataError> {
         if caller.user.as_str() == name {
             return Ok(Some(caller.user.clone()));
         }
@@ -190,14 +176,16 @@ impl Exports {
             _ => None,
         };
         if !caller.role.is_admin() || account.as_ref().is_some_and(|one| one.role > caller.role) {
-            let action = "download the exports of another user".to_owned();
-            return Err(Error::PermissionDenied { action });
+            return Err(UserDataError::ForeignExport);
         }
         Ok(account.map(|account| account.id.clone()))
     }
 
     /// Finds the node that stores an export, and reads the first chunk.
-    async fn locate(&self, request: &ReadChunk) -> Result<(Option<MemberId>, Chunk), Error> {
+    async fn locate(
+        &self,
+        request: &ReadChunk,
+    ) -> Result<(Option<MemberId>, Chunk), UserDataError> {
         if let Some(chunk) = self.read_local(request).await? {
             return Ok((None, chunk));
         }
@@ -218,16 +206,16 @@ impl Exports {
         &self,
         node: Option<MemberId>,
         request: &ReadChunk,
-    ) -> Result<Option<Chunk>, Error> {
+    ) -> Result<Option<Chunk>, UserDataError> {
         let Some(node) = node else {
             return self.read_local(request).await;
         };
         let response = self.call(node, request).await;
         let chunk = response.ok_or(UserDataError::ExportUnreachable { node })?;
-        chunk.map_err(|error| Error::Forwarded(Box::new(error)))
+        chunk.map_err(|error| UserDataError::Forwarded(Box::new(error)))
     }
 
-    async fn read_local(&self, request: &ReadChunk) -> Result<Option<Chunk>, Error> {
+    async fn read_local(&self, request: &ReadChunk) -> Result<Option<Chunk>, UserDataError> {
         let Some(record) = self.inventory.get(&request.id) else {
             return Ok(None);
         };
@@ -237,7 +225,10 @@ impl Exports {
         let (path, offset) = (self.inventory.zip_path(&record.id), request.offset);
         let length = record.bytes.saturating_sub(offset).min(CHUNK_BYTES) as usize;
         let reading = tokio::task::spawn_blocking(move || read_range(&path, offset, length));
-        match reading.await.map_err(Error::library)? {
+        match reading
+            .await
+            .map_err(|_| UserDataError::Internal("the task that reads the export panicked"))?
+        {
             Ok(bytes) => Ok(Some(Chunk {
                 bytes,
                 file_bytes: record.bytes,
@@ -251,7 +242,7 @@ impl Exports {
         let Some(cluster) = self.engine.cluster() else {
             return Vec::new();
         };
-        let nodes = replicas(cluster).into_iter();
+        let nodes = cluster.replicas().into_iter();
         nodes.filter(|node| *node != cluster.member()).collect()
     }
 
@@ -270,6 +261,6 @@ fn read_range(path: &Path, offset: u64, length: usize) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-fn not_found(id: &str) -> Error {
-    UserDataError::ExportNotFound { id: id.to_owned() }.into()
+fn not_found(id: &str) -> UserDataError {
+    UserDataError::ExportNotFound { id: id.to_owned() }
 }

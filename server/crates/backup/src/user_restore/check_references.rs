@@ -1,15 +1,13 @@
 //! Checks that every foreign key holds once a user's rows are restored, so that a restore that cannot succeed changes
 //! nothing. Skipped tables and added columns keep their current values, which may reference rows that the restore deletes.
 
-use kalam_engine::{ForeignKeyLink, Job};
+use kalam_engine::{ForeignKeyLink, Job, ReadView};
 use kalam_model::{ConstraintState, SeqRange, UserId};
-use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_store::Direction;
 
 use super::table_pair::{TablePair, reader};
+use crate::user_data_error::UserDataError;
 
 /// Checks the validated foreign keys from and to the restored tables. Blocks.
 pub(super) fn check(
@@ -17,7 +15,7 @@ pub(super) fn check(
     view: &ReadView,
     user: &UserId,
     job: &Job,
-) -> Result<(), Error> {
+) -> Result<(), UserDataError> {
     for table in view.catalog.tables() {
         for link in view.catalog.foreign_keys().of(table.def.number) {
             let constraint = table.def.constraint(&link.name);
@@ -35,7 +33,7 @@ fn check_link(
     view: &ReadView,
     user: &UserId,
     job: &Job,
-) -> Result<(), Error> {
+) -> Result<(), UserDataError> {
     let pair_of = |table| pairs.iter().find(|pair| pair.number() == table);
     let (child, parent) = (pair_of(link.child_number()), pair_of(link.parent_number()));
     let Some(restored) = child.or(parent) else {
@@ -57,7 +55,7 @@ fn check_link(
     let mut rows = children.rows(SeqRange::ALL, Direction::Forward)?;
     while let Some((_, mut row)) = block_on(rows.next())? {
         if job.is_finished() {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         match (saved, child) {
             (Some(saved), _) => row = saved.convert(row)?.1,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, NewUpload, UploadGuard};
 use kalam_model::{FileInfo, Row, Scope, UploadId, Value, upload};
-use kalam_planner::Error;
 use kalam_store::{Snapshot, uploads};
 use parking_lot::Mutex;
 
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// The files that the restore of one table has uploaded. Dropping it releases those that no row refers to.
 pub(super) struct RestoredFiles {
@@ -35,7 +35,7 @@ impl RestoredFiles {
         pair: &TablePair,
         row: &mut Row,
         current: Option<&Row>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), UserDataError> {
         let contents = |value: &Value| upload::info_of(value).map(|info| (info.name, info.sha256));
         for (position, _) in pair.table.def.file_columns() {
             let saved = &mut row.0[position];
@@ -54,7 +54,11 @@ impl RestoredFiles {
         Ok(())
     }
 
-    fn copy(&self, pair: &TablePair, id: UploadId) -> Result<(FileInfo, UploadGuard), Error> {
+    fn copy(
+        &self,
+        pair: &TablePair,
+        id: UploadId,
+    ) -> Result<(FileInfo, UploadGuard), UserDataError> {
         let missing = || pair.violation(format!("the backup lacks the file {}", id.0));
         let record = uploads::get(&self.backup, pair.backup.slice(), id)?.ok_or_else(missing)?;
         let source = uploads::open(&self.backup, record)?.ok_or_else(missing)?;

@@ -3,15 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kalam_engine::{Engine, Job};
+use kalam_engine::{Engine, IdGenerator, Job, ReadView};
 use kalam_model::topic::Author;
 use kalam_model::{
     ApplyResult, Rejection, RowKey, Scope, SeqRange, TableWrite, Timestamp, WriteCommand,
 };
-use kalam_planner::Error;
-use kalam_planner::context::id_generator::IdGenerator;
-use kalam_planner::context::read_view::ReadView;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_sql::{EvalContext, ScanBudget};
 use kalam_store::{Direction, Slice};
@@ -20,6 +16,7 @@ use tokio::runtime::Handle;
 use super::plan_command::{COMMAND_BYTES, COMMAND_ROWS, CommandPlan, RowCounts, Wanted};
 use super::related_rows;
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// The maximum number of attempts for a command whose rows the user changes concurrently.
 const ATTEMPTS_MAX: usize = 64;
@@ -68,7 +65,7 @@ impl<'a> DifferenceWriter<'a> {
 
     /// Deletes come first, because they free unique values and storage quota. Only a row that has children waits until
     /// those are restored.
-    pub fn restore(mut self) -> Result<(), Error> {
+    pub fn restore(mut self) -> Result<(), UserDataError> {
         let (pairs, mut with_parents) = (self.pairs, Vec::new());
         for pair in pairs.iter().rev() {
             if self.delete_newer_rows(pair, Parents::Keep)? {
@@ -84,7 +81,7 @@ impl<'a> DifferenceWriter<'a> {
         Ok(())
     }
 
-    fn write_saved_rows(&mut self, pair: &TablePair) -> Result<(), Error> {
+    fn write_saved_rows(&mut self, pair: &TablePair) -> Result<(), UserDataError> {
         let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
         while let Some((_, row)) = block_on(saved.next())? {
             let (key, row) = pair.convert(row)?;
@@ -96,7 +93,11 @@ impl<'a> DifferenceWriter<'a> {
     }
 
     /// Deletes the rows that the backup does not have. Returns whether it kept any.
-    fn delete_newer_rows(&mut self, pair: &TablePair, parents: Parents) -> Result<bool, Error> {
+    fn delete_newer_rows(
+        &mut self,
+        pair: &TablePair,
+        parents: Parents,
+    ) -> Result<bool, UserDataError> {
         let view = self.read_view(pair)?;
         let mut key_columns = Vec::from_iter(pair.table.def.key_indexes());
         key_columns.sort_unstable();
@@ -122,7 +123,7 @@ impl<'a> DifferenceWriter<'a> {
         self.drain(pair).map(|()| has_kept)
     }
 
-    fn push(&mut self, pair: &TablePair, key: RowKey, wanted: Wanted) -> Result<(), Error> {
+    fn push(&mut self, pair: &TablePair, key: RowKey, wanted: Wanted) -> Result<(), UserDataError> {
         self.queue.push_back((key, wanted));
         if self.queue.len() >= COMMAND_ROWS || self.queued_bytes >= COMMAND_BYTES {
             self.drain(pair)?;
@@ -130,7 +131,7 @@ impl<'a> DifferenceWriter<'a> {
         Ok(())
     }
 
-    fn drain(&mut self, pair: &TablePair) -> Result<(), Error> {
+    fn drain(&mut self, pair: &TablePair) -> Result<(), UserDataError> {
         while !self.queue.is_empty() {
             let plan = self.commit_next(pair)?;
             self.queue.drain(..plan.settled);
@@ -146,8 +147,8 @@ impl<'a> DifferenceWriter<'a> {
 
     /// Commits the changes for the first keys of the queue. Each retry takes fewer keys, which shortens the time in
     /// which the user can change one of them.
-    fn commit_next(&self, pair: &TablePair) -> Result<CommandPlan, Error> {
-        let (mut keys_max, mut failure) = (COMMAND_ROWS, Error::Conflict);
+    fn commit_next(&self, pair: &TablePair) -> Result<CommandPlan, UserDataError> {
+        let (mut keys_max, mut failure) = (COMMAND_ROWS, UserDataError::Conflict);
         for _ in 0..ATTEMPTS_MAX {
             let view = self.read_view(pair)?;
             let Some(mut plan) = self.plan(pair, &view, keys_max)? else {
@@ -169,10 +170,10 @@ impl<'a> DifferenceWriter<'a> {
             failure = match rejection {
                 Rejection::Stale
                 | Rejection::DuplicateKey { .. }
-                | Rejection::UnusableUpload { .. } => Error::Conflict,
+                | Rejection::UnusableUpload { .. } => UserDataError::Conflict,
                 Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
                 Rejection::ForeignKey { constraint, .. } => pair.broken_reference(&constraint),
-                Rejection::TooManyPostings => Error::TooManyPostings,
+                Rejection::TooManyPostings => UserDataError::TooManyPostings,
                 Rejection::ValuesTooLong { index, .. } => return Err(pair.values_too_long(&index)),
                 Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => {
                     return Err(pair.table_changed());
@@ -190,7 +191,7 @@ impl<'a> DifferenceWriter<'a> {
         pair: &TablePair,
         view: &ReadView,
         keys_max: usize,
-    ) -> Result<Option<CommandPlan>, Error> {
+    ) -> Result<Option<CommandPlan>, UserDataError> {
         let context = EvalContext {
             now: Timestamp::now(),
             user: &pair.user,
@@ -204,12 +205,12 @@ impl<'a> DifferenceWriter<'a> {
     }
 
     /// Returns the current state, after checking that the restore may continue.
-    fn read_view(&self, pair: &TablePair) -> Result<ReadView, Error> {
+    fn read_view(&self, pair: &TablePair) -> Result<ReadView, UserDataError> {
         self.check_running()?;
         // The rows of a dropped user may be purged at any time, and must not come back afterwards.
         if self.engine.users().active(&pair.user)?.is_none() {
             let user = pair.user.clone();
-            return Err(UserDataError::UserDropped { user }.into());
+            return Err(UserDataError::UserDropped { user });
         }
         let (view, def) = (ReadView::now(self.engine), &pair.table.def);
         let table = view.catalog.table_by_number(def.number);
@@ -219,9 +220,9 @@ impl<'a> DifferenceWriter<'a> {
         Ok(view)
     }
 
-    fn check_running(&self) -> Result<(), Error> {
+    fn check_running(&self) -> Result<(), UserDataError> {
         if self.job.is_finished() {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         Ok(())
     }
@@ -249,7 +250,7 @@ fn command(pair: &TablePair, view: &ReadView, plan: &mut CommandPlan) -> WriteCo
     }
 }
 
-fn has_children(pair: &TablePair, view: &ReadView, key: &RowKey) -> Result<bool, Error> {
+fn has_children(pair: &TablePair, view: &ReadView, key: &RowKey) -> Result<bool, UserDataError> {
     for link in view.catalog.foreign_keys().referencing(pair.number()) {
         let slice = Slice::new(link.child_number(), &Scope::User(pair.user.clone()));
         let mut children = link.to_children.scan(&slice, key)?;
@@ -260,6 +261,6 @@ fn has_children(pair: &TablePair, view: &ReadView, key: &RowKey) -> Result<bool,
     Ok(false)
 }
 
-fn unexpected(result: ApplyResult) -> Error {
+fn unexpected(result: ApplyResult) -> UserDataError {
     kalam_engine::Error::UnexpectedResult(Box::new(result)).into()
 }

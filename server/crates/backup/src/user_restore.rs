@@ -15,12 +15,8 @@ mod write_differences;
 
 use std::sync::Arc;
 
-use kalam_backup::Backups;
-use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary};
+use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary, ReadView};
 use kalam_model::{BackupSource, Timestamp, UserId};
-use kalam_planner::Error;
-use kalam_planner::context::read_view::ReadView;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_store::Snapshot;
 use kalam_store::system_records::USERS;
 use serde_json::json;
@@ -30,29 +26,33 @@ use tokio_util::task::TaskTracker;
 use self::plan_command::RowCounts;
 use self::serial_counters::UsedSerial;
 use self::write_differences::DifferenceWriter;
+use crate::jobs::Backups;
+use crate::user_data_error::UserDataError;
 
 /// The queue of a node's restores. They run one at a time, because each needs disk space for a copy of its backup.
-pub(crate) struct UserRestores {
+pub struct UserRestores {
     turn: Arc<Semaphore>,
 }
 
 /// One restore of a user's rows.
-pub(crate) struct UserRestore {
+pub struct UserRestore {
     pub engine: Arc<Engine>,
     pub backups: Arc<Backups>,
     pub user: UserId,
     pub source: BackupSource,
 }
 
-impl UserRestores {
-    pub fn new() -> Self {
+impl Default for UserRestores {
+    fn default() -> Self {
         Self {
             turn: Arc::new(Semaphore::new(1)),
         }
     }
+}
 
+impl UserRestores {
     /// Queues a restore, and returns its job.
-    pub fn start(&self, restore: UserRestore, tasks: &TaskTracker) -> Result<Job, Error> {
+    pub fn start(&self, restore: UserRestore, tasks: &TaskTracker) -> Result<Job, UserDataError> {
         let jobs = restore.engine.cold().jobs();
         jobs.check_capacity()?;
         let parameters =
@@ -67,7 +67,7 @@ async fn run_in_turn(restore: UserRestore, job: Job, turn: Arc<Semaphore>) {
     let _turn = turn.acquire_owned().await;
     let running = job.clone();
     let outcome = tokio::task::spawn_blocking(move || restore.run(&running)).await;
-    match outcome.unwrap_or_else(|error| Err(Error::library(error))) {
+    match outcome.unwrap_or_else(|_| Err(kalam_engine::Error::JobPanicked.into())) {
         Ok(()) => job.finish(JobStatus::Completed, None),
         Err(error) => job.finish(JobStatus::Failed, Some(error.for_job())),
     };
@@ -75,12 +75,12 @@ async fn run_in_turn(restore: UserRestore, job: Job, turn: Arc<Semaphore>) {
 
 impl UserRestore {
     /// Blocks until the rows are restored.
-    fn run(&self, job: &Job) -> Result<(), Error> {
+    fn run(&self, job: &Job) -> Result<(), UserDataError> {
         let is_started = job.update(|info| {
             (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()));
         });
         if !is_started {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         let backup = self.backups.open_for_user(&self.source, &self.user, job)?;
         job.update(|info| info.parameters["backup_id"] = backup.id().into());
@@ -88,12 +88,12 @@ impl UserRestore {
         self.restore_from(&snapshot, job)
     }
 
-    fn restore_from(&self, backup: &Snapshot, job: &Job) -> Result<(), Error> {
+    fn restore_from(&self, backup: &Snapshot, job: &Job) -> Result<(), UserDataError> {
         // Without this check, a backup from before the account existed would delete all of its rows.
         let account = USERS.get(backup, &self.user)?;
         if account.is_none_or(|account| account.purged_at.is_some()) {
             let user = self.user.clone();
-            return Err(UserDataError::NotInBackup { user }.into());
+            return Err(UserDataError::NotInBackup { user });
         }
         let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
         let pairs = related_rows::sort_parents_first(pairs, &self.engine.catalog());

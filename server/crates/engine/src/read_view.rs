@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Engine, Permissions, PolicyCache};
 use kalam_model::Caller;
+use kalam_state::{Catalog, Permissions, PolicyCache};
 use kalam_store::Snapshot;
+
+use crate::engine::Engine;
 
 /// The rows and the catalog at one point in time. Cheap to clone.
 #[derive(Clone)]
@@ -15,6 +17,7 @@ pub struct ReadView {
 }
 
 impl ReadView {
+    #[inline]
     pub fn now(engine: &Engine) -> Self {
         let snapshot = engine.snapshot();
         Self {
@@ -24,6 +27,7 @@ impl ReadView {
     }
 
     /// Returns the caller's permissions in this view.
+    #[inline]
     pub fn permissions<'a>(
         &'a self,
         policy_cache: &'a PolicyCache,

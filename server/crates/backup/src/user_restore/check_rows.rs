@@ -6,8 +6,6 @@ use std::hash::Hasher as _;
 
 use kalam_engine::Job;
 use kalam_model::{ConstraintState, SeqRange};
-use kalam_planner::Error;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_segment::block_on;
 use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::{Direction, Snapshot};
@@ -15,6 +13,7 @@ use twox_hash::XxHash64;
 
 use super::serial_counters::UsedSerial;
 use super::table_pair::TablePair;
+use crate::user_data_error::UserDataError;
 
 /// Reads and checks the rows of one table, records them in `serials`, and returns their number. Blocks.
 ///
@@ -24,7 +23,7 @@ pub(super) fn check(
     current: &Snapshot,
     serials: &mut [UsedSerial],
     job: &Job,
-) -> Result<u64, Error> {
+) -> Result<u64, UserDataError> {
     let (current, is_insertable) = (pair.current(current), pair.check_insertable().is_ok());
     let mut seen = vec![HashSet::<[u64; 2]>::new(); pair.new_indexes.len()];
     let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
@@ -36,7 +35,7 @@ pub(super) fn check(
     let mut rows = 0;
     while let Some((_, row)) = block_on(saved.next())? {
         if job.is_finished() {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         let (key, row) = pair.convert(row)?;
         if !is_insertable && current.seq_of(&key)?.is_none() {

@@ -12,14 +12,13 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobKind, JobStatus};
 use kalam_model::{Timestamp, UserId, UserRecord};
-use kalam_planner::Error;
-use kalam_planner::error::user_data::UserDataError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::ExportOptions;
 use super::archive::file_error;
+use crate::user_data_error::UserDataError;
 
 /// The number of exports that are kept of one user. A further export replaces one of them.
 const PER_USER_MAX: usize = 3;
@@ -35,7 +34,7 @@ const KEEP_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
 /// The state of one export, as it is stored and sent to other nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ExportRecord {
+pub struct ExportRecord {
     /// The id of the export's job.
     pub id: String,
     pub user: UserId,
@@ -53,7 +52,7 @@ pub(crate) struct ExportRecord {
 
 /// The exports that SHOW EXPORT lists.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct ExportFilter {
+pub struct ExportFilter {
     pub user: UserId,
     /// Whether the exports that `user` has started for other users are included.
     pub includes_requested: bool,
@@ -83,17 +82,17 @@ impl Inventory {
     }
 
     /// Adds a queued export, and returns its job.
-    pub fn add(&self, account: &UserRecord, requested_by: &UserId) -> Result<Job, Error> {
+    pub fn add(&self, account: &UserRecord, requested_by: &UserId) -> Result<Job, UserDataError> {
         let (jobs, user) = (self.engine.cold().jobs(), &account.id);
         let mut records = self.records.lock();
         let unfinished = Vec::from_iter(records.iter().filter(|one| one.expires_at.is_none()));
         if let Some(own) = unfinished.iter().find(|one| one.user == *user) {
             let (user, id) = (user.clone(), own.id.clone());
-            return Err(UserDataError::Unfinished { user, id }.into());
+            return Err(UserDataError::Unfinished { user, id });
         }
         let replaces = records.iter().filter(|one| one.user == *user).count() >= PER_USER_MAX;
         if unfinished.len() >= UNFINISHED_MAX || (!replaces && records.len() >= RECORDS_MAX) {
-            return Err(UserDataError::TooManyExports.into());
+            return Err(UserDataError::TooManyExports);
         }
         jobs.check_capacity()?;
         let job = jobs.add(JobKind::UserExport, json!({"user": user}))?;
@@ -116,7 +115,7 @@ impl Inventory {
     }
 
     /// Marks an export as running, and creates its file.
-    pub fn create_file(&self, id: &str) -> Result<File, Error> {
+    pub fn create_file(&self, id: &str) -> Result<File, UserDataError> {
         self.change(id, |record| record.status = JobStatus::Running)?;
         let mut directory = DirBuilder::new();
         directory.recursive(true).mode(0o700);
@@ -126,7 +125,7 @@ impl Inventory {
 
     /// Accounts for more bytes of a running export. At a limit, it deletes older exports of the same user, but never
     /// those of another user.
-    pub fn reserve(&self, id: &str, bytes: u64) -> Result<(), Error> {
+    pub fn reserve(&self, id: &str, bytes: u64) -> Result<(), UserDataError> {
         let (user_bytes_max, bytes_max) = (self.options.user_bytes_max, self.options.bytes_max);
         self.engine.store().check_room(&self.options.dir, bytes)?;
         let mut records = self.records.lock();
@@ -139,10 +138,10 @@ impl Inventory {
         let others = total_bytes(&records, |one| one.user != user);
         if size > user_bytes_max {
             let bytes_max = user_bytes_max;
-            return Err(UserDataError::ExportTooLarge { bytes_max }.into());
+            return Err(UserDataError::ExportTooLarge { bytes_max });
         }
         if others + size > bytes_max {
-            return Err(UserDataError::ExportsFull { bytes_max }.into());
+            return Err(UserDataError::ExportsFull { bytes_max });
         }
         records[position].bytes = size;
         let mut replaced = Vec::new();
@@ -157,7 +156,7 @@ impl Inventory {
     }
 
     /// Stores the record of an export whose file is complete, and makes the export available.
-    pub fn complete(&self, id: &str, bytes: u64, message: String) -> Result<(), Error> {
+    pub fn complete(&self, id: &str, bytes: u64, message: String) -> Result<(), UserDataError> {
         let completed = ExportRecord {
             status: JobStatus::Completed,
             message,
@@ -166,7 +165,8 @@ impl Inventory {
             ..self.get(id).ok_or(UserDataError::Cancelled)?
         };
         // No fsync is needed: if a crash loses the record, startup deletes the file.
-        let text = serde_json::to_vec(&completed).map_err(Error::library)?;
+        let text = serde_json::to_vec(&completed)
+            .map_err(|_| UserDataError::Internal("an export record cannot be serialized"))?;
         fs::write(self.record_path(id), text).map_err(file_error)?;
         self.change(id, |record| *record = completed)
     }
@@ -234,7 +234,11 @@ impl Inventory {
             || self.engine.users().get(&record.user).is_ok_and(is_gone)
     }
 
-    fn change(&self, id: &str, change: impl FnOnce(&mut ExportRecord)) -> Result<(), Error> {
+    fn change(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut ExportRecord),
+    ) -> Result<(), UserDataError> {
         let mut records = self.records.lock();
         let position = position_of(&records, id)?;
         change(&mut records[position]);

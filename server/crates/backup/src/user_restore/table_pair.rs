@@ -8,13 +8,12 @@ use kalam_model::{
     ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind,
     TableNumber, Timestamp, UserId, Value,
 };
-use kalam_planner::Error;
-use kalam_planner::error::user_data::UserDataError;
 use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::system_records::{INDEXES, TABLES};
 use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
 
 use super::restored_files::RestoredFiles;
+use crate::user_data_error::UserDataError;
 
 /// A table, and the user's rows of the corresponding table in the backup.
 pub(super) struct TablePair {
@@ -43,7 +42,7 @@ pub(super) fn match_tables(
     engine: &Arc<Engine>,
     backup: &Snapshot,
     user: &UserId,
-) -> Result<(Vec<TablePair>, Vec<String>), Error> {
+) -> Result<(Vec<TablePair>, Vec<String>), UserDataError> {
     let (snapshot, catalog) = (engine.snapshot(), engine.catalog());
     let is_user_table = |table: &&Arc<Table>| table.def.kind == TableKind::User;
     let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
@@ -126,7 +125,11 @@ impl TablePair {
     }
 
     /// Fails if a row violates one of the CHECK constraints that `applies` selects by name.
-    pub fn check_row(&self, row: &Row, applies: impl Fn(&str) -> bool) -> Result<(), Error> {
+    pub fn check_row(
+        &self,
+        row: &Row,
+        applies: impl Fn(&str) -> bool,
+    ) -> Result<(), UserDataError> {
         for (name, condition) in self.table.checks()? {
             if applies(name) && condition.allows(&row.0) != Ok(true) {
                 return Err(self.violation(format!("a row violates the CHECK constraint '{name}'")));
@@ -141,7 +144,7 @@ impl TablePair {
     }
 
     /// Converts a row of the backup to the current columns, and returns it with its key. Added columns are NULL.
-    pub fn convert(&self, mut saved: Row) -> Result<(RowKey, Row), Error> {
+    pub fn convert(&self, mut saved: Row) -> Result<(RowKey, Row), UserDataError> {
         let mut values = Vec::with_capacity(self.sources.len());
         for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
             let ColumnSource::Backup(position) = source else {
@@ -149,8 +152,9 @@ impl TablePair {
                 continue;
             };
             let value = std::mem::replace(&mut saved.0[*position], Value::Null);
-            let value = widen(value, column.data_type)
-                .ok_or(Error::internal("a value does not fit its widened column"))?;
+            let value = widen(value, column.data_type).ok_or(UserDataError::Internal(
+                "a value does not fit its widened column",
+            ))?;
             values.push(self.require_value(column, value)?);
         }
         let row = Row(values);
@@ -164,7 +168,7 @@ impl TablePair {
         row: &mut Row,
         current: Option<&Row>,
         context: &EvalContext<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), UserDataError> {
         for (position, column) in self.table.def.columns.iter().enumerate() {
             let ColumnSource::Added { default } = &self.sources[position] else {
                 continue;
@@ -180,7 +184,7 @@ impl TablePair {
     }
 
     /// Fails if a deleted row cannot be inserted again, because an added column needs a value and has no default.
-    pub fn check_insertable(&self) -> Result<(), Error> {
+    pub fn check_insertable(&self) -> Result<(), UserDataError> {
         for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
             if matches!(source, ColumnSource::Added { default: None }) {
                 self.require_value(column, column.initial.clone())?;
@@ -189,47 +193,47 @@ impl TablePair {
         Ok(())
     }
 
-    pub fn key_of(&self, row: &Row) -> Result<RowKey, Error> {
+    pub fn key_of(&self, row: &Row) -> Result<RowKey, UserDataError> {
         let key = self.table.layouts.key_of(row);
-        key.ok_or(Error::internal("a row has no primary key"))
+        key.ok_or(UserDataError::Internal("a row has no primary key"))
     }
 
     /// Returns the error for rows that the table does not accept.
-    pub fn violation(&self, reason: String) -> Error {
+    pub fn violation(&self, reason: String) -> UserDataError {
         let table = self.table.def.id.clone();
-        UserDataError::Violation { table, reason }.into()
+        UserDataError::Violation { table, reason }
     }
 
-    pub fn broken_reference(&self, constraint: &str) -> Error {
+    pub fn broken_reference(&self, constraint: &str) -> UserDataError {
         self.violation(format!(
             "a row would lack the parent that the foreign key '{constraint}' references"
         ))
     }
 
-    pub fn too_many_related_rows(&self) -> Error {
+    pub fn too_many_related_rows(&self) -> UserDataError {
         let reason = "too many rows depend on each other: drop the table's foreign keys, restore, and add them again";
         self.violation(reason.to_owned())
     }
 
     /// Returns the error for a table that was altered or dropped during the restore.
-    pub fn table_changed(&self) -> Error {
+    pub fn table_changed(&self) -> UserDataError {
         let table = self.table.def.id.clone();
-        UserDataError::TableChanged { table }.into()
+        UserDataError::TableChanged { table }
     }
 
-    pub fn duplicate_values(&self, index: &str) -> Error {
+    pub fn duplicate_values(&self, index: &str) -> UserDataError {
         self.violation(format!(
             "two rows have the same values in the unique index '{index}'"
         ))
     }
 
-    pub fn values_too_long(&self, index: &str) -> Error {
+    pub fn values_too_long(&self, index: &str) -> UserDataError {
         self.violation(format!(
             "the values of a row are too long for the index '{index}'"
         ))
     }
 
-    fn require_value(&self, column: &ColumnDef, value: Value) -> Result<Value, Error> {
+    fn require_value(&self, column: &ColumnDef, value: Value) -> Result<Value, UserDataError> {
         if value.is_null() && !self.table.def.accepts_null(column) {
             let name = &column.name;
             return Err(self.violation(format!(
@@ -246,7 +250,7 @@ pub(super) fn reader(snapshot: &Snapshot, layouts: &Arc<Layouts>, user: &UserId)
     SliceReader::new(snapshot, layouts, slice, Timestamp::default())
 }
 
-fn has_rows(reader: &SliceReader) -> Result<bool, Error> {
+fn has_rows(reader: &SliceReader) -> Result<bool, UserDataError> {
     Ok(reader.count_rows_up_to(0)?.is_none())
 }
 
@@ -255,7 +259,10 @@ fn has_rows(reader: &SliceReader) -> Result<bool, Error> {
 ///
 /// If that definition is in the table's history, columns are matched by id, which follows renames. Otherwise the table
 /// was created again, and they are matched by name.
-fn column_sources(table: &Table, saved: &TableDef) -> Result<Option<Vec<ColumnSource>>, Error> {
+fn column_sources(
+    table: &Table,
+    saved: &TableDef,
+) -> Result<Option<Vec<ColumnSource>>, UserDataError> {
     let version = |def: &TableDef| {
         (
             def.number,
@@ -307,7 +314,7 @@ fn holds(column: &ColumnDef, saved: &ColumnDef) -> bool {
     widens(saved.data_type, column.data_type) && column.max_chars.is_none_or(is_long_enough)
 }
 
-fn new_indexes(table: &Table, backup: &Snapshot) -> Result<Vec<Arc<IndexDef>>, Error> {
+fn new_indexes(table: &Table, backup: &Snapshot) -> Result<Vec<Arc<IndexDef>>, UserDataError> {
     let mut found = Vec::new();
     for index in &table.indexes {
         let saved = INDEXES.get(backup, &(index.table, index.number))?;

@@ -13,15 +13,14 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobStatus};
 use kalam_model::{Timestamp, UserId, UserRecord};
-use kalam_planner::Error;
-use kalam_planner::error::user_data::UserDataError;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 pub use self::access::Download;
-pub(crate) use self::inventory::{ExportFilter, ExportRecord};
+pub use self::inventory::{ExportFilter, ExportRecord};
 
 use self::inventory::Inventory;
+use crate::user_data_error::UserDataError;
 
 /// The number of exports that are written concurrently. A user has at most one unfinished export, so no user can take
 /// all turns.
@@ -49,7 +48,7 @@ pub struct Exports {
 
 impl Exports {
     /// Loads the completed exports, and starts to serve them to the other nodes.
-    pub(crate) fn open(engine: Arc<Engine>, options: ExportOptions) -> Arc<Self> {
+    pub fn open(engine: Arc<Engine>, options: ExportOptions) -> Arc<Self> {
         let exports = Arc::new(Self {
             inventory: Inventory::load(Arc::clone(&engine), options),
             engine,
@@ -65,19 +64,19 @@ impl Exports {
     }
 
     /// Queues an export of the account's rows.
-    pub(crate) fn start(
+    pub fn start(
         self: &Arc<Self>,
         account: &UserRecord,
         requested_by: &UserId,
         tasks: &TaskTracker,
-    ) -> Result<Job, Error> {
+    ) -> Result<Job, UserDataError> {
         let job = self.inventory.add(account, requested_by)?;
         tasks.spawn(Arc::clone(self).run(job.clone(), account.id.clone()));
         Ok(job)
     }
 
     /// Returns an export of this node.
-    pub(crate) fn get(&self, id: &str) -> Option<ExportRecord> {
+    pub fn get(&self, id: &str) -> Option<ExportRecord> {
         self.inventory.get(id)
     }
 
@@ -92,7 +91,7 @@ impl Exports {
         let writing = tokio::task::spawn_blocking(move || exports.write(&running, &user));
         let written = writing
             .await
-            .unwrap_or_else(|error| Err(Error::library(error)));
+            .unwrap_or_else(|_| Err(kalam_engine::Error::JobPanicked.into()));
         let Err(error) = written else {
             return;
         };
@@ -108,13 +107,13 @@ impl Exports {
     }
 
     /// Writes the file and completes the job. Blocks.
-    fn write(&self, job: &Job, user: &UserId) -> Result<(), Error> {
+    fn write(&self, job: &Job, user: &UserId) -> Result<(), UserDataError> {
         let id = job.info().id;
         let is_started = job.update(|info| {
             (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()));
         });
         if !is_started {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         let file = self.inventory.create_file(&id)?;
         let reserve = |bytes: u64| self.inventory.reserve(&id, bytes);
@@ -123,7 +122,7 @@ impl Exports {
         self.inventory.complete(&id, totals.bytes, message)?;
         job.update(|info| info.bytes = totals.bytes);
         if !job.finish(JobStatus::Completed, None) {
-            return Err(UserDataError::Cancelled.into());
+            return Err(UserDataError::Cancelled);
         }
         Ok(())
     }
