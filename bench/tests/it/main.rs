@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
+use kalam_testkit::short_or_long;
 use serde_json::Value as Json;
 
 use crate::harness::{Sandbox, server_binary};
@@ -44,12 +45,14 @@ fn report(sandbox: &Sandbox, scenarios: &[&str], more: &[&str], name: &str) -> J
 }
 
 #[test]
-fn every_scenario_runs_and_is_reported() {
+fn every_selected_scenario_runs_and_is_reported() {
     let sandbox = Sandbox::new();
     let page = sandbox.path("report.html");
+    // Without a selection, all scenarios run.
+    let selected = short_or_long(&["floor", "R1", "S1"][..], &[]);
     let report = report(
         &sandbox,
-        &[],
+        selected,
         &["--html", page.to_str().unwrap()],
         "all.json",
     );
@@ -70,6 +73,7 @@ fn every_scenario_runs_and_is_reported() {
         .lines()
         .skip(1)
         .map(|line| line.split_whitespace().next().unwrap())
+        .filter(|name| selected.is_empty() || selected.contains(name))
         .collect();
     assert_eq!(measured, listed);
     let page = std::fs::read_to_string(page).unwrap();
@@ -163,7 +167,7 @@ fn invalid_runs_fail_with_a_clear_error() {
     for (args, message) in [
         (&["bench", "run", "W99"][..], "unknown scenario `W99`"),
         (
-            &["bench", "run", "W1", "--server", "/no/such/program"][..],
+            &["bench", "run", "I1", "--server", "/no/such/program"][..],
             "No such file",
         ),
         (

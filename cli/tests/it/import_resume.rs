@@ -5,6 +5,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use kalam_link::{Json, json};
+use kalam_testkit::{by_form, short_or_long};
 
 use crate::import_export_harness::{CommandOutput, Node};
 use crate::pseudo_terminal::WAIT_TIMEOUT;
@@ -14,11 +15,8 @@ const PARQUET: &str = "in.parquet";
 const TABLE: &str =
     "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id BIGINT PRIMARY KEY, n INT, body TEXT)";
 
-/// Returns the number of rows: 20,000 by default. Override it as in `KALAM_TRANSFER_ROWS=1000000 cargo nextest run -E
-/// 'test(resume::)'`.
 fn row_count() -> usize {
-    let wanted = std::env::var("KALAM_TRANSFER_ROWS");
-    wanted.map_or(20_000, |text| text.parse().expect("a number of rows"))
+    by_form(4_000, 20_000, 1_000_000)
 }
 
 /// Returns all rows as CSV.
@@ -81,7 +79,7 @@ fn state(node: &Node, file: &str) -> Option<Json> {
 }
 
 fn batch_rows() -> String {
-    (row_count() / 1000).max(1).to_string()
+    (row_count() / short_or_long(400, 1_000)).to_string()
 }
 
 /// Starts an import and waits until it has written some batches, with many still to go.

@@ -4,7 +4,7 @@ use crate::pseudo_terminal::Terminal;
 use crate::test_server::Server;
 
 fn server() -> Server {
-    let server = Server::start();
+    let server = Server::start_restartable();
     server.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY)"]);
     server
 }

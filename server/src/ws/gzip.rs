@@ -78,6 +78,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(kalam_testkit::short_or_long(24, 256)))]
+
         #[test]
         fn compression_round_trips(
             words in prop::collection::vec("[a-e]{1,8}|.{1,4}", 0..2_000)

@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use crate::harness::ServerProcess;
 use crate::text_generator::SeededRng;
 
 const WRITERS: u64 = 8;
-/// The number of kills by default. `KALAMDB_LONG_TESTS=1` raises it to thirty.
-const KILLS: u64 = 5;
-const KILLS_LONG: u64 = 30;
 /// The number of acknowledged writes that each round waits for before the kill.
 const WRITES_PER_ROUND: u64 = 200;
 
@@ -25,11 +23,7 @@ struct Ledger {
 }
 
 fn rounds() -> u64 {
-    if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-        KILLS_LONG
-    } else {
-        KILLS
-    }
+    short_or_long(3, 30)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,8 @@
 //! Builds an index during concurrent writes, and kills the server halfway through.
-//!
-//! `KALAMDB_LONG_TESTS=1` uses a million rows.
 
 use std::time::{Duration, Instant};
 
+use kalam_testkit::{by_form, short_or_long};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -11,9 +10,7 @@ use tokio::task::JoinSet;
 use crate::harness::{ServerProcess, Session};
 use crate::text_generator::SeededRng;
 
-const ROWS: u64 = 100_000;
-const ROWS_LONG: u64 = 1_000_000;
-const ROWS_PER_INSERT: u64 = 50_000;
+const ROWS_PER_INSERT: u64 = 10_000;
 const ROOMS: u64 = 400;
 const WRITERS: u64 = 8;
 
@@ -87,7 +84,7 @@ async fn write(session: Session, seed: u64, count: u64, stop: watch::Receiver<bo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
-    let count = std::env::var_os("KALAMDB_LONG_TESTS").map_or(ROWS, |_| ROWS_LONG);
+    let count = by_form(20_000, 100_000, 1_000_000);
     let (mut server, (stop, stopped)) = (filled(count).await, watch::channel(false));
     let writers = |server: &ServerProcess, first: u64| {
         JoinSet::from_iter(
@@ -126,7 +123,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
             .unwrap()
             .contains("index=by_room")
     );
-    for room in 0..ROOMS {
+    for room in (0..ROOMS).step_by(short_or_long(10, 1)) {
         assert_eq!(
             rows(&server, &by_index(room)).await[0],
             scanned[room as usize],
@@ -138,7 +135,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_is_killed_leaves_no_index() {
-    let server = filled(ROWS).await;
+    let server = filled(short_or_long(20_000, 100_000)).await;
     while server
         .sql(&format!("KILL JOB '{}'", half_built(&server, 1).await))
         .await["status"]

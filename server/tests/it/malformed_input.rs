@@ -1,12 +1,11 @@
 //! Malformed and hostile input must produce typed errors, without panics or memory growth.
 
+use kalam_testkit::by_form;
 use serde_json::{Value, json};
 
 use crate::harness::ServerProcess;
 use crate::text_generator::{SeededRng, message};
 
-/// The number of inputs by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
-const INPUTS: u64 = 10_000;
 const GROWTH_MAX_KIB: u64 = 64 * 1_024;
 
 /// The words from which random statements are built: SQL keywords, and tokens that tend to break parsers.
@@ -132,8 +131,7 @@ async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
     server.sql_ok("CREATE TABLE app.t (id BIGINT PRIMARY KEY, body TEXT, n INT, j JSON, b BYTES, d DECIMAL(10,2))").await;
     server.sql_ok("SELECT count(*) FROM app.t").await;
     let before = server.memory_kib();
-    let long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
-    let inputs = if long { INPUTS * 10 } else { INPUTS };
+    let inputs = by_form(1_000, 10_000, 100_000);
     let mut rng = SeededRng::seeded(42);
     for n in 0..inputs {
         let (body, token) = input(&mut rng, server.token());

@@ -1,22 +1,19 @@
 //! Many users write realistic text. Each one reads back exactly their own rows, including after a restart.
-//!
-//! `KALAMDB_LONG_TESTS=1` uses a thousand users.
 
 use std::collections::BTreeMap;
 
+use kalam_testkit::by_form;
 use serde_json::{Value, json};
 
 use crate::harness::TestNode;
 use crate::text_generator::{SeededRng, message};
 
-const USERS: u64 = 100;
-const USERS_LONG: u64 = 1_000;
 const MESSAGES_PER_USER: u64 = 100;
 /// The number of rows per INSERT.
 const BATCH: u64 = 50;
 
 fn users() -> u64 {
-    std::env::var_os("KALAMDB_LONG_TESTS").map_or(USERS, |_| USERS_LONG)
+    by_form(10, 100, 1_000)
 }
 
 fn name(user: u64) -> String {

@@ -3,7 +3,6 @@
 //!
 //! | Variable | Effect |
 //! |---|---|
-//! | `KALAMDB_LONG_TESTS=1` | Runs 100,000 statements instead of one per template. |
 //! | `KALAMDB_COMPARISON_STATEMENTS=5000` | Runs that many statements. |
 //! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
@@ -17,6 +16,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::str::FromStr;
 
+use kalam_testkit::by_form;
 use regex::Regex;
 
 use crate::harness::TestNode;
@@ -25,8 +25,6 @@ use crate::text_generator::SeededRng;
 use connection::{Connection, Outcome};
 use differences::{AllowedDifferences, Difference};
 use generator::Generator;
-
-const LONG_STATEMENTS: usize = 100_000;
 
 /// The number of statements that are in flight concurrently.
 const CLIENTS: usize = 2;
@@ -45,8 +43,8 @@ async fn generated_queries_match_postgres() {
         templates.retain(|template| filter.is_match(template));
     }
     assert!(!templates.is_empty(), "no template matches");
-    let long = std::env::var_os("KALAMDB_LONG_TESTS").map(|_| LONG_STATEMENTS);
-    let count = setting("STATEMENTS").or(long).unwrap_or(templates.len());
+    let count =
+        setting("STATEMENTS").unwrap_or(by_form(templates.len(), 3 * templates.len(), 100_000));
     let seed: u64 = setting("SEED").unwrap_or(1);
 
     let mut servers = Servers::start(&generator, seed).await;

@@ -1,7 +1,5 @@
 //! Compares row-level security with a real PostgreSQL server. Both databases get the same random policies, rows and
 //! statements, and must return the same rows and accept the same writes.
-//!
-//! `KALAMDB_LONG_TESTS=1` runs more seeds, and `KALAMDB_POLICY_SEED=7` runs one.
 
 mod conditions;
 mod databases;
@@ -17,6 +15,7 @@ use crate::harness::postgres_server::ROOT;
 use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 use databases::{Databases, Outcome, Rejection, Statement};
+use kalam_testkit::by_form;
 use policies::Policies;
 use tables::{DOCS, INVITATIONS, MEMBERS, TABLES, Table, USERS};
 
@@ -26,8 +25,7 @@ const STEPS: usize = 80;
 async fn random_policies_match_postgres_on_one_node() {
     check(
         vec![TestNode::start_with(&[RESULT_CACHE]).await],
-        0..6,
-        0..1000,
+        0..by_form(2, 12, 1000),
     )
     .await;
 }
@@ -37,16 +35,16 @@ async fn random_policies_match_postgres_on_three_nodes() {
     // A long heartbeat keeps a busy machine from causing an election, which would interrupt a write.
     let nodes =
         TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await;
-    check(nodes.into(), 1001..1004, 1000..1200).await;
+    check(nodes.into(), by_form(1001..1003, 1000..1005, 1000..1200)).await;
 }
 
-async fn check(nodes: Vec<TestNode>, short: Range<u64>, long: Range<u64>) {
+async fn check(nodes: Vec<TestNode>, seeds: Range<u64>) {
     let mut databases = Databases::start(nodes).await;
     if let Ok(seed) = std::env::var("KALAMDB_POLICY_SEED") {
         Case::run(&mut databases, seed.parse().unwrap()).await;
     } else {
         let mut seen = BTreeSet::new();
-        for seed in std::env::var_os("KALAMDB_LONG_TESTS").map_or(short, |_| long) {
+        for seed in seeds {
             seen.extend(Case::run(&mut databases, seed).await);
         }
         // Policies that allow everything or nothing would make the comparison trivial.

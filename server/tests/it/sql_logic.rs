@@ -7,8 +7,8 @@
 //! - Errors are matched by code.
 //! - The files also run through the PostgreSQL listener. `skipif postgres` marks a record whose outcome differs there on
 //!   purpose: it is then sent over HTTP, so that the later records find its effects.
-//! - Every file runs in each [`Mode`], and must produce the same results. On the follower it runs in one mode, or in
-//!   all of them with `KALAMDB_LONG_TESTS=1`.
+//! - Every file runs in each [`Mode`], and must produce the same results. The short form runs all files in
+//!   [`Mode::Hot`], and each file in one of the other tests.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use kalam_link_core::statements::pieces;
+use kalam_testkit::{by_form, is_long, short_or_long};
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
@@ -28,6 +29,9 @@ use crate::package_dir;
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
 
 const ROOT: &str = "root";
+
+/// The number of tests among which the short form divides the files.
+const SHARES: usize = 10;
 
 /// Returns every file with its records, sorted by path.
 pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
@@ -79,60 +83,65 @@ impl Mode {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_as_recorded() {
-    check(Mode::Hot).await;
+    check_on(
+        TestNode::start_with(&Mode::Hot.settings()).await,
+        Mode::Hot,
+        None,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i14_sql_behaves_the_same_over_segments() {
-    check(Mode::Flushed).await;
+    check(Mode::Flushed, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i14_sql_behaves_the_same_over_hot_cold_and_dead_rows() {
-    check(Mode::Mixed).await;
+    check(Mode::Mixed, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i14_sql_behaves_the_same_over_compacted_segments() {
-    check(Mode::Compacted).await;
+    check(Mode::Compacted, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_the_same_through_the_planner() {
-    check(Mode::Planned).await;
+    check(Mode::Planned, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_the_same_on_a_follower() {
-    check_on_follower(&[]).await;
+    check_on_follower(&[], 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i21_sql_behaves_the_same_in_a_split_cluster() {
-    check_on_follower(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]).await;
+    check_on_follower(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")], 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i22_sql_behaves_the_same_through_a_node_without_a_replica() {
-    check_without_replica(Mode::Mixed).await;
+    check_without_replica(Mode::Mixed, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i22_sql_behaves_the_same_with_remote_reads() {
-    check_without_replica(Mode::Unrouted).await;
+    check_without_replica(Mode::Unrouted, 7).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_the_same_in_simple_postgres_queries() {
-    check(Mode::Postgres(Protocol::Simple)).await;
+    check(Mode::Postgres(Protocol::Simple), 8).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_the_same_in_prepared_postgres_statements() {
-    check(Mode::Postgres(Protocol::Extended)).await;
+    check(Mode::Postgres(Protocol::Extended), 9).await;
 }
 
-async fn check_without_replica(mode: Mode) {
+async fn check_without_replica(mode: Mode, share: usize) {
     let mut settings = mode.settings();
     settings.extend([
         ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1"),
@@ -144,45 +153,63 @@ async fn check_without_replica(mode: Mode) {
         nodes[0].sql(ROOT, sql).await["results"][0]["rows"][0][0].as_u64()
     })
     .await;
-    check_on(nodes.remove(id as usize - 1), mode).await;
+    check_on(
+        nodes.remove(id as usize - 1),
+        mode,
+        short_or_long(Some(share), None),
+    )
+    .await;
     for node in nodes {
         node.stop().await;
     }
 }
 
-async fn check_on_follower(cluster: &[(&'static str, &'static str)]) {
-    let mut modes = vec![Mode::Mixed];
-    if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-        modes.extend([
-            Mode::Hot,
-            Mode::Planned,
-            Mode::Flushed,
-            Mode::Compacted,
-            Mode::Postgres(Protocol::Extended),
-        ]);
+async fn check_on_follower(cluster: &[(&'static str, &'static str)], share: usize) {
+    let mut modes = vec![(Mode::Mixed, short_or_long(Some(share), None))];
+    if is_long() {
+        modes.extend(
+            [
+                Mode::Hot,
+                Mode::Planned,
+                Mode::Flushed,
+                Mode::Compacted,
+                Mode::Postgres(Protocol::Extended),
+            ]
+            .map(|mode| (mode, by_form(Some(share), Some(share), None))),
+        );
     }
-    for mode in modes {
+    for (mode, share) in modes {
         let mut settings = mode.settings();
         settings.extend(cluster);
         // An election would fail a STORAGE statement, or turn the follower into the leader.
         settings.push(("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"));
         let [leader, follower, other] = TestNode::start_cluster(&settings).await;
-        check_on(follower, mode).await;
+        check_on(follower, mode, share).await;
         other.stop().await;
         leader.stop().await;
     }
 }
 
-async fn check(mode: Mode) {
-    check_on(TestNode::start_with(&mode.settings()).await, mode).await;
+async fn check(mode: Mode, share: usize) {
+    check_on(
+        TestNode::start_with(&mode.settings()).await,
+        mode,
+        short_or_long(Some(share), None),
+    )
+    .await;
 }
 
-/// Runs all files, and stops the node.
-async fn check_on(node: TestNode, mode: Mode) {
+/// Runs one share of the files or all of them, and stops the node.
+async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
     let node = Arc::new(node);
     let mut failures = Vec::new();
     for (path, records) in files() {
         let namespace = namespace_of(&path);
+        // The share depends only on the name, so that a new file moves no other file.
+        let checksum: usize = namespace.bytes().map(usize::from).sum();
+        if share.is_some_and(|share| checksum % SHARES != share) {
+            continue;
+        }
         node.sql_ok(ROOT, &format!("CREATE NAMESPACE {namespace}"))
             .await;
         failures.extend(run_file(&node, &namespace, records, mode).await);

@@ -1,5 +1,6 @@
 //! Two users run the same statements and never see any of each other's data (I8).
 
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use crate::harness::{PgClient, Protocol, RESULT_CACHE, TestNode};
@@ -120,7 +121,18 @@ const FORMS: &[&str] = &[
 async fn i8_the_same_sql_returns_only_each_users_own_rows() {
     assert!(FORMS.len() >= 80);
     let orders = |protocol| [(protocol, ["alice", "bob"]), (protocol, ["bob", "alice"])];
-    for (protocol, order) in Protocol::ALL.into_iter().flat_map(orders) {
+    // The short form alternates the order between the protocols.
+    let runs = Protocol::ALL
+        .into_iter()
+        .enumerate()
+        .flat_map(|(index, protocol)| {
+            orders(protocol)
+                .into_iter()
+                .cycle()
+                .skip(index)
+                .take(short_or_long(1, 2))
+        });
+    for (protocol, order) in runs {
         let node = TestNode::start_with(&[RESULT_CACHE]).await;
         prepare(&node).await;
         for form in FORMS {

@@ -4,6 +4,7 @@ mod shifted_clock;
 
 use futures::future::join_all;
 use kalam_model::{SeqId, Timestamp};
+use kalam_testkit::is_long;
 use serde_json::{Value, json};
 
 use crate::harness::{
@@ -141,8 +142,7 @@ async fn a_single_node_ignores_short_jumps_and_postpones_purges_after_lasting_on
         assert_nothing_is_lost(&server.session(), id + 1).await;
     }
     // Each of these waits takes a tick of the retention job.
-    let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
-    if is_long {
+    if is_long() {
         for message in ["the system clock has jumped", "purges are postponed"] {
             eventually(message, async || {
                 server.log().contains(message).then_some(())
@@ -162,7 +162,7 @@ async fn a_single_node_ignores_short_jumps_and_postpones_purges_after_lasting_on
         assert_nothing_is_lost(&session, 3).await;
     }
     server.sql_ok("RESTORE USER 'ann'").await;
-    if is_long {
+    if is_long() {
         assert_stream_rows_expire(&server.session()).await;
     }
 }

@@ -257,11 +257,7 @@ mod tests {
             ('𐐨', '𐐪'),
         ];
         let alphabets = alphabets.map(|(first, last)| Vec::from_iter(first..=last));
-        let rounds: u64 = if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-            1_000_000
-        } else {
-            20_000
-        };
+        let rounds: u64 = kalam_testkit::by_form(2_000, 100_000, 1_000_000);
         for round in 0..rounds {
             let random = |index: usize| XxHash64::oneshot(round, &[index as u8]) as usize;
             let word = String::from_iter((0..=random(100) % 9).map(|index| {

@@ -1,7 +1,8 @@
-//! `all_users` needs bounded memory and linear time. `KALAMDB_LONG_TESTS=1` runs it over 100,000 users.
+//! `all_users` needs bounded memory and linear time.
 
 use std::time::{Duration, Instant};
 
+use kalam_testkit::{is_long, short_or_long};
 use serde_json::json;
 
 use super::{create_users, rows};
@@ -15,8 +16,7 @@ const GROWTH_KIB_MAX: u64 = 250_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_users_needs_bounded_memory_and_linear_time() {
-    let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
-    let users = if is_long { 100_000 } else { 600 };
+    let users = short_or_long(600, 100_000);
     let server = ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000")]).await;
     let session = server.session();
     rows(&session, "CREATE USER TABLE t (id INT PRIMARY KEY)").await;
@@ -34,7 +34,7 @@ async fn all_users_needs_bounded_memory_and_linear_time() {
     let (time, growth_kib) = scan(&server, "true", users).await;
     let (one_time, _) = scan(&server, "_user = 'u000001'", 1).await;
     assert!(growth_kib < GROWTH_KIB_MAX, "{growth_kib} KiB");
-    if is_long {
+    if is_long() {
         println!(
             "one user: {one_time:?}, a quarter: {quarter_time:?}, all: {time:?}, {growth_kib} KiB"
         );

@@ -1,6 +1,6 @@
 //! A flipped bit in any file of a database or a backup never gives a restore that succeeds with other rows.
 //!
-//! Each seed flips one bit in each kind of file. `KALAMDB_LONG_TESTS=1` uses 25 seeds instead of one.
+//! Each seed flips one bit in each kind of file.
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use kalam_store::{Error, Store, StoreOptions};
+use kalam_testkit::by_form;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
@@ -34,7 +35,7 @@ const ONLY_IN_BACKUP: [&str; 2] = ["-upload-", ".json"];
 type Contents = (Value, Value, Vec<Vec<u8>>);
 
 fn seeds() -> Range<u64> {
-    1..std::env::var_os("KALAMDB_LONG_TESTS").map_or(2, |_| 26)
+    1..by_form(2, 3, 26)
 }
 
 /// Starts a server with rows in a segment, in SST files and in the write-ahead log.

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use futures::future::join_all;
+use kalam_testkit::by_form;
 use serde_json::json;
 
 use super::bank::{self, Workload};
@@ -17,9 +18,8 @@ const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_KEEP_REPLACED_HOURS", "0"
 
 /// Takes backups under load. Returns the id of each, and the number of transfers that were acknowledged before it.
 async fn back_up_under_load(session: &Session, destination: &str) -> Vec<(String, u64)> {
-    let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     let (workload, mut backups) = (Workload::start(session), Vec::new());
-    for _ in 0..if is_long { 30 } else { 3 } {
+    for _ in 0..by_form(2, 6, 30) {
         let acknowledged = workload.advance().await;
         backups.push((back_up(session, destination).await, acknowledged));
     }

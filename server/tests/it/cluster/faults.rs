@@ -1,7 +1,7 @@
 //! Injects faults into a cluster under load, and checks that no acknowledged write is lost or applied twice, that no
 //! read is stale and that no subscriber misses a row.
 //!
-//! With `KALAMDB_LONG_TESTS`, the leader is killed 50 times. Add `--nocapture` to see how long writes were blocked.
+//! The soak form kills the leader 50 times. Add `--nocapture` to see how long writes were blocked.
 
 #[cfg(target_os = "linux")]
 mod isolated_nodes;
@@ -12,6 +12,7 @@ mod workload;
 use std::time::{Duration, Instant};
 
 use crate::harness::TestCluster;
+use kalam_testkit::{by_form, short_or_long};
 use workload::Workload;
 
 /// The settings of the long forms, which measure failovers with the default heartbeat.
@@ -49,10 +50,8 @@ fn print_outages(fault: &str, mut outages: Vec<Duration>) {
 
 #[tokio::test]
 async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
-    let (kills, settings) = match std::env::var_os("KALAMDB_LONG_TESTS") {
-        Some(_) => (50, DEFAULT_HEARTBEAT),
-        None => (3, &[][..]),
-    };
+    let kills = by_form(1, 5, 50);
+    let settings = short_or_long(&[][..], DEFAULT_HEARTBEAT);
     let mut cluster = TestCluster::start(3, settings).await;
     let mut workload = Workload::start(&cluster).await;
     let mut outages = Vec::new();
@@ -82,7 +81,7 @@ async fn i6_i12_a_cluster_splits_under_load_and_then_survives_crashes_and_a_paus
         vec![started.elapsed() + workload.wait_for_progress().await],
     );
     let mut outages = Vec::new();
-    for _ in 0..std::env::var_os("KALAMDB_LONG_TESTS").map_or(2, |_| 50) {
+    for _ in 0..by_form(1, 5, 50) {
         outages.push(kill_leader(&mut cluster, &mut workload).await);
     }
     print_outages("kill -9", outages);

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use crate::harness::{Session, TestCluster, TestNode, eventually};
@@ -110,7 +111,7 @@ async fn i10_contended_writes_are_applied_exactly_once_while_the_leader_changes(
     let writers = cluster.nodes.iter().cycle().take(3 * WRITERS_PER_NODE);
     let writing = join_all(writers.map(|node| increment(node.session(), &is_done)));
     let changing = async {
-        for _ in 0..3 {
+        for _ in 0..short_or_long(1, 3) {
             let (leader, follower) = (cluster.leader().await, cluster.follower().await);
             let count = async || {
                 cluster[follower].rows("SELECT n FROM counters").await[0][0]

@@ -1,5 +1,6 @@
 //! Presence rows are deleted when their socket or its node goes away, and the rows of other nodes stay.
 
+use kalam_testkit::is_long;
 use serde_json::{Value, json};
 
 use super::topics::{RARE_ELECTIONS, deliveries, open_socket, query_ok};
@@ -37,7 +38,7 @@ async fn expect_delete(node: &ClusterProcess, subscriber: &mut Client, name: &st
     assert_eq!(change["old_values"][0]["name"], name, "{change}");
 }
 
-/// `KALAMDB_LONG_TESTS=1` also pauses a node, which takes as long as losing one.
+/// The long form also pauses a node, which takes as long as losing one.
 #[tokio::test]
 async fn only_the_rows_of_a_closed_socket_or_a_lost_node_are_deleted() {
     let mut cluster = TestCluster::start(3, RARE_ELECTIONS).await;
@@ -77,7 +78,7 @@ async fn only_the_rows_of_a_closed_socket_or_a_lost_node_are_deleted() {
     cluster[victim].kill();
     expect_delete(&cluster[survivor], &mut subscriber, "killed").await;
 
-    if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
+    if is_long() {
         cluster[victim].start().await;
         let mut paused = enter(&cluster[victim], "paused").await;
         cluster[victim].signal(libc::SIGSTOP);

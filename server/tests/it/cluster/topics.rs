@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use kalam_link::{Auth, Event};
+use kalam_testkit::by_form;
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -174,7 +175,7 @@ async fn write_round(node: &ClusterProcess, round: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_workers_on_all_nodes_get_every_message_in_order_across_failovers() {
-    let rounds = std::env::var_os("KALAMDB_LONG_TESTS").map_or(2, |_| 20);
+    let rounds = by_form(2, 6, 20);
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(SETUP).await;
     let users = (0..USERS).map(|user| format!("CREATE USER 'u{user}' WITH INTERNAL;"));

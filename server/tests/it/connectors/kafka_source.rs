@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kalam_testkit::short_or_long;
 use serde_json::json;
 
 use super::kafka_broker::MockKafka;
@@ -50,12 +51,12 @@ async fn check_events(root: &Session, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i23_a_source_survives_50_kills_without_a_duplicate_or_a_gap() {
-    const KILLS: u64 = 50;
+async fn i23_a_source_survives_kills_without_a_duplicate_or_a_gap() {
+    let kills: u64 = short_or_long(4, 50);
     let (mut server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(3).await);
     create_source(&server.session(), &kafka, EVENTS, "latest").await;
     let mut interrupted = 0;
-    for round in 0..KILLS {
+    for round in 0..kills {
         server.kill();
         produce_round(&kafka, round).await;
         server = server.start_again().await;
@@ -67,7 +68,7 @@ async fn i23_a_source_survives_50_kills_without_a_duplicate_or_a_gap() {
         );
     }
     eprintln!("{interrupted} runs ended with a backlog");
-    check_events(&server.session(), KILLS * EVENTS_PER_ROUND).await;
+    check_events(&server.session(), kills * EVENTS_PER_ROUND).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,7 @@
 //! A webhook sink misses nothing and keeps each user's order while its server is killed and its receiver fails.
 
+use kalam_testkit::short_or_long;
+
 use super::receiver::{HANG, Receiver};
 use super::{CLUSTER, SCHEMA, insert, run, wait_for};
 use crate::harness::{ServerProcess, Session, TestCluster};
@@ -51,25 +53,25 @@ async fn check(root: &Session, receiver: &Receiver, rounds: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_sink_survives_crashes() {
-    const ROUNDS: u64 = 8;
+    let rounds = short_or_long(2, 8);
     let mut server = ServerProcess::start(&[]).await;
-    let receiver = prepare(&server.session(), ROUNDS).await;
-    for round in 1..=ROUNDS {
+    let receiver = prepare(&server.session(), rounds).await;
+    for round in 1..=rounds {
         run_round(&receiver, round).await;
         receiver.respond(|_, _| 503);
         server = server.start_again().await;
     }
     receiver.respond(|_, _| 204);
-    check(&server.session(), &receiver, ROUNDS).await;
+    check(&server.session(), &receiver, rounds).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_sink_survives_failovers_in_a_split_cluster() {
-    const ROUNDS: u64 = 2;
+    let rounds = short_or_long(1, 2);
     let mut cluster = TestCluster::start(3, CLUSTER).await;
     cluster[0].wait_until_balanced().await;
-    let receiver = prepare(&cluster[0].session(), ROUNDS).await;
-    for round in 1..=ROUNDS {
+    let receiver = prepare(&cluster[0].session(), rounds).await;
+    for round in 1..=rounds {
         run_round(&receiver, round).await;
         receiver.respond(|_, _| 503);
         let leader = cluster.leader().await;
@@ -81,7 +83,7 @@ async fn i17_a_sink_survives_failovers_in_a_split_cluster() {
     check(
         &cluster[cluster.follower().await].session(),
         &receiver,
-        ROUNDS,
+        rounds,
     )
     .await;
     cluster[0].assert_replicas_agree(3).await;

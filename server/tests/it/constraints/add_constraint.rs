@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::{count, succeeds};
 use crate::harness::{ServerProcess, TestNode, eventually};
-
-const ROUNDS: u64 = 16;
 
 /// The rows that are added before each attempt to interrupt a step, which therefore takes longer each time.
 const ROWS_PER_ATTEMPT: u64 = 10_000;
@@ -25,7 +24,7 @@ async fn a_write_from_another_node_and_the_constraint_that_forbids_it_never_both
     for node in &nodes {
         node.token("root").await;
     }
-    for round in 0..ROUNDS {
+    for round in 0..short_or_long(8_u64, 16) {
         let node = |offset: u64| &nodes[((round + offset) % 3) as usize];
         let table = format!("t{round}");
         let create = format!(

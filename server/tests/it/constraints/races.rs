@@ -1,12 +1,11 @@
-//! Races deletes of parents against inserts of children. `KALAMDB_LONG_TESTS=1` runs 10,000 races in each test.
+//! Races deletes of parents against inserts of children.
 
 use futures::future::join_all;
+use kalam_testkit::by_form;
 
 use super::{count, succeeds};
 use crate::harness::TestNode;
 
-const RACES: usize = 360;
-const RACES_LONG: usize = 10_000;
 const LANES: usize = 12;
 
 /// The child tables, each with its action. Race number `n` uses the table `n % 3`.
@@ -64,7 +63,7 @@ async fn a_large_insert_and_the_delete_of_its_parent_never_both_succeed() {
 }
 
 async fn check_races(nodes: &[TestNode]) {
-    let races = std::env::var_os("KALAMDB_LONG_TESTS").map_or(RACES, |_| RACES_LONG);
+    let races = by_form(96, 720, 10_000);
     set_up(nodes, races).await;
     let lane = async |lane: usize| {
         let mut kept = 0;

@@ -1,5 +1,6 @@
 //! Settings, roles, topics and the limits that a connection shares with HTTP.
 
+use kalam_testkit::short_or_long;
 use postgres_protocol::message::frontend;
 use serde_json::json;
 
@@ -175,11 +176,7 @@ async fn the_rate_limit_applies_but_never_to_a_rollback() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_connection_takes_less_than_20_kb() {
-    let count: u64 = if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-        10_000
-    } else {
-        800
-    };
+    let count: u64 = short_or_long(800, 10_000);
     let address = unused_address();
     let server = ServerProcess::start(&[("KALAMDB_POSTGRES_LISTEN", &address)]).await;
     server

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use kalam_link::{Auth, Client, Event};
+use kalam_testkit::by_form;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -30,14 +31,12 @@ struct Size {
     worker_life: u64,
 }
 
-/// Returns the scale. `KALAMDB_LONG_TESTS=1` selects 100,000 changes by 1,000 users.
 fn size() -> Size {
-    let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     Size {
-        users: if is_long { 1_000 } else { 100 },
-        changes_per_user: if is_long { 100 } else { 30 },
-        server_kills: if is_long { 10 } else { 2 },
-        worker_life: if is_long { 1_000 } else { 200 },
+        users: by_form(32, 200, 1_000),
+        changes_per_user: by_form(20, 50, 100),
+        server_kills: by_form(2, 4, 10),
+        worker_life: by_form(60, 200, 1_000),
     }
 }
 

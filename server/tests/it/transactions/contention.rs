@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use futures::future::join_all;
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::committed;
@@ -15,7 +16,7 @@ const SETUP: &str = "CREATE SHARED TABLE counter (id INT PRIMARY KEY, n INT);
     CREATE SHARED TABLE ledger (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), account INT);
     CREATE SHARED TABLE owners (org INT, id INT, PRIMARY KEY (org, id));
     INSERT INTO counter VALUES (1, 0);
-    INSERT INTO accounts VALUES (1, 100);
+    INSERT INTO accounts VALUES (1, 0);
     INSERT INTO owners SELECT org.value, id.value FROM generate_series(1, 2) org, generate_series(0, 31) id";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,9 +73,9 @@ async fn a_snapshot_has_the_commits_of_other_nodes(clients: &mut [SqlSocket]) {
 }
 
 async fn increments_never_conflict(node: &TestNode, clients: &mut [SqlSocket]) {
-    const INCREMENTS: usize = 5;
+    let increments: usize = short_or_long(2, 5);
     join_all(clients.iter_mut().map(|client| async move {
-        for _ in 0..INCREMENTS {
+        for _ in 0..increments {
             client.ok("BEGIN").await;
             client.ok("UPDATE counter SET n = n + 1 WHERE id = 1").await;
             client.ok("COMMIT").await;
@@ -82,7 +83,7 @@ async fn increments_never_conflict(node: &TestNode, clients: &mut [SqlSocket]) {
     }))
     .await;
     let total = committed(node, "SELECT n FROM counter").await;
-    assert_eq!(total, json!([[CLIENTS * INCREMENTS]]));
+    assert_eq!(total, json!([[CLIENTS * increments]]));
 }
 
 /// Books one debit if a credit is left. A client decides either in SQL or after reading the account.
@@ -109,7 +110,13 @@ async fn debit(client: &mut SqlSocket, reads_first: bool) {
 }
 
 async fn debits_never_exceed_the_credits(node: &TestNode, clients: &mut [SqlSocket]) {
-    let remaining = &Cell::new(300);
+    let credits = short_or_long(15, 100);
+    clients[0]
+        .ok(&format!(
+            "UPDATE accounts SET credits = {credits} WHERE id = 1"
+        ))
+        .await;
+    let remaining = &Cell::new(3 * credits);
     join_all(
         clients
             .iter_mut()
@@ -126,7 +133,7 @@ async fn debits_never_exceed_the_credits(node: &TestNode, clients: &mut [SqlSock
     )
     .await;
     let totals = "SELECT credits, (SELECT count(*)::INT FROM ledger) FROM accounts WHERE id = 1";
-    assert_eq!(committed(node, totals).await, json!([[0, 100]]));
+    assert_eq!(committed(node, totals).await, json!([[0, credits]]));
 }
 
 async fn owners(node: &TestNode, org: u32) -> Value {

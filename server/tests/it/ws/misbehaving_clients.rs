@@ -1,6 +1,7 @@
 //! Clients that violate the protocol in every way. Each gets an error or is closed, and the server is unharmed.
 
 use futures::StreamExt as _;
+use kalam_testkit::{by_form, short_or_long};
 use serde_json::{Value, json};
 
 use super::msgpack_decoder;
@@ -10,10 +11,6 @@ use super::raw_client::{
 use crate::harness::ServerProcess;
 use crate::text_generator::{SeededRng, message};
 
-/// The number of sequences by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
-const SEQUENCES: u64 = 10_000;
-/// The sequences that run before memory is first measured.
-const WARM_UP: u64 = 1_000;
 const PARALLEL: usize = 48;
 const GROWTH_MAX_KIB: u64 = 64 * 1_024;
 
@@ -40,11 +37,11 @@ async fn misbehaving_clients_get_errors_and_do_not_harm_the_server() {
     for _ in 0..20 {
         idle.push(RawSocket::open(server.url(), "/v1/ws", &[]).await.unwrap());
     }
-    run(&server, 0..WARM_UP).await;
+    let warm_up = short_or_long(100, 1_000);
+    run(&server, 0..warm_up).await;
     let before = server.memory_kib();
-    let long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
-    let sequences = if long { SEQUENCES * 10 } else { SEQUENCES };
-    run(&server, WARM_UP..sequences).await;
+    let sequences = by_form(400, 10_000, 100_000);
+    run(&server, warm_up..sequences).await;
     for mut socket in idle {
         let all = socket.rest().await;
         let message = all[0].message().unwrap();

@@ -34,12 +34,6 @@ async fn chat() -> TestNode {
     node
 }
 
-/// Returns the number of cases for randomized tests. `KALAM_PROPERTY_CASES` overrides the default.
-fn cases(default: u64) -> u64 {
-    let configured = std::env::var("KALAM_PROPERTY_CASES").ok();
-    configured.and_then(|n| n.parse().ok()).unwrap_or(default)
-}
-
 async fn start_cluster() -> [TestNode; 3] {
     // An election would fail a STORAGE statement.
     TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await

@@ -2,35 +2,22 @@
 //! [`Conn`](kalam_engine::live::Conn) are connected in memory on a virtual clock. Writes, disconnects, delays, slow
 //! readers, ALTER and restarts occur in random order. Whenever all messages have arrived, each live query must show the
 //! result of its query.
-//!
-//! `KALAMDB_LONG_TESTS=1` runs at least ten times as many schedules.
 
 mod check_events;
 mod queries;
 mod random_schedules;
 mod simulated_server;
 
+use kalam_testkit::by_form;
 use random_schedules::Simulation;
 use simulated_server::{Bug, Tiers};
-
-/// The total number of schedules. Each simulated server runs [`random_schedules::PER_SERVER`] of them.
-const SCHEDULES: u64 = 10_000;
-const SCHEDULES_LONG: u64 = 100_000;
 
 /// The number of schedules within which an injected bug must be detected.
 const SCHEDULES_PER_BUG: u64 = 1_000;
 
-/// The number of schedules that also flush rows into segments.
-const COLD_SCHEDULES: u64 = 600;
-const COLD_SCHEDULES_LONG: u64 = 10_000;
-
-fn schedules(short: u64, long: u64) -> u64 {
-    std::env::var_os("KALAMDB_LONG_TESTS").map_or(short, |_| long)
-}
-
 /// Runs one share of the schedules, so that several tests can run them in parallel.
 fn check(part: u64, parts: u64) {
-    let share = schedules(SCHEDULES, SCHEDULES_LONG) / parts;
+    let share = by_form(300, 10_000, 100_000) / parts;
     check_simulation(&mut Simulation::new(part * share, None, Tiers::Hot), share);
 }
 
@@ -55,10 +42,7 @@ fn i7_slow_readers_delays_and_disconnects_lose_and_repeat_nothing() {
 #[test]
 fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
     let mut simulation = Simulation::new(1 << 30, None, Tiers::HotAndCold);
-    check_simulation(
-        &mut simulation,
-        schedules(COLD_SCHEDULES, COLD_SCHEDULES_LONG),
-    );
+    check_simulation(&mut simulation, by_form(100, 600, 10_000));
     assert!(simulation.statistics.segments > 0);
 }
 

@@ -1,7 +1,5 @@
 //! Tests that SERIALIZABLE transactions behave as if they ran one at a time. A *history* is a seeded random interleaving
 //! of transactions, savepoints, flushes, index builds and policy changes.
-//!
-//! `KALAMDB_LONG_TESTS=1` runs 500 histories.
 
 mod history;
 mod model;
@@ -10,11 +8,9 @@ mod statement;
 use std::collections::BTreeSet;
 
 use kalam_engine::InjectedBug;
+use kalam_testkit::by_form;
 
 use history::{Transcript, Variant};
-
-const SEEDS: u64 = 6;
-const SEEDS_LONG: u64 = 500;
 
 /// The number of seeds within which an injected bug must be detected.
 const SEEDS_PER_BUG: u64 = 20;
@@ -35,7 +31,7 @@ const REQUIRED_EVENTS: [&str; 11] = [
 ];
 
 fn seeds() -> u64 {
-    std::env::var_os("KALAMDB_LONG_TESTS").map_or(SEEDS, |_| SEEDS_LONG)
+    by_form(6, 30, 500)
 }
 
 async fn check(seed: u64, variant: Variant) -> Transcript {
@@ -50,7 +46,7 @@ async fn assert_detected(bug: InjectedBug, symptom: &str) {
             && violation.contains(symptom)
         {
             // The main test shows that the first seeds pass without the bug.
-            if seed >= SEEDS {
+            if seed >= seeds() {
                 check(seed, Variant::Plain).await;
             }
             return;

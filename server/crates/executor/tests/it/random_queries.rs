@@ -1,26 +1,24 @@
 //! Tests that random queries return the same columns, rows and errors as direct reads and through the planner, with and
 //! without indexes, and on hot, cold and uncommitted rows.
-//!
-//! `KALAMDB_LONG_TESTS=1` runs about 117,000 queries.
 
 mod generator;
 
 use kalam_executor::{Autocommit, IsolationLevel, RequestMeta, Session};
 use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
+use kalam_testkit::{by_form, is_long};
 use serde_json::Value as Json;
 
 use crate::support::database::Db;
 use crate::support::requests::{alice, root};
 use generator::{Generator, Query};
 
-/// The number of queries in a test. The test with uncommitted rows runs a third of them.
-const QUERIES: u64 = 1_500;
-const QUERIES_LONG: u64 = 50_000;
-
 /// The number of queries per database. A write runs after every `PER_WRITE` queries.
 const PER_DATABASE: u64 = 250;
 const PER_WRITE: u64 = 10;
+
+/// The short form stops after this many queries, as soon as they have covered every case.
+const SHORT_QUERIES_MIN: u64 = 50;
 
 /// The namespace without indexes. `INDEXED` has the same rows.
 const UNINDEXED: &str = "bare";
@@ -62,22 +60,34 @@ struct Counts {
     planned_by_partner: u64,
 }
 
+impl Counts {
+    fn has_every_case(&self) -> bool {
+        self.errors > 0
+            && self.direct_by_index > 0
+            && self.planned_by_index > 0
+            && self.planned_by_partner > 0
+    }
+}
+
 #[expect(
     clippy::print_stdout,
     reason = "reports which cases the queries covered"
 )]
 async fn check(first_seed: u64, rows: Rows) {
-    let queries = std::env::var_os("KALAMDB_LONG_TESTS").map_or(QUERIES, |_| QUERIES_LONG);
-    let queries = if rows == Rows::HalfUncommitted {
-        queries / 3
-    } else {
-        queries
+    let databases = match rows {
+        Rows::Hot | Rows::HotAndCold => by_form(1, 6, 200),
+        Rows::HalfUncommitted => by_form(1, 2, 66),
     };
+    let mut queries = 0;
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
-    for seed in first_seed..first_seed + queries / PER_DATABASE {
+    for seed in first_seed..first_seed + databases {
         let mut generator = Generator::new(seed);
         let mut executors = Executors::new(&mut generator, rows).await;
         for number in 0..PER_DATABASE {
+            if !is_long() && number >= SHORT_QUERIES_MIN && counts.has_every_case() {
+                break;
+            }
+            queries += 1;
             let query = generate(rows, || generator.query());
             differences.extend(
                 executors
@@ -85,8 +95,10 @@ async fn check(first_seed: u64, rows: Rows) {
                     .await
                     .map(|difference| format!("seed {seed}: {query:?}\n{difference}")),
             );
-            if number % PER_WRITE == 0 {
+            if number % PER_WRITE == 0 || !counts.has_every_case() {
                 executors.explain(&query, &mut counts).await;
+            }
+            if number % PER_WRITE == 0 {
                 executors.write(&generate(rows, || generator.write())).await;
             }
         }
@@ -99,16 +111,7 @@ async fn check(first_seed: u64, rows: Rows) {
         differences.join("\n\n")
     );
     assert!(counts.with_rows > queries / 2 && counts.direct > counts.explained / 2);
-    assert!(
-        [
-            counts.errors,
-            counts.direct_by_index,
-            counts.planned_by_index,
-            counts.planned_by_partner
-        ]
-        .iter()
-        .all(|count| *count > 0)
-    );
+    assert!(counts.has_every_case());
 }
 
 /// Returns the next statement that can run on the rows. An uncommitted row has no `_seq`.

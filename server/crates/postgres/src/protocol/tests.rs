@@ -1,10 +1,11 @@
-//! Fuzzes the decoders, and checks the conversions. `KALAMDB_LONG_TESTS=1` runs many more cases.
+//! Fuzzes the decoders, and checks the conversions.
 
 use std::borrow::Cow;
 
 use bytes::BytesMut;
 use kalam_model::Decimal;
 use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
+use kalam_testkit::by_form;
 use postgres_protocol::message::frontend as client;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -18,11 +19,7 @@ use crate::protocol::values::{array, binary, time};
 use crate::protocol::{Error, Output, Type, parameters, rewrite, types};
 
 fn config() -> ProptestConfig {
-    let cases = if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
-        1_000_000
-    } else {
-        5_000
-    };
+    let cases = by_form(1_000, 50_000, 1_000_000);
     ProptestConfig {
         cases,
         rng_seed: RngSeed::Fixed(1),

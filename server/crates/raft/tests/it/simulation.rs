@@ -6,7 +6,6 @@
 //! | Variable | Effect |
 //! |---|---|
 //! | `KALAMDB_SIMULATION_SEEDS=0..5000` | Selects the seeds. |
-//! | `KALAMDB_LONG_TESTS=1` | Selects [`SEEDS_LONG`]. |
 //! | `KALAMDB_SIMULATION_SPLIT=1` | Splits the cluster into four user groups in every run, instead of in half of them. |
 //! | `KALAMDB_SIMULATION_LOG=info` | Prints the faults and the nodes' logs. The value is a `tracing` filter. |
 
@@ -30,13 +29,13 @@ use std::ops::Range;
 use std::thread;
 
 use kalam_raft::InjectedBug;
+use kalam_testkit::by_form;
 
 use faults::Fault;
 use report::{Check, Report};
 use scenario::Simulator;
 
 const SEEDS: Range<u64> = 0..24;
-const SEEDS_LONG: Range<u64> = 0..1_000;
 
 /// The number of seeds within which an injected bug must be detected.
 const SEEDS_PER_BUG: u64 = 200;
@@ -85,7 +84,7 @@ enum Bug {
 
 impl Bug {
     /// Returns the faults that reveal the bug, if they are rare. Runs with the bug prefer them, which shortens the
-    /// search. `KALAMDB_LONG_TESTS=1` searches with the same faults as any other run.
+    /// search. The soak form searches with the same faults as any other run.
     fn revealing_faults(self) -> Option<[Fault; 2]> {
         let faults = match self {
             Self::CallbackBeforeFsync => [Fault::PowerCutOfAll, Fault::SlowDisk],
@@ -96,15 +95,13 @@ impl Bug {
             Self::InApply(InjectedBug::MoveFinishedEarly) => [Fault::MemberChange; 2],
             _ => return None,
         };
-        std::env::var_os("KALAMDB_LONG_TESTS")
-            .is_none()
-            .then_some(faults)
+        by_form(Some(faults), Some(faults), None)
     }
 }
 
 fn seeds() -> Range<u64> {
     let Ok(range) = std::env::var("KALAMDB_SIMULATION_SEEDS") else {
-        return std::env::var_os("KALAMDB_LONG_TESTS").map_or(SEEDS, |_| SEEDS_LONG);
+        return by_form(SEEDS, 0..48, 0..1_000);
     };
     let (start, end) = range.split_once("..").expect("a range such as 0..5000");
     start.parse().unwrap()..end.parse().unwrap()

@@ -1,5 +1,6 @@
 //! Tests of the query syntax, matching and highlights.
 
+use kalam_testkit::short_or_long;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -125,7 +126,7 @@ fn the_length_of_a_query_is_limited() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 10_000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: short_or_long(1_000, 10_000), rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn i15_the_indexed_terms_find_every_match(

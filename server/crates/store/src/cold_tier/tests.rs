@@ -6,6 +6,7 @@ use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::Int64Type;
 use kalam_model::{DataType, ErrorCode, PendingSegment, Row, Timestamp, Value};
 use kalam_segment::{FileOptions, block_on, file_names};
+use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -190,6 +191,8 @@ fn typed_rows() -> impl Strategy<Value = (Vec<DataType>, Vec<Vec<Value>>)> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(24, 256)))]
+
     #[test]
     fn rows_of_all_types_round_trip_bit_for_bit((types, rows) in typed_rows()) {
         let rows = Vec::from_iter(rows.into_iter().map(Row));
@@ -216,7 +219,7 @@ fn i14_any_scan_returns_the_live_rows_in_order() {
     }
     let filters = prop::option::of((0..14_000_i64, prop_oneof![1..4_i64, 500..3_000_i64]));
     let limits = prop_oneof![1..60_usize, Just(usize::MAX)];
-    proptest!(|(first in 0..9_000_u64, last in 5_000..15_000_u64, filter in filters, batch_rows in 100..9_000_usize, limit in limits, is_reverse: bool)| {
+    proptest!(ProptestConfig::with_cases(short_or_long(24, 256)), |(first in 0..9_000_u64, last in 5_000..15_000_u64, filter in filters, batch_rows in 100..9_000_usize, limit in limits, is_reverse: bool)| {
         let passes = |n: &i64| filter.is_none_or(|(min, step)| *n >= min && n % step == 0);
         let live = (first.max(1)..=last.min(14_000)).filter(|n| !is_dead(*n));
         let mut expected = Vec::from_iter(live.map(u64::cast_signed).filter(passes));
@@ -233,7 +236,7 @@ fn i14_any_scan_returns_the_live_rows_in_order() {
             prop_assert_eq!(&Vec::from_iter(found.iter().flat_map(|batch| numbers(&batch.arrays[column]).to_vec())), &expected);
         }
     });
-    proptest!(|(seqs in prop::collection::hash_set(1..15_000_u64, 1..40))| {
+    proptest!(ProptestConfig::with_cases(short_or_long(24, 256)), |(seqs in prop::collection::hash_set(1..15_000_u64, 1..40))| {
         let seqs = Vec::from_iter(seqs.into_iter().map(SeqId));
         for (seq, row) in seqs.iter().zip(block_on(sample.reader().rows_at(&seqs, usize::MAX)).unwrap().unwrap()) {
             let expected = (seq.0 <= 14_000 && !is_dead(seq.0)).then(|| Value::BigInt(seq.0.cast_signed()));
@@ -298,7 +301,10 @@ fn large_rows_are_decoded_a_few_at_a_time() {
 #[test]
 fn no_flipped_bit_produces_a_wrong_row() {
     // The small file is fetched whole, and the large one block by block.
-    for (rows, flips) in [(200, 1_800), (40_000, 200)] {
+    for (rows, flips) in [
+        (200, short_or_long(200, 1_800)),
+        (40_000, short_or_long(12, 200)),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let sample = Sample::numbered(on_disk(&directory), rows, 0);
         let path = path_of(&directory, &sample.flush(1, 40_000));

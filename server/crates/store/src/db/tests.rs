@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kalam_link_core::ErrorCode;
+use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -109,7 +110,7 @@ fn apply(store: &Store, commit: &Commit, number: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(3, 12)))]
 
     #[test]
     fn i3_a_crash_leaves_a_whole_number_of_commits(commits in vec(commit(), 1..25)) {

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use kalam_link_core::Value;
+use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -74,7 +75,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(20, 100)))]
 
     #[test]
     fn i5_hot_rows_are_a_map_with_one_version_per_key(
@@ -343,6 +344,8 @@ fn a_dropped_table_leaves_nothing_and_others_stay() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(24, 256)))]
+
     #[test]
     fn a_range_of_keys_has_the_keys_between_its_bounds(
         keys in proptest::collection::btree_set(-20_i64..20, 0..20),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kalam_testkit::short_or_long;
 use proptest::prelude::*;
 
 use super::*;
@@ -78,7 +79,7 @@ fn writes() -> impl Strategy<Value = Vec<(u8, u8, u8)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(16, 64)))]
 
     #[test]
     fn each_version_shows_its_own_uncommitted_writes(

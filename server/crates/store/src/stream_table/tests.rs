@@ -1,4 +1,5 @@
 use kalam_model::SLOTS;
+use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -38,7 +39,7 @@ fn check_scans(store: &Store, slice: &Slice, floor: SeqId, mut expected: Vec<Seq
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(150))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(20, 150)))]
 
     /// Each event is the milliseconds since the previous event, the index of its user, and the table's TTL at that
     /// time.

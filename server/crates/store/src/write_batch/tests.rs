@@ -1,3 +1,4 @@
+use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
@@ -107,7 +108,7 @@ fn check(reader: &impl Reader, model: &Model, from: &[u8], to: &[u8]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(30, 200)))]
 
     #[test]
     fn i3_a_batch_reads_and_commits_like_a_map(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kalam_model::{GroupLayout, UserId};
+use kalam_testkit::short_or_long;
 use serde_json::json;
 
 use super::workload::Workload;
@@ -14,7 +15,9 @@ use crate::harness::{
     ClusterProcess, Session, TestCluster, USER_PASSWORD, client, eventually, login, unused_address,
 };
 
-const GROUPS: u16 = 8;
+fn groups() -> u16 {
+    short_or_long(4, 8)
+}
 
 /// A user whose data can be found in the bytes of a data directory.
 struct Witness {
@@ -28,7 +31,7 @@ struct Witness {
 async fn create_witnesses(node: &ClusterProcess) -> BTreeMap<u64, Witness> {
     let group_of = |name: &str| {
         u64::from(
-            GroupLayout::split_into(GROUPS)
+            GroupLayout::split_into(groups())
                 .unwrap()
                 .group_of_user(&UserId::new(name).unwrap())
                 .0,
@@ -114,7 +117,7 @@ async fn check_disks(
                 &["SELECT count(body)::INT FROM all_users('canaries')"]
             )
             .await,
-            json!([[2 * GROUPS]])
+            json!([[2 * groups()]])
         );
     }
 }
@@ -164,7 +167,7 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
     let (mut cluster, mut kills) = (
         TestCluster::start(
             3,
-            &[("KALAMDB_CLUSTER_INITIAL_GROUPS", &GROUPS.to_string())],
+            &[("KALAMDB_CLUSTER_INITIAL_GROUPS", &groups().to_string())],
         )
         .await,
         [0; 2],
@@ -212,7 +215,7 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
     .await;
     let is_even = |placed: &BTreeMap<u64, BTreeSet<u64>>| {
         (1..=6).all(|id| {
-            placed.values().filter(|nodes| nodes.contains(&id)).count() == usize::from(GROUPS / 2)
+            placed.values().filter(|nodes| nodes.contains(&id)).count() == usize::from(groups() / 2)
         })
     };
     let placed = eventually("half of the groups on each node", async || {

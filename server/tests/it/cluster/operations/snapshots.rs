@@ -1,10 +1,9 @@
 //! A node whose next entries were purged from the log catches up through a snapshot.
-//!
-//! `KALAM_SNAPSHOT_ROWS=1000000` runs the long form.
 
 use kalam_model::versioned_msgpack;
 use kalam_store::cold_tier::storage_owner;
 use kalam_store::{Family, Reader as _};
+use kalam_testkit::by_form;
 use serde_json::json;
 
 use super::writers::Writers;
@@ -15,10 +14,6 @@ const ROWS_PER_STATEMENT: u32 = 10_000;
 
 /// The total size of the rows in the short form. It makes the installation slow enough to be interrupted.
 const BYTES_MIN: u32 = 8 << 20;
-
-fn missed_rows() -> u32 {
-    std::env::var("KALAM_SNAPSHOT_ROWS").map_or(ROWS_PER_STATEMENT, |rows| rows.parse().unwrap())
-}
 
 async fn insert_rows(node: &ClusterProcess, rows: u32) {
     let length = (BYTES_MIN / rows).max(100);
@@ -45,7 +40,7 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
     absent.sql_ok("INSERT INTO notes (id) VALUES (0)").await;
     absent.kill();
 
-    let rows = missed_rows();
+    let rows = by_form(2_000, 50_000, 1_000_000);
     cluster[0].sql_ok("DELETE FROM notes WHERE id = 0").await;
     let storage = "CREATE STORAGE disk TYPE 'filesystem' PATH '/proc/self/cwd/disk'";
     cluster[0].sql_ok(storage).await;

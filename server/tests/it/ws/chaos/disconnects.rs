@@ -1,9 +1,10 @@
-//! Cuts connections repeatedly while many clients write. `KALAMDB_LONG_TESTS=1` cuts 200 times.
+//! Cuts connections repeatedly while many clients write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use kalam_link::Live;
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::{client, converges_to, until};
@@ -12,8 +13,6 @@ use crate::text_generator::SeededRng;
 use crate::ws::fault_proxy::Proxy;
 use crate::ws::prepared;
 
-const CUTS: u64 = 60;
-const CUTS_LONG: u64 = 200;
 const USERS: u64 = 4;
 const WRITERS_PER_USER: u64 = 5;
 
@@ -113,7 +112,7 @@ async fn subscribe(node: &TestNode, proxy: &Proxy) -> Vec<Live> {
 
 async fn cut(proxy: &Proxy, progress: &Progress) {
     let mut rng = SeededRng::seeded(200);
-    let count = std::env::var_os("KALAMDB_LONG_TESTS").map_or(CUTS, |_| CUTS_LONG);
+    let count = short_or_long(12, 200);
     for cuts in 0..count {
         let enough = cuts * WRITES_BETWEEN;
         until(|| progress.written.load(Ordering::Relaxed) >= enough).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _};
 use kalam_link::{Live, LiveStatus, Row};
+use kalam_testkit::short_or_long;
 use serde_json::json;
 
 use super::{client, converges_to, until};
@@ -16,11 +17,6 @@ const WRITERS: u64 = 16;
 const KEYS: u64 = 500;
 /// The size of a row's body. One change, including the old row, takes two or three chunks of the proxy.
 const BODY_BYTES: usize = 4_000;
-
-/// The writes before memory is first measured, so that the baseline includes the cost of writing itself.
-const WARM_UP: u64 = 20_000;
-// Writes twice the allowed memory growth, which would expose a server that buffered everything for the subscriber.
-const WRITES: u64 = 32_000;
 
 /// The proxy forwards one chunk per this many writes.
 const WRITES_PER_CHUNK: u64 = 100;
@@ -39,7 +35,10 @@ async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
             "CREATE TABLE app.board (id BIGINT PRIMARY KEY, version BIGINT, body TEXT) WITH (TYPE='SHARED')",
         )
         .await;
-    write(&server, 0, WARM_UP, None).await;
+    // The warm-up puts the cost of writing itself into the baseline. The long form then writes twice the allowed growth,
+    // which would expose a server that buffered everything for the subscriber.
+    let (warm_up, writes) = short_or_long((500, 2_400), (20_000, 32_000));
+    write(&server, 0, warm_up, None).await;
     let (proxy, throttle) = Proxy::slow(server.url()).await;
     let client = client(&proxy, server.token());
     let mut live = client.live(SELECT, &[]).await.unwrap();
@@ -52,8 +51,8 @@ async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
     let mut shown = SeenVersions::default();
     let mut most = before;
     for part in 0..10 {
-        let begin = WARM_UP + part * (WRITES / 10);
-        write(&server, begin, WRITES / 10, Some(&throttle)).await;
+        let begin = warm_up + part * (writes / 10);
+        write(&server, begin, writes / 10, Some(&throttle)).await;
         most = most.max(server.memory_kib());
         shown.check_pending(&mut live);
     }

@@ -1,11 +1,10 @@
 //! Runs random writes and membership changes. Whenever they stop, the rows that the Rust client has for each live query
 //! must become those of the same SELECT.
-//!
-//! `KALAMDB_LONG_TESTS=1` runs many more rounds.
 
 use futures::StreamExt as _;
 use futures::future::join_all;
 use kalam_link::{Auth, Client, Live};
+use kalam_testkit::by_form;
 use serde_json::Value;
 
 use super::{TABLES, UNREAD, UNREAD_BY_ROOM, WITH_NAMES};
@@ -58,13 +57,13 @@ async fn i16_live_joins_and_aggregates_equal_their_selects_on_one_node() {
 async fn live_joins_and_aggregates_equal_their_selects_on_three_nodes() {
     // An election would fail a STORAGE statement.
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
-    check(&nodes, 2, 3).await;
+    check(&nodes, 2, 2).await;
     join_all(nodes.map(TestNode::stop)).await;
 }
 
 /// Subscribes on the last nodes, which are followers in a cluster, and writes through all nodes.
 async fn check(nodes: &[TestNode], seed: u64, rounds: usize) {
-    let rounds = std::env::var_os("KALAMDB_LONG_TESTS").map_or(rounds, |_| 300);
+    let rounds = by_form(rounds, 12, 300);
     nodes[0].sql_ok("root", "CREATE NAMESPACE app").await;
     nodes[0].sql_ok("root", TABLES).await;
     let mut watchers = Vec::new();

@@ -1,7 +1,8 @@
 //! Two databases that differ only in rows hidden from alice must send her identical bytes, apart from seqs and timings.
 //! The policies read only the primary key. [`hidden_versions`](super::hidden_versions) uses random ones.
 
-use super::cases;
+use kalam_testkit::by_form;
+
 use super::twin::{LIVE, Responses, Twin, assert_same};
 use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
@@ -29,7 +30,7 @@ async fn i16_hidden_rows_do_not_affect_any_response() {
         TestNode::start_with(&[RESULT_CACHE]).await,
         TestNode::start_with(&[RESULT_CACHE]).await,
     ];
-    for seed in 0..cases(3) {
+    for seed in 0..by_form(1, 3, 100) {
         let (few, many) = tokio::join!(
             collect_responses(&nodes[0], seed, seed % 2),
             collect_responses(&nodes[1], seed, 10)

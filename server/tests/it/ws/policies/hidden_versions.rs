@@ -2,11 +2,12 @@
 //! many, and its updates hide and reveal the rows that the first deletes and inserts. Alice must not see a difference.
 
 use futures::future::join_all;
+use kalam_testkit::by_form;
 
 use super::random_policies::{Command, Inputs, Policy};
 use super::reference_model::{Key, Message, Model, ROOMS, create_tables, pick};
+use super::start_cluster;
 use super::twin::{LIVE, Responses, Twin, assert_same};
-use super::{cases, start_cluster};
 use crate::harness::TestNode;
 use crate::text_generator::SeededRng;
 
@@ -27,7 +28,7 @@ const OTHERS: [&str; 6] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_hidden_versions_do_not_affect_any_response() {
     let nodes = [TestNode::start().await, TestNode::start().await];
-    for seed in 0..cases(4) {
+    for seed in 0..by_form(1, 4, 100) {
         let (plain, hiding) = tokio::join!(
             collect_responses(&nodes[..1], seed, None),
             collect_responses(&nodes[1..], seed, Some(SeededRng::seeded(!seed)))
@@ -41,7 +42,7 @@ async fn i16_hidden_versions_do_not_affect_any_response() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_hidden_versions_do_not_affect_any_response_on_three_nodes() {
     let nodes = start_cluster().await;
-    for seed in (0..cases(1)).map(|case| 1_000 + case) {
+    for seed in 1_000..by_form(1_001, 1_001, 1_100) {
         let plain = collect_responses(&nodes, seed, None).await;
         let hiding = collect_responses(&nodes, seed, Some(SeededRng::seeded(!seed))).await;
         assert_same(seed, &plain, &hiding);

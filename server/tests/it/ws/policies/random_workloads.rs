@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use kalam_testkit::by_form;
 use serde_json::Value;
 
 use super::random_policies::{Command, Inputs, Policy};
 use super::reference_model::{Assignment, Message, Model, ROOMS, USERS, create_tables, pick};
 use super::watcher::{Query, Watcher, comparable};
-use super::{RoundRobin, cases, start_cluster};
+use super::{RoundRobin, start_cluster};
 use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 
@@ -28,14 +29,24 @@ const COMMANDS: [Command; 5] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_live_rows_and_queries_match_a_naive_model() {
     let node = TestNode::start_with(&[RESULT_CACHE]).await;
-    check(std::slice::from_ref(&node), &[Inputs::Key], cases(40)).await;
+    check(
+        std::slice::from_ref(&node),
+        &[Inputs::Key],
+        by_form(2, 40, 1_000),
+    )
+    .await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_policies_on_any_column_match_a_naive_model() {
     let node = TestNode::start_with(&[RESULT_CACHE]).await;
-    check(std::slice::from_ref(&node), &[Inputs::AnyColumn], cases(15)).await;
+    check(
+        std::slice::from_ref(&node),
+        &[Inputs::AnyColumn],
+        by_form(2, 15, 1_000),
+    )
+    .await;
     node.stop().await;
 }
 
@@ -43,7 +54,7 @@ async fn i16_policies_on_any_column_match_a_naive_model() {
 async fn i16_policies_on_three_nodes_match_a_naive_model() {
     let nodes = start_cluster().await;
     let inputs = [Inputs::AnyColumn, Inputs::AnyColumn, Inputs::Key];
-    check(&nodes, &inputs, cases(4)).await;
+    check(&nodes, &inputs, by_form(2, 4, 100)).await;
     join_all(nodes.map(TestNode::stop)).await;
 }
 

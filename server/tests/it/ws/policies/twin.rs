@@ -1,6 +1,7 @@
 //! One of two databases that differ only in rows hidden from alice. It records everything that she receives, apart
 //! from seqs and timings.
 
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::RoundRobin;
@@ -31,6 +32,16 @@ const QUERIES: [&str; 22] = [
     "SELECT r.id, (SELECT count(*) FROM t.messages m WHERE m.room_id = r.id) FROM t.rooms r ORDER BY r.id",
     "SELECT r.id, m.id FROM t.rooms r JOIN t.messages m ON m.n = r.id ORDER BY 1, 2",
     "SELECT * FROM t.totals ORDER BY room_id",
+];
+
+/// The prefix and the result format of each way to run a query. A short test takes two adjacent ones per query, of
+/// which at least one returns the rows.
+const FORMS: [(&str, &str); 5] = [
+    ("", "application/json"),
+    ("EXPLAIN ", "application/json"),
+    ("", "application/x-ndjson"),
+    ("EXPLAIN ANALYZE ", "application/json"),
+    ("", "application/vnd.apache.arrow.stream"),
 ];
 
 pub const LIVE: [&str; 5] = [
@@ -104,20 +115,13 @@ impl<'a> Twin<'a> {
         }
     }
 
-    /// Runs each of [`QUERIES`] in every format and with EXPLAIN, and then the statements in `others`.
+    /// Runs each of [`QUERIES`] in its [`FORMS`], and then the statements in `others`.
     pub async fn run_all_queries(&mut self, others: &[&str]) {
-        for query in QUERIES {
-            for accept in [
-                "application/json",
-                "application/x-ndjson",
-                "application/vnd.apache.arrow.stream",
-            ] {
-                self.run_query(query, accept).await;
+        for (number, query) in QUERIES.into_iter().enumerate() {
+            let forms = FORMS.into_iter().cycle().skip(2 * number);
+            for (prefix, accept) in forms.take(short_or_long(2, FORMS.len())) {
+                self.run_query(&format!("{prefix}{query}"), accept).await;
             }
-            self.run_query(&format!("EXPLAIN {query}"), "application/json")
-                .await;
-            self.run_query(&format!("EXPLAIN ANALYZE {query}"), "application/json")
-                .await;
         }
         for sql in others {
             self.run_query(sql, "application/json").await;

@@ -1,12 +1,13 @@
 //! A fuzz test of `apply`. A command that panics or fails would stop every replica, and again at every start.
 //!
 //! It damages one field of a valid command. The commands that only `apply` itself creates, as follow-ups, are not
-//! damaged. `KALAMDB_LONG_TESTS=1` runs more seeds.
+//! damaged.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use kalam_model::Command;
+use kalam_testkit::by_form;
 use serde_json::{Value as Json, json};
 
 use super::check_replicas;
@@ -14,7 +15,6 @@ use crate::log_generator::LogGenerator;
 use crate::support::{Fixture, Random};
 
 const SEEDS: u64 = 10;
-const SEEDS_LONG: u64 = 300;
 const COMMANDS: usize = 400;
 
 /// Returns the JSON pointers of all values within `json`.
@@ -136,7 +136,7 @@ fn fuzz(generator: &mut LogGenerator) {
 #[test]
 fn i2_no_malformed_command_stops_a_replica_or_makes_replicas_differ() {
     let mut failures = BTreeMap::new();
-    for seed in 0..std::env::var_os("KALAMDB_LONG_TESTS").map_or(SEEDS, |_| SEEDS_LONG) {
+    for seed in 0..by_form(SEEDS, 50, 300) {
         let mut generator = LogGenerator::new(seed, Fixture::of_cluster());
         if catch_unwind(AssertUnwindSafe(|| fuzz(&mut generator))).is_err() {
             let last = format!("{:?}", generator.log.last().unwrap());

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use kalam_testkit::short_or_long;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
@@ -159,7 +160,7 @@ impl PageQuery {
 fn pages_match_the_planner() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let db = runtime.block_on(chat());
-    proptest!(ProptestConfig::with_cases(300), |(question in page_query())| {
+    proptest!(ProptestConfig::with_cases(short_or_long(40, 300)), |(question in page_query())| {
         runtime.block_on(read_both_ways(&db, question.projection, &question.rest(), &[]));
     });
 }

@@ -8,15 +8,10 @@ use std::sync::Arc;
 use kalam_link_core::{Role, UserId, Value, append_cell};
 use kalam_model::{Caller, Namespace, SeqId, TableDef, TableId, Timestamp};
 use kalam_sql::{ColumnScope, EvalContext, IdSource, LiveQuery, RowValues, ScanBudget};
+use kalam_testkit::by_form;
 use serde_json::{Value as Json, json};
 
 use crate::support::database::{Db, caller};
-
-/// The number of expressions to test. `KALAM_PROPERTY_CASES` overrides it.
-const CASES: u64 = 400;
-
-/// The number of live query filters to test.
-const FILTERS: u64 = 2_000;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, \
                        n DECIMAL(12,3), x TEXT, y TEXT, ts TIMESTAMP, da DATE, u UUID, dt DATETIME, ti TIME, j JSON, \
@@ -428,13 +423,6 @@ async fn fixture() -> Fixture {
     }
 }
 
-fn cases(default: u64) -> u64 {
-    std::env::var("KALAM_PROPERTY_CASES")
-        .ok()
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(default)
-}
-
 fn assert_no_mismatches(mismatches: &[String]) {
     assert!(
         mismatches.is_empty(),
@@ -452,7 +440,7 @@ async fn expressions_match_datafusion_or_need_the_planner() {
         table,
         rows,
     } = fixture().await;
-    let cases = cases(CASES);
+    let cases = by_form(100_u64, 400, 40_000);
     let (mut simple, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
         let mut rng = SeededRng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
@@ -539,7 +527,7 @@ async fn live_queries_match_datafusion_or_are_rejected() {
         table,
         rows,
     } = fixture().await;
-    let cases = cases(FILTERS);
+    let cases = by_form(150_u64, 2_000, 200_000);
     let (mut accepted, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
         let mut rng = SeededRng(seed.wrapping_mul(0xD1B5_4A32_D192_ED03) | 1);
