@@ -100,10 +100,9 @@ async fn stay_at_reserve(url: &str, disk: &SmallDisk) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs permission to create a mount namespace"]
 async fn a_user_cannot_fill_the_disk_and_deletes_free_it_again() {
-    let Some(disk) = SmallDisk::mount(DISK_MIB) else {
-        return;
-    };
+    let disk = SmallDisk::mount(DISK_MIB);
     let node = start_on(&disk, "sync").await;
     let once = json!({"sql": "INSERT INTO other VALUES (1, 'a')", "request_id": "once"});
     assert_eq!(node.sql_response("alice", &once).await.status, 200);
@@ -166,10 +165,9 @@ async fn a_user_cannot_fill_the_disk_and_deletes_free_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs permission to create a mount namespace"]
 async fn dropping_a_table_at_the_reserve_frees_its_hot_and_cold_rows() {
-    let Some(disk) = SmallDisk::mount(DISK_MIB * 2) else {
-        return;
-    };
+    let disk = SmallDisk::mount(DISK_MIB * 2);
     let node = start_on(&disk, "sync").await;
     for id in 0..50 {
         assert_eq!(insert(&node, "t", id).await.status, 200);
@@ -209,9 +207,7 @@ fn create_large_view(number: u64) -> String {
 }
 
 async fn check_recovery_from_a_full_disk(durability: &str) {
-    let Some(disk) = SmallDisk::mount(DISK_MIB) else {
-        return;
-    };
+    let disk = SmallDisk::mount(DISK_MIB);
     let node = start_on(&disk, durability).await;
     assert_eq!(insert(&node, "t", 0).await.status, 200);
     let mut views = 0;
@@ -253,6 +249,7 @@ async fn check_recovery_from_a_full_disk(durability: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs permission to create a mount namespace"]
 async fn i12_writes_resume_after_another_process_has_filled_the_disk() {
     tokio::join!(
         check_recovery_from_a_full_disk("sync"),

@@ -9,10 +9,9 @@ use super::{create_large_view, random_text, stay_at_reserve, wait_for_status};
 use crate::harness::{ClusterProcess, TestCluster, eventually, unused_address};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs permission to create a mount namespace"]
 async fn growth_stops_on_all_nodes_when_one_voter_reaches_its_reserve() {
-    let Some(disk) = SmallDisk::mount(DISK_MIB + 8) else {
-        return;
-    };
+    let disk = SmallDisk::mount(DISK_MIB + 8);
     let peers = [(); 3].map(|()| unused_address());
     let new_node = |address: &String| ClusterProcess::new(address, &peers, &SETTINGS);
     let mut cluster = TestCluster {

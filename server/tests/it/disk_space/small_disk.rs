@@ -15,22 +15,9 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Returns `None` if the system forbids namespaces, unless `KALAMDB_REQUIRE_SMALL_DISK` is set, as it is in CI.
-    pub fn mount(mib: u64) -> Option<Self> {
+    pub fn mount(mib: u64) -> Self {
         let disk = Self::try_mount(mib, "-Urm").or_else(|| Self::try_mount(mib, "-m"));
-        if disk.is_none() {
-            let reason = "`unshare` cannot create a mount namespace";
-            assert!(
-                std::env::var_os("KALAMDB_REQUIRE_SMALL_DISK").is_none(),
-                "{reason}"
-            );
-            #[expect(
-                clippy::explicit_write,
-                reason = "`eprintln!` is hidden if the test passes"
-            )]
-            writeln!(std::io::stderr(), "skipped a full-disk test: {reason}").unwrap();
-        }
-        disk
+        disk.expect("`unshare` can create a mount namespace")
     }
 
     fn try_mount(mib: u64, namespaces: &str) -> Option<Self> {

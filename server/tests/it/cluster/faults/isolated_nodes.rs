@@ -1,7 +1,6 @@
 //! Runs the workload on nodes that each have a network namespace, so that the links between them can fail.
 //!
 //! The clients and the bridge are in a fourth namespace, so the test changes nothing in the machine's own network.
-//! It runs only if `KALAMDB_NAMESPACE_TESTS` is set, because it takes minutes and needs root, iproute2 and nftables.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -137,11 +136,8 @@ fn spawn(cluster: &mut TestCluster, index: usize) {
 }
 
 #[test]
+#[ignore = "takes minutes, and needs root, iproute2 and nftables"]
 fn a_workload_survives_partitions_and_a_full_disk() {
-    if std::env::var_os("KALAMDB_NAMESPACE_TESTS").is_none() {
-        eprintln!("skipped, because KALAMDB_NAMESPACE_TESTS is not set");
-        return;
-    }
     let _network = Network::create();
     // The test needs a thread of its own, because the thread stays in a namespace.
     let test = std::thread::spawn(|| {
