@@ -17,7 +17,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
-use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD, poll_pause};
 use crate::ws::test_client::{Client, CloseStatus};
 
 /// A known signing secret, for tests that forge tokens.
@@ -112,7 +112,7 @@ async fn rows(node: &TestNode, sql: &str) -> Value {
 async fn until(holds: impl AsyncFn() -> bool) {
     let waiting = async {
         while !holds().await {
-            tokio::task::yield_now().await;
+            poll_pause().await;
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), waiting).await;

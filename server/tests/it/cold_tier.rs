@@ -19,7 +19,7 @@ use kalam_model::Timestamp;
 use kalam_store::cold_tier::rebuild_database;
 use serde_json::{Value, json};
 
-use crate::harness::{ServerProcess, TestNode};
+use crate::harness::{ServerProcess, TestNode, poll_pause};
 
 const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY, n INT)";
 const FLUSH: &str = "STORAGE FLUSH TABLE t";
@@ -403,7 +403,7 @@ async fn flushed_rows_are_recovered_from_the_segments_alone() {
         .unwrap()
         .contains("\"dead_seqs\": []")
     {
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
     server.kill();
     fs::rename(server.data().join("db"), server.data().join("lost")).unwrap();

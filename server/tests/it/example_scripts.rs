@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{ROOT_PASSWORD, TestNode};
+use crate::harness::{ROOT_PASSWORD, TestNode, poll_pause};
 use crate::package_dir;
 
 /// Runs a script against the node and returns its responses in order.
@@ -71,7 +71,7 @@ async fn an_expired_typing_event_is_seen_by_no_query() {
         if rows(&response) == &json!([["0"]]) {
             break;
         }
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
     for sql in [
         "SELECT * FROM chat.typing_events",

@@ -21,7 +21,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub use cluster::{ClusterProcess, TestCluster, eventually};
+pub use cluster::{ClusterProcess, TestCluster, eventually, poll_pause};
 pub use kalam_testkit::{CLUSTER_SECRET, unused_address};
 pub use pg_client::{PgClient, Protocol};
 pub use process::{ServerProcess, Session, server_command};
@@ -218,18 +218,30 @@ impl TestNode {
     }
 }
 
-/// Turns on the result cache. A [`TestNode`] runs without it, so that a test that repeats a query reads the storage again.
+/// Turns on the result cache.
 pub const RESULT_CACHE: (&str, &str) = ("KALAMDB_LIMITS_RESULT_CACHE_BYTES", "16777216");
 
+/// Lets a shutdown wait for every client, in a test of what clients receive during a shutdown.
+pub const FULL_DRAIN: (&str, &str) = ("KALAMDB_SERVER_DRAIN_TIMEOUT_MS", "3600000");
+
+/// The settings of a [`TestNode`] unless its test sets them.
+const DEFAULTS: [(&str, &str); 6] = [
+    ("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD),
+    ("KALAMDB_POSTGRES_LISTEN", "127.0.0.1:0"),
+    // A test that repeats a query must read the storage again.
+    (RESULT_CACHE.0, "0"),
+    // Most tests stop the node while they hold sockets that they no longer read.
+    (FULL_DRAIN.0, "20"),
+    // A login can take seconds on a busy machine.
+    ("KALAMDB_POSTGRES_AUTH_TIMEOUT_MS", "60000"),
+    ("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "60000"),
+];
+
 fn config(dir: &TempDir, settings: &BTreeMap<String, String>) -> Config {
-    let environment = |name: &str| match name {
-        "KALAMDB_ROOT_PASSWORD" => Some(ROOT_PASSWORD.to_owned()),
-        name if name == RESULT_CACHE.0 && !settings.contains_key(name) => Some("0".to_owned()),
-        "KALAMDB_POSTGRES_AUTH_TIMEOUT_MS" if !settings.contains_key(name) => {
-            Some("60000".to_owned())
-        }
-        "KALAMDB_POSTGRES_LISTEN" if !settings.contains_key(name) => Some("127.0.0.1:0".to_owned()),
-        name => settings.get(name).cloned(),
+    let defaults = BTreeMap::from(DEFAULTS);
+    let environment = |name: &str| {
+        let given = settings.get(name).map(String::as_str);
+        given.or(defaults.get(name).copied()).map(str::to_owned)
     };
     let overrides = Overrides {
         host: None,

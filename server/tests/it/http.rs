@@ -18,7 +18,7 @@ pub(crate) mod tls;
 
 use serde_json::Value;
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::{TestNode, TestResponse, poll_pause};
 
 /// Returns the sorted keys of a JSON object.
 fn keys(object: &Value) -> Vec<&str> {
@@ -45,6 +45,6 @@ async fn metric(node: &TestNode, name: &str) -> f64 {
 /// Waits until a metric satisfies a condition.
 async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) -> bool) {
     while !condition(metric(node, name).await) {
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
 }

@@ -32,9 +32,7 @@ async fn random_policies_match_postgres_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_policies_match_postgres_on_three_nodes() {
-    // A long heartbeat keeps a busy machine from causing an election, which would interrupt a write.
-    let nodes =
-        TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await;
+    let nodes = TestNode::start_cluster(&[RESULT_CACHE]).await;
     check(nodes.into(), by_form(1001..1003, 1000..1005, 1000..1200)).await;
 }
 

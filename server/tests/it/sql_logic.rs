@@ -143,10 +143,7 @@ async fn sql_behaves_the_same_in_prepared_postgres_statements() {
 
 async fn check_without_replica(mode: Mode, share: usize) {
     let mut settings = mode.settings();
-    settings.extend([
-        ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1"),
-        ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"),
-    ]);
+    settings.push(("KALAMDB_CLUSTER_INITIAL_GROUPS", "1"));
     let mut nodes = Vec::from(TestNode::start_nodes::<4>(&settings).await);
     let sql = "SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0";
     let id = eventually("the placement", async || {
@@ -181,8 +178,6 @@ async fn check_on_follower(cluster: &[(&'static str, &'static str)], share: usiz
     for (mode, share) in modes {
         let mut settings = mode.settings();
         settings.extend(cluster);
-        // An election would fail a STORAGE statement, or turn the follower into the leader.
-        settings.push(("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"));
         let [leader, follower, other] = TestNode::start_cluster(&settings).await;
         check_on(follower, mode, share).await;
         other.stop().await;

@@ -9,7 +9,7 @@ use kalam_testkit::{Log, Process};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::harness::{ROOT_PASSWORD, ServerProcess, TestNode, TestResponse, client};
+use crate::harness::{ROOT_PASSWORD, ServerProcess, TestNode, TestResponse, client, poll_pause};
 
 fn server_command(dir: &Path) -> Command {
     let mut command = crate::harness::server_command(dir);
@@ -239,7 +239,7 @@ async fn an_unknown_environment_variable_logs_a_warning() {
     ])
     .await;
     while !server.log().contains("KALAMDB_LOG_LEVLE") {
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
     for line in server.log().lines() {
         let line: serde_json::Value =

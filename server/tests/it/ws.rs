@@ -19,7 +19,7 @@ pub mod test_client;
 mod transactions;
 mod user_isolation;
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::{TestNode, TestResponse, poll_pause};
 
 /// Starts a server, creates the namespace `app` and runs the statements.
 async fn prepared(statements: &[&str]) -> TestNode {
@@ -47,6 +47,6 @@ async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) ->
         if condition(value) {
             return;
         }
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
 }

@@ -24,8 +24,7 @@ async fn races_leave_no_orphan() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn races_between_three_nodes_leave_no_orphan() {
-    // An election would fail a STORAGE statement.
-    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let nodes = TestNode::start_cluster(&[]).await;
     check_races(&nodes).await;
     join_all(nodes.map(TestNode::stop)).await;
 }

@@ -21,13 +21,20 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 /// Calls `check` until it returns a value.
 pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT_MAX;
+    let mut pause = Duration::from_millis(5);
     loop {
         if let Some(value) = check().await {
             return value;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_millis(50));
     }
+}
+
+/// Pauses between two checks of a condition, which leaves the CPU to the server.
+pub async fn poll_pause() {
+    tokio::time::sleep(Duration::from_millis(10)).await;
 }
 
 impl TestNode {
@@ -37,6 +44,8 @@ impl TestNode {
 
     /// Starts a cluster of in-process nodes with the ids 1 to N. Node 1 leads unless there was an election.
     pub async fn start_nodes<const N: usize>(settings: &[(&str, &str)]) -> [Self; N] {
+        // An election would fail a STORAGE statement. These nodes cannot crash, so no test waits for an election.
+        let settings = &[&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")], settings].concat();
         let peers = [(); N].map(|()| unused_address());
         let starting = peers.iter().map(|address| {
             Self::start_in(

@@ -7,7 +7,7 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::harness::{TestNode, TestResponse, client};
+use crate::harness::{FULL_DRAIN, TestNode, TestResponse, client};
 
 /// A route that blocks until the test releases it.
 struct Gate {
@@ -40,11 +40,7 @@ impl Gate {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_finishes_running_requests_and_rejects_new_ones() {
     let gate = Gate::new();
-    let node = TestNode::start_with_routes(
-        &[("KALAMDB_SERVER_DRAIN_TIMEOUT_MS", "3600000")],
-        gate.routes(),
-    )
-    .await;
+    let node = TestNode::start_with_routes(&[FULL_DRAIN], gate.routes()).await;
     let url = node.url();
     let running = tokio::spawn(TestResponse::of(node.get("/test/gate")));
     gate.entered.acquire().await.unwrap().forget();

@@ -9,7 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::harness::{
-    ClusterProcess, ROOT_PASSWORD, TestNode, TestResponse, eventually, login, unused_address,
+    ClusterProcess, FULL_DRAIN, ROOT_PASSWORD, TestNode, TestResponse, eventually, login,
+    unused_address,
 };
 use certificates::Certificates;
 
@@ -154,10 +155,7 @@ async fn a_stalled_handshake_delays_neither_other_clients_nor_a_shutdown() {
     };
     let record_header = [0x16, 3, 1, 1, 0];
 
-    let hour = [
-        ("KALAMDB_TLS_HANDSHAKE_TIMEOUT_MS", "3600000"),
-        ("KALAMDB_SERVER_DRAIN_TIMEOUT_MS", "3600000"),
-    ];
+    let hour = [("KALAMDB_TLS_HANDSHAKE_TIMEOUT_MS", "3600000"), FULL_DRAIN];
     let (node, url) = start(&files, "server", &hour).await;
     let _stalled = [stall(&url, &[]).await, stall(&url, &record_header).await];
     assert_eq!(

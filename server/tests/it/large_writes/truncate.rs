@@ -126,7 +126,7 @@ async fn i10_concurrent_updates_and_flushes_bring_no_row_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_truncates_presence_rows_and_revokes_memberships() {
-    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let nodes = TestNode::start_cluster(&[]).await;
     let [leader, follower, other] = &nodes;
     let setup = "CREATE STREAM TABLE online (name TEXT)
             WITH (TTL_SECONDS=3600, ACCESS_LEVEL='PUBLIC', ON_DISCONNECT='DELETE');

@@ -4,7 +4,7 @@ use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{TABLE, assert_closed, ids, start};
-use crate::harness::{PgClient, TestNode, eventually};
+use crate::harness::{FULL_DRAIN, PgClient, TestNode, eventually};
 
 const ENDLESS: &str = "SELECT max(value % 7)::INT FROM generate_series(1, 1000000000000)";
 
@@ -80,7 +80,9 @@ async fn the_timeouts_of_a_connection_apply() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_session_and_a_shutdown_close_the_connection() {
-    let (node, mut client) = start(TABLE).await;
+    let node = TestNode::start_with(&[FULL_DRAIN]).await;
+    let mut client = PgClient::open(&node, "root").await;
+    client.ok(TABLE).await;
     let session = client
         .ok("SELECT session_id FROM system.sessions WHERE transport = 'postgres'")
         .await;

@@ -99,8 +99,7 @@ async fn an_overtaken_backlog_omits_acknowledged_and_cleared_messages() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_new_leader_continues_an_overtaken_backlog() {
-    let [leader, follower, third] =
-        TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let [leader, follower, third] = TestNode::start_cluster(&[]).await;
     follower.create_user("bot", "service").await;
     follower.sql_ok("root", SETUP).await;
     write_many(&follower, "ann", 0, 1_000).await;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{POLL, SETUP};
-use crate::harness::{ServerProcess, Session};
+use crate::harness::{ServerProcess, Session, poll_pause};
 use crate::text_generator::SeededRng;
 
 const WRITERS: u64 = 16;
@@ -81,7 +81,7 @@ impl Worker {
             let (yields, fails) = (rng.below(4), rng.below(FAILING) == 0);
             async move {
                 for _ in 0..yields {
-                    tokio::task::yield_now().await;
+                    poll_pause().await;
                 }
                 if fails {
                     return Err("by chance");

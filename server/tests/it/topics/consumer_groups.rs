@@ -10,6 +10,7 @@ use super::{
     NONE, connect, consume_offsets, events, group_columns, report, run_as, start, start_with,
     until_group_has, write,
 };
+use crate::harness::FULL_DRAIN;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_users_messages_go_to_one_worker_at_a_time() {
@@ -149,7 +150,7 @@ async fn waits_are_limited_and_end_with_their_topic() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_completes_waiting_consumes() {
-    let node = start().await;
+    let node = start_with(&[FULL_DRAIN]).await;
     let worker = connect(&node).await;
     let (taken, ()) = tokio::join!(consume_offsets(&worker, "WAIT 300"), async {
         until_group_has(&node, "lag", 0).await;

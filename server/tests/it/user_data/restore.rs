@@ -307,9 +307,7 @@ async fn a_restore_needs_an_administrator_and_an_account_on_both_sides() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_of_an_older_backup_reaches_every_node_of_a_cluster() {
-    // An election would fail a STORAGE statement.
-    let [first, second, third] =
-        TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let [first, second, third] = TestNode::start_cluster(&[]).await;
     set_up(&first).await;
     first
         .sql_ok("ann", "INSERT INTO notes VALUES (1, 'cold')")

@@ -35,8 +35,7 @@ async fn chat() -> TestNode {
 }
 
 async fn start_cluster() -> [TestNode; 3] {
-    // An election would fail a STORAGE statement.
-    TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await
+    TestNode::start_cluster(&[RESULT_CACHE]).await
 }
 
 /// The nodes of one database, which take turns in serving requests.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::test_client::{Client, all_features, is_type};
 use super::{prepared, prepared_with};
-use crate::harness::{SqlSocket, TestNode, eventually};
+use crate::harness::{FULL_DRAIN, SqlSocket, TestNode, eventually};
 
 const TABLE: &str = "CREATE TABLE app.t (id INT PRIMARY KEY, n INT)";
 const INSERT: &str = "INSERT INTO app.t VALUES (1, 0)";
@@ -109,7 +109,7 @@ async fn no_statement_with_a_transaction_id_commits_on_its_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_socket_has_up_to_16_independent_transactions() {
-    let node = prepared(&[TABLE]).await;
+    let node = prepared_with(&[FULL_DRAIN], &[TABLE]).await;
     let mut client = Client::open(&node, "root").await;
     for id in 0..16 {
         let sql = format!("BEGIN; INSERT INTO app.t VALUES ({id}, 0)");

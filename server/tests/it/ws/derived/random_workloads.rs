@@ -55,8 +55,7 @@ async fn i16_live_joins_and_aggregates_equal_their_selects_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_joins_and_aggregates_equal_their_selects_on_three_nodes() {
-    // An election would fail a STORAGE statement.
-    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let nodes = TestNode::start_cluster(&[]).await;
     check(&nodes, 2, 2).await;
     join_all(nodes.map(TestNode::stop)).await;
 }

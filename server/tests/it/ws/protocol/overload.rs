@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{BOARD, board, ids, post, prepared_with};
-use crate::harness::TestNode;
+use crate::harness::{TestNode, poll_pause};
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT};
 use crate::ws::test_client::Client;
 use crate::ws::wait_for_metric;
@@ -255,6 +255,7 @@ async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     }
     let started = Instant::now();
     while started.elapsed() < SILENCE {
+        poll_pause().await;
         node.sql_ok("root", "SELECT 1").await;
     }
     let mut responses = 0;

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, selected};
+use crate::harness::poll_pause;
 use crate::ws::test_client::{Client, is_type};
 use crate::ws::wait_for_metric;
 
@@ -218,7 +219,7 @@ async fn a_presence_insert_that_is_retried_on_a_new_socket_belongs_to_that_socke
     assert_eq!(insert(&mut new).await, second);
     drop(old);
     while node.sql_ok("root", "SELECT _seq FROM app.online").await["results"][0]["rows"] != second {
-        tokio::task::yield_now().await;
+        poll_pause().await;
     }
     node.stop().await;
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, root};
-use crate::harness::TestResponse;
+use crate::harness::{FULL_DRAIN, TestResponse};
 use crate::ws::test_client::{Client, CloseStatus, all_features};
 
 const ALL: &str = "SELECT * FROM app.board";
@@ -280,7 +280,7 @@ async fn revoking_a_token_closes_its_sockets() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_sends_a_close_frame() {
-    let node = board().await;
+    let node = crate::ws::prepared_with(&[FULL_DRAIN], &[super::BOARD]).await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", ALL).await;
     let mut unauthenticated = Client::connect(&node.url(), "", None).await;

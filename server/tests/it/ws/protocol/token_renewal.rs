@@ -8,7 +8,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use super::{BOARD, post, prepared_with};
-use crate::harness::TestNode;
+use crate::harness::{TestNode, poll_pause};
 use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
 
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
@@ -103,6 +103,7 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     client.authenticate(&later, all_features()).await;
     let mut id = 0;
     while Instant::now() < until {
+        poll_pause().await;
         id += 1;
         post(&node, [id]).await;
         let change = client.next_typed("s", "change").await;
@@ -126,6 +127,7 @@ async fn clients_that_cannot_renew_outlive_their_token() {
     }
     let mut id = 0;
     while Instant::now() < until {
+        poll_pause().await;
         id += 1;
         post(&node, [id]).await;
         for client in [&mut old, &mut newer] {
