@@ -26,7 +26,7 @@ use kalam_state::{
     merge_groups, reconcile_schemas,
 };
 use kalam_store::cluster_records::{self, Identity};
-use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store, system_records};
+use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store};
 
 pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
@@ -367,13 +367,6 @@ impl Engine {
     #[must_use]
     pub fn is_accepting_writes(&self) -> bool {
         self.proposer.is_accepting()
-    }
-
-    /// Returns a setting that is stored in the database.
-    pub fn setting(&self, name: &str) -> Result<Option<String>, Error> {
-        Ok(system_records::SETTINGS
-            .get(&self.store.snapshot(), name)?
-            .map(|(_, value)| value))
     }
 
     /// Stops the jobs, completes all queued commands, fsyncs and joins the threads. Blocks, and is idempotent. Later

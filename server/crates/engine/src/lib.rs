@@ -59,4 +59,4 @@ pub use presence::Presence;
 pub use read_view::ReadView;
 pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
-pub use users::{Credential, NewUser, UserChange, Users};
+pub use users::{Credential, NewUser, Users};

@@ -15,9 +15,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Quota, Rejection,
-    Role, Timestamp, UserId, UserRecord,
+    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
+    Timestamp, UserId, UserRecord,
 };
+use kalam_sql::statement::AlterUser;
 use kalam_state::{Error, NodeState, Proposer, expect_done, unexpected};
 use kalam_store::{Store, system_records};
 
@@ -64,34 +65,6 @@ pub struct NewUser {
     pub role: Role,
     pub email: Option<String>,
     pub credential: Credential,
-}
-
-/// A change made by ALTER USER. Its `Debug` output hides the password.
-#[derive(Clone)]
-pub enum UserChange {
-    Password(String),
-    /// The identity at an OIDC provider, as JSON.
-    OAuth(String),
-    Role(Role),
-    Email(Option<String>),
-    Storage(String),
-    Impersonation(Impersonation),
-    /// `None` restores the default.
-    Quota(Option<Quota>),
-}
-
-impl std::fmt::Debug for UserChange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Password(_) => f.write_str("Password(…)"),
-            Self::OAuth(_) => f.write_str("OAuth(…)"),
-            Self::Role(role) => write!(f, "Role({role})"),
-            Self::Storage(id) => write!(f, "Storage({id})"),
-            Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
-            Self::Quota(quota) => write!(f, "Quota({quota:?})"),
-            Self::Email(_) => f.write_str("Email(…)"),
-        }
-    }
 }
 
 /// The service that manages and authenticates user accounts.
@@ -231,14 +204,14 @@ impl Users {
     pub async fn alter(
         &self,
         id: &UserId,
-        change: UserChange,
+        change: AlterUser,
         now: Timestamp,
     ) -> Result<Arc<UserRecord>, Error> {
         if self.active(id)?.is_none() {
             return Err(Error::UserNotFound(id.clone()));
         }
         match change {
-            UserChange::Password(password) => {
+            AlterUser::Password(password) => {
                 let hash = self.hash_password(id, password).await?;
                 let record = self
                     .update(id, |user| {
@@ -252,8 +225,8 @@ impl Users {
                 self.lockout.reset(id);
                 Ok(record)
             }
-            UserChange::OAuth(identity) => self.link(id, identity, now).await,
-            UserChange::Role(role) => {
+            AlterUser::OAuth(identity) => self.link(id, identity, now).await,
+            AlterUser::Role(role) => {
                 self.update(id, |user| {
                     require_active(user)?;
                     if user.id.as_str() == ROOT && role != Role::System {
@@ -269,7 +242,7 @@ impl Users {
                 })
                 .await
             }
-            UserChange::Impersonation(setting) => {
+            AlterUser::Impersonation(setting) => {
                 self.update(id, |user| {
                     require_active(user)?;
                     require_service(user.role)?;
@@ -279,12 +252,12 @@ impl Users {
                 })
                 .await
             }
-            UserChange::Email(email) => {
-                self.set(id, now, |user| user.email.clone_from(&email))
+            AlterUser::Email(email) => {
+                self.set(id, now, |user| user.email = Some(email.clone()))
                     .await
             }
-            UserChange::Quota(quota) => self.set(id, now, |user| user.quota = quota).await,
-            UserChange::Storage(storage) => {
+            AlterUser::Quota(quota) => self.set(id, now, |user| user.quota = quota).await,
+            AlterUser::Storage(storage) => {
                 self.set(id, now, |user| user.storage_id = Some(storage.clone()))
                     .await
             }

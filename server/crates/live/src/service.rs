@@ -37,31 +37,28 @@ pub struct Live {
 impl Live {
     /// Starts the routing thread.
     pub fn start(store: Store, state: Arc<NodeState>) -> Result<Arc<Self>, Error> {
-        let registry = Arc::new(SubscriptionRegistry::new(Arc::clone(&state)));
-        let router = Router::start(&registry, store.workers())?;
-        Ok(Arc::new(Self {
-            registry,
-            store,
-            state,
-            router: Some(router),
-            system_tables: OnceLock::new(),
-            prepare_derived: OnceLock::new(),
-        }))
+        let mut live = Self::new(store, state);
+        live.router = Some(Router::start(&live.registry, live.store.workers())?);
+        Ok(Arc::new(live))
     }
 
-    /// Creates a service without a thread or an engine, for simulations. The code that applies commands must call
-    /// [`committed`](Self::committed) after each commit.
+    /// Creates a service without a thread or an engine, for recovery and simulations. The code that applies commands must
+    /// call [`committed`](Self::committed) after each commit.
     #[must_use]
     pub fn detached(store: Store, applier: &Applier) -> Arc<Self> {
-        let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
-        Arc::new(Self {
+        let state = NodeState::new(applier.catalog(), applier.last_seq());
+        Arc::new(Self::new(store, Arc::new(state)))
+    }
+
+    fn new(store: Store, state: Arc<NodeState>) -> Self {
+        Self {
             registry: Arc::new(SubscriptionRegistry::new(Arc::clone(&state))),
             store,
             state,
             router: None,
             system_tables: OnceLock::new(),
             prepare_derived: OnceLock::new(),
-        })
+        }
     }
 
     /// Registers the `system.*` tables that administrators can subscribe to. Only the first call has an effect.

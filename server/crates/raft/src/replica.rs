@@ -145,13 +145,6 @@ impl<E: Environment> Replica<E> {
     pub(crate) fn state(&self) -> &Arc<ReplicaState<E>> {
         &self.0
     }
-
-    /// Stops openraft's own tasks, which a simulated environment cannot drop.
-    pub async fn stop_raft(&self) {
-        for replica in self.0.running_replicas() {
-            let _ = replica.raft.shutdown().await;
-        }
-    }
 }
 
 impl<E: Environment> ReplicaState<E> {

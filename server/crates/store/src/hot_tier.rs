@@ -38,16 +38,6 @@ pub struct Tombstone {
     pub key: RowKey,
 }
 
-/// The size of a table in the hot tier.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TableStatistics {
-    pub rows: u64,
-    /// The size of keys and rows before compression.
-    pub bytes: u64,
-    /// The number of slices that have rows.
-    pub scopes: u64,
-}
-
 /// Returns the sequence number of the live row with this key, if there is one.
 pub fn live_seq(reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<Option<SeqId>, Error> {
     if let Some(log) = reader.read_log() {
@@ -289,37 +279,6 @@ pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
         batch.clear(family, key_encoding::prefix_range(slice.prefix()))?;
     }
     Ok(())
-}
-
-/// Computes a table's statistics in one column family by reading all its rows.
-pub fn table_statistics(
-    reader: &impl Reader,
-    family: Family,
-    table: TableNumber,
-) -> Result<TableStatistics, Error> {
-    let mut statistics = TableStatistics::default();
-    let mut slots = Slots::new(family, table);
-    let mut scopes = std::collections::BTreeSet::new();
-    let skipped = if family == Family::Stream {
-        key_encoding::BUCKET_BYTES
-    } else {
-        key_encoding::TABLE_BYTES
-    };
-    while let Some(slot) = slots.next(reader)? {
-        let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
-        reader.scan(family, &range.start..&range.end, &mut |key, row| {
-            statistics.rows += 1;
-            statistics.bytes += (key.len() + row.len()) as u64;
-            let scope = &key[skipped.min(key.len())..key_encoding::slice_bytes(key)?.max(skipped)];
-            if !scopes.contains(scope) {
-                scopes.insert(scope.to_vec());
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        statistics.scopes += scopes.len() as u64;
-        scopes.clear();
-    }
-    Ok(statistics)
 }
 
 /// A callback that receives each row of a table.

@@ -67,14 +67,9 @@ impl Engine {
         }
     }
 
-    /// Creates a table. It is assigned a new number, and `def.number` is ignored.
-    pub async fn create_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
-        self.create_table_with_indexes(def, Vec::new()).await
-    }
-
     /// Creates a table and the ready indexes of its constraints atomically. Fails with `Conflict` if a parent table was
-    /// dropped or the name of an index was taken concurrently.
-    pub async fn create_table_with_indexes(
+    /// dropped or the name of an index was taken concurrently. The table is assigned a new number.
+    pub async fn create_table(
         &self,
         table: TableDef,
         indexes: Vec<IndexDef>,
@@ -307,16 +302,6 @@ impl Engine {
             }),
             other => expect_done(other),
         }
-    }
-
-    pub async fn put_setting(&self, name: &str, value: &str) -> Result<(), Error> {
-        expect_done(
-            self.meta(MetaCommand::PutSetting {
-                name: name.to_owned(),
-                value: value.to_owned(),
-            })
-            .await?,
-        )
     }
 
     pub(crate) async fn meta(&self, command: MetaCommand) -> Result<ApplyResult, Error> {

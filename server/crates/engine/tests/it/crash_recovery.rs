@@ -8,7 +8,8 @@ use kalam_model::{Command, GroupId, SeqId, SnowflakeGenerator, TableKind, Timest
 use kalam_store::{Store, StoreOptions, Sync, system_records};
 
 use crate::support::{
-    Random, alice, create, delete, dump, insert, rows, update, user, write_rows, written,
+    Random, alice, create, delete, dump, insert, put_setting, rows, update, user, write_rows,
+    written,
 };
 
 fn open(dir: &Path, durability: Durability) -> std::sync::Arc<Engine> {
@@ -286,7 +287,10 @@ async fn i12_relaxed_syncs_in_the_background() {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
     engine.close();
-    let rejected = engine.put_setting("a", "b").await.unwrap_err();
+    let rejected = engine
+        .propose(GroupId::Meta, put_setting("a", "b"))
+        .await
+        .unwrap_err();
     assert!(matches!(rejected, Error::ShuttingDown), "{rejected:?}");
 }
 

@@ -3,14 +3,16 @@
 
 use kalam_engine::Error;
 use kalam_model::{
-    ApplyResult, Command, ErrorCode, MetaCommand, Namespace, Rejection, SeqId, TableDef, TableId,
-    TableKind, TableNumber, Timestamp, ViewDef,
+    ApplyResult, Command, ErrorCode, GroupId, MetaCommand, Namespace, Rejection, SeqId, TableDef,
+    TableId, TableKind, TableNumber, Timestamp, ViewDef,
 };
-use kalam_store::{Family, Store, hot_tier};
+use kalam_store::Store;
+use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::system_records::SETTINGS;
 
 use crate::support::{
-    Fixture, alice, altered, at, create, dump, engine, engine_on, insert, rows, table_def,
-    table_write, user, write, write_rows, written,
+    Fixture, alice, altered, at, create, dump, engine, engine_on, insert, put_setting, rows,
+    table_def, table_write, user, write, write_rows, written,
 };
 
 fn namespace(name: &str) -> Namespace {
@@ -54,10 +56,13 @@ async fn namespaces_are_created_and_dropped() {
 
     let id = TableId::new(chat.clone(), "t").unwrap();
     let table = engine
-        .create_table(TableDef {
-            id,
-            ..table_def("t", TableKind::User)
-        })
+        .create_table(
+            TableDef {
+                id,
+                ..table_def("t", TableKind::User)
+            },
+            Vec::new(),
+        )
         .await
         .unwrap();
     assert!(matches!(
@@ -81,7 +86,7 @@ async fn tables_and_views_share_their_names() {
     let exists = |result: Result<(), Error>| matches!(result, Err(Error::Exists { .. }));
     assert!(exists(
         engine
-            .create_table(table_def("t", TableKind::Shared))
+            .create_table(table_def("t", TableKind::Shared), Vec::new())
             .await
             .map(drop)
     ));
@@ -104,7 +109,7 @@ async fn tables_and_views_share_their_names() {
     );
     assert!(exists(
         engine
-            .create_table(table_def("v", TableKind::User))
+            .create_table(table_def("v", TableKind::User), Vec::new())
             .await
             .map(drop)
     ));
@@ -121,10 +126,13 @@ async fn tables_and_views_share_their_names() {
     );
     let elsewhere = TableId::new(namespace("nowhere"), "t").unwrap();
     let missing = engine
-        .create_table(TableDef {
-            id: elsewhere,
-            ..table_def("t", TableKind::User)
-        })
+        .create_table(
+            TableDef {
+                id: elsewhere,
+                ..table_def("t", TableKind::User)
+            },
+            Vec::new(),
+        )
         .await;
     assert!(matches!(missing, Err(Error::NamespaceNotFound(_))));
 }
@@ -264,14 +272,14 @@ async fn i3_a_crash_between_the_steps_of_drop_is_repaired_at_open() {
     let (id, number) = (table.def.id.clone(), table.def.number);
     fixture.commit([Command::Meta(MetaCommand::DropTable { id, number })]);
     let store = fixture.store.clone();
-    let statistics = || {
-        hot_tier::table_statistics(&store.snapshot(), Family::Rows, number)
-            .unwrap()
-            .rows
+    let hot_rows = || {
+        let mut lister = SliceLister::new(number, SlicesWith::HotRows);
+        let slices = lister.count_page(&store.snapshot(), 10).unwrap();
+        slices.iter().map(|slice| slice.count).sum::<u64>()
     };
-    assert_eq!(statistics(), 1);
+    assert_eq!(hot_rows(), 1);
     let engine = engine_on(fixture.store);
-    assert_eq!(statistics(), 0);
+    assert_eq!(hot_rows(), 0);
     assert!(engine.catalog().tables().next().is_none());
 }
 
@@ -290,8 +298,10 @@ async fn a_catalog_is_immutable() {
     );
     write_rows(&engine, &table, vec![insert(1, "a")]).await;
     assert_eq!(engine.catalog().version(), after.version());
-    assert!(engine.setting("mode").unwrap().is_none());
-    engine.put_setting("mode", "fast").await.unwrap();
-    assert_eq!(engine.setting("mode").unwrap().as_deref(), Some("fast"));
+    let mode = || SETTINGS.get(&engine.snapshot(), "mode").unwrap();
+    assert!(mode().is_none());
+    let command = put_setting("mode", "fast");
+    engine.propose(GroupId::Meta, command).await.unwrap();
+    assert_eq!(mode().unwrap().1, "fast");
     assert_ne!(SeqId::ZERO, rows(engine.store(), &table, &alice())[0].0);
 }

@@ -166,6 +166,11 @@ pub fn write(time: Timestamp, writes: Vec<TableWrite>) -> WriteCommand {
 }
 
 /// Opens an in-memory engine.
+pub fn put_setting(name: &str, value: &str) -> Command {
+    let (name, value) = (name.to_owned(), value.to_owned());
+    Command::Meta(MetaCommand::PutSetting { name, value })
+}
+
 pub fn engine() -> Arc<Engine> {
     engine_on(Store::open_in_memory().unwrap())
 }
@@ -175,7 +180,10 @@ pub fn engine_on(store: Store) -> Arc<Engine> {
 }
 
 pub async fn create(engine: &Engine, name: &str, kind: TableKind) -> Arc<Table> {
-    engine.create_table(table_def(name, kind)).await.unwrap()
+    engine
+        .create_table(table_def(name, kind), Vec::new())
+        .await
+        .unwrap()
 }
 
 /// Writes to alice's slice of a table.

@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_engine::live::{ConnOptions, Identity, Peer};
-use kalam_engine::{Credential, Engine, Error, NewUser, UserChange};
+use kalam_engine::{Credential, Engine, Error, NewUser};
 use kalam_model::{
     ApplyResult, Authentication, Caller, Command, ErrorCode, GroupId, MetaCommand, RefreshFamily,
     Rejection, Role, Scope, TableKind, Timestamp, UserRecord,
 };
+use kalam_sql::statement::AlterUser;
 use kalam_store::{Store, system_records};
 
 use crate::support::{
@@ -87,7 +88,7 @@ async fn the_first_start_creates_root_once() {
     ));
     let demoted = engine
         .users()
-        .alter(&user("root"), UserChange::Role(Role::User), at(1))
+        .alter(&user("root"), AlterUser::Role(Role::User), at(1))
         .await;
     assert!(matches!(demoted, Err(Error::RootRequired)));
 }
@@ -112,20 +113,16 @@ async fn accounts_are_created_changed_dropped_and_restored() {
     let id = user("alice");
 
     users
-        .alter(&id, UserChange::Email(Some("a@b.c".to_owned())), at(1))
+        .alter(&id, AlterUser::Email("a@b.c".to_owned()), at(1))
         .await
         .unwrap();
     assert_eq!(users.get(&id).unwrap().unwrap().version, 1);
     users
-        .alter(&id, UserChange::Role(Role::Dba), at(2))
+        .alter(&id, AlterUser::Role(Role::Dba), at(2))
         .await
         .unwrap();
     users
-        .alter(
-            &id,
-            UserChange::Password("AnotherKey456!".to_owned()),
-            at(3),
-        )
+        .alter(&id, AlterUser::Password("AnotherKey456!".to_owned()), at(3))
         .await
         .unwrap();
     let record = users.get(&id).unwrap().unwrap();
@@ -346,12 +343,12 @@ async fn logout_expiry_and_account_changes_invalidate_refresh_tokens() {
 
     let family = users.start_refresh(&alice, at(5_000)).await.unwrap();
     let email = users
-        .alter(&user("alice"), UserChange::Email(None), at(1))
+        .alter(&user("alice"), AlterUser::Email("a@b.c".to_owned()), at(1))
         .await
         .unwrap();
     assert_eq!(rotate(&engine, &family, 0).await.unwrap(), 1);
     let changed = users
-        .alter(&user("alice"), UserChange::Role(Role::Service), at(1))
+        .alter(&user("alice"), AlterUser::Role(Role::Service), at(1))
         .await
         .unwrap();
     assert_eq!(changed.version, email.version + 1);
@@ -386,13 +383,9 @@ async fn concurrent_changes_of_an_account_are_all_kept() {
     let id = user("alice");
     let users = engine.users();
     let (one, two, three) = tokio::join!(
-        users.alter(&id, UserChange::Role(Role::Service), at(1)),
-        users.alter(
-            &id,
-            UserChange::Password("AnotherKey456!".to_owned()),
-            at(2)
-        ),
-        users.alter(&id, UserChange::Role(Role::Dba), at(3)),
+        users.alter(&id, AlterUser::Role(Role::Service), at(1)),
+        users.alter(&id, AlterUser::Password("AnotherKey456!".to_owned()), at(2)),
+        users.alter(&id, AlterUser::Role(Role::Dba), at(3)),
     );
     one.and(two).and(three).unwrap();
     assert_eq!(users.get(&id).unwrap().unwrap().version, 4);
@@ -418,7 +411,7 @@ async fn last_seen_times_are_written_periodically() {
     assert_eq!(last_seen(&engine), Some(at(60_000)));
 
     engine.store_last_seen().await.unwrap();
-    let change = UserChange::Email(None);
+    let change = AlterUser::Email("a@b.c".to_owned());
     let users = engine.users();
     users.alter(&user("alice"), change, at(1)).await.unwrap();
     drop(engine);

@@ -11,8 +11,8 @@ use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::{Direction, Slice, Store, StreamScan, hot_tier, system_records};
 
 use crate::support::{
-    Fixture, alice, at, create, delete, engine, engine_on, insert, row, row_key, rows, table_write,
-    update, user, write, write_rows, written,
+    Fixture, alice, at, create, delete, engine, engine_on, insert, put_setting, row, row_key, rows,
+    table_write, update, user, write, write_rows, written,
 };
 
 #[test]
@@ -522,11 +522,7 @@ fn i12_only_expiring_data_is_committed_without_an_fsync() {
         table: events.def.number,
         below
     }));
-    let setting = kalam_model::MetaCommand::PutSetting {
-        name: "a".to_owned(),
-        value: "b".to_owned(),
-    };
-    assert!(needs_sync(Command::Meta(setting)));
+    assert!(needs_sync(put_setting("a", "b")));
 }
 
 /// The writer thread never waits for tasks that wait for space in its queue, because their runtime may be the one that

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{Credential, NewUser, UserChange};
+use kalam_engine::{Credential, NewUser};
 use kalam_model::{Action, Caller, Role, UserId, UserRecord};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
@@ -58,25 +58,16 @@ pub(crate) async fn alter(
 ) -> Result<StatementResult, Error> {
     require_admin(env, "alter users")?;
     let id = existing(env, user)?;
-    let change = match change {
-        AlterUser::Password(password) => UserChange::Password(password.clone()),
-        AlterUser::OAuth(identity) => UserChange::OAuth(identity.clone()),
-        AlterUser::Role(role) => {
-            require_rank(env, *role)?;
-            UserChange::Role(*role)
-        }
-        AlterUser::Email(email) => UserChange::Email(Some(email.clone())),
-        AlterUser::Impersonation(setting) => UserChange::Impersonation(*setting),
-        AlterUser::Quota(quota) => {
-            env.state.engine.require_level(2, "SET QUOTA")?;
-            UserChange::Quota(*quota)
-        }
-        AlterUser::Storage(storage) => {
-            storages::require(env, storage)?;
-            UserChange::Storage(storage.clone())
-        }
-    };
-    let altering = env.state.engine.users().alter(&id, change, env.now);
+    match change {
+        AlterUser::Role(role) => require_rank(env, *role)?,
+        AlterUser::Quota(_) => env.state.engine.require_level(2, "SET QUOTA")?,
+        AlterUser::Storage(storage) => storages::require(env, storage)?,
+        AlterUser::Password(_)
+        | AlterUser::OAuth(_)
+        | AlterUser::Email(_)
+        | AlterUser::Impersonation(_) => {}
+    }
+    let altering = env.state.engine.users().alter(&id, change.clone(), env.now);
     env.audited("ALTER_USER", id.as_str(), altering).await?;
     Ok(env.message(format!("User '{id}' updated")))
 }

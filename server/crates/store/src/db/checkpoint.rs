@@ -48,12 +48,7 @@ pub struct CheckpointFile {
 
 impl Store {
     /// Creates a checkpoint. Commits wait only while the files are listed. A database has one checkpoint at a time.
-    /// Blocks.
-    pub fn checkpoint(&self) -> Result<Checkpoint, Error> {
-        self.checkpoint_after(&self.snapshot())
-    }
-
-    /// Works like [`checkpoint`](Self::checkpoint). Its snapshot also has the remote groups of `earlier`, which its files lack.
+    /// Its snapshot also has the remote groups of `earlier`, which its files lack. Blocks.
     pub fn checkpoint_after(&self, earlier: &Snapshot) -> Result<Checkpoint, Error> {
         let directory = self
             .directory()

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::db::Store;
+use crate::list_slices::{SliceLister, SlicesWith};
 use crate::testing::{commit, user};
 
 const TABLE: TableNumber = TableNumber(7);
@@ -323,23 +324,22 @@ fn a_dropped_table_leaves_nothing_and_others_stay() {
             insert_all(&store, &Slice::new(table, &user(name)), &[1]);
         }
     }
-    let statistics = table_statistics(&store.snapshot(), Family::Rows, TABLE).unwrap();
-    assert_eq!((statistics.rows, statistics.scopes), (80, 40));
+    let rows_per_slice = |table| {
+        let mut lister = SliceLister::new(table, SlicesWith::HotRows);
+        let slices = lister.count_page(&store.snapshot(), 10).unwrap();
+        Vec::from_iter(slices.iter().map(|slice| slice.count))
+    };
+    assert_eq!(rows_per_slice(TABLE), [2; 40]);
     commit(&store, |batch| {
         remove(batch, &slice("user1"), SeqId(1), SeqId(3), &row_key(1));
         drop_table(batch, TABLE, &(0..SLOTS)).unwrap();
     });
     let snapshot = store.snapshot();
     for family in [Family::Rows, Family::Keys, Family::Tombstones] {
-        assert_eq!(table_statistics(&snapshot, family, TABLE).unwrap().rows, 0);
+        assert_eq!(Slots::new(family, TABLE).next(&snapshot).unwrap(), None);
     }
     for table in neighbours {
-        assert_eq!(
-            table_statistics(&snapshot, Family::Rows, table)
-                .unwrap()
-                .rows,
-            40
-        );
+        assert_eq!(rows_per_slice(table), [1; 40]);
     }
 }
 

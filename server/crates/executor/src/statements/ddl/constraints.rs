@@ -46,7 +46,7 @@ pub(super) async fn create_table(
     if !def.constraints.is_empty() || !indexes.is_empty() {
         engine.require_level(CLUSTER_LEVEL, "a constraint")?;
     }
-    Ok(engine.create_table_with_indexes(def, indexes).await?)
+    Ok(engine.create_table(def, indexes).await?)
 }
 
 /// Runs ADD, DROP or VALIDATE CONSTRAINT.
