@@ -14,7 +14,7 @@
 //! }
 //! ```
 //!
-//! `docs/api/websocket.md` describes the states, their transitions and the protocol's guarantees.
+//! `docs/internals/client-states.md` describes the states, their transitions and the invariants.
 
 mod backoff;
 mod handle_messages;

@@ -1,4 +1,4 @@
-//! The connection states and their transitions. A test checks them against the table in `docs/api/websocket.md`.
+//! The connection states and their transitions. A test checks them against the table in `docs/internals/client-states.md`.
 
 use super::backoff::Backoff;
 use super::heartbeat::{Heartbeat, HeartbeatAction};

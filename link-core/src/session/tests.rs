@@ -215,10 +215,10 @@ fn error(wire: &str, code: &str) -> serde_json::Value {
     json!({"type": "error", "subscription_id": wire, "code": code, "message": "no"})
 }
 
-/// Checks that every client invariant in the protocol documentation has a test.
+/// Checks that every client invariant in the documentation has a test.
 #[test]
 fn every_documented_invariant_has_a_test() {
-    let page = include_str!("../../../docs/api/websocket.md");
+    let page = include_str!("../../../docs/internals/client-states.md");
     let tests = [
         include_str!("tests/authentication.rs"),
         include_str!("tests/connection.rs"),

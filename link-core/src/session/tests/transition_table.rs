@@ -1,10 +1,10 @@
-//! Checks every cell of the transition table in `docs/api/websocket.md`.
+//! Checks every cell of the transition table in `docs/internals/client-states.md`.
 
 use super::*;
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
-const PAGE: &str = include_str!("../../../../docs/api/websocket.md");
+const PAGE: &str = include_str!("../../../../docs/internals/client-states.md");
 
 const STATES: [LinkState; 7] = [
     LinkState::Offline,
