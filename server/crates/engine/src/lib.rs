@@ -44,9 +44,9 @@ pub use kalam_jobs::{
 pub use kalam_live as live;
 pub use kalam_state::concurrency::supervise;
 pub use kalam_state::{
-    Applier, Catalog, ConstraintChecks, Draft, DraftTimes, Drafter, Durability, EngineOptions,
-    Error, ForeignKeyLink, ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions,
-    PolicyCache, Proposer, Table, cluster, first_stale_read,
+    Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
+    ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions, PolicyCache, Table,
+    cluster, first_stale_read,
 };
 
 pub use audit_scope::audited;

@@ -379,7 +379,11 @@ impl Users {
     }
 
     /// Validates a new password and returns its Argon2id hash as a PHC string.
-    pub async fn hash_password(&self, id: &UserId, password: String) -> Result<String, Error> {
+    pub(crate) async fn hash_password(
+        &self,
+        id: &UserId,
+        password: String,
+    ) -> Result<String, Error> {
         password::check(id, &password)?;
         self.passwords.hash(password).await
     }

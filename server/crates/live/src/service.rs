@@ -91,6 +91,7 @@ impl Live {
 
     /// Tells the applier which tables' changes to collect in its next commit. Hold the guard until
     /// [`committed`](Self::committed) has returned.
+    #[inline]
     pub fn begin_commit<'a>(&'a self, applier: &mut Applier) -> CommitGuard<'a> {
         let watched = self.registry.begin_commit();
         applier.watch(Arc::clone(&watched));
@@ -98,6 +99,7 @@ impl Live {
     }
 
     /// Publishes a commit. Call it only after the commit has succeeded. It never blocks (I7).
+    #[inline]
     pub fn committed(&self, effects: Effects) {
         self.publish(effects, Routing::Queued);
     }

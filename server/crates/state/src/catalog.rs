@@ -163,6 +163,7 @@ impl Catalog {
     }
 
     #[must_use]
+    #[inline]
     pub fn table_by_number(&self, number: TableNumber) -> Option<&Arc<Table>> {
         self.numbers.get(&number)
     }

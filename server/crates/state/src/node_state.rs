@@ -85,6 +85,7 @@ impl NodeState {
         }
     }
 
+    #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.load_full()
     }

@@ -104,7 +104,7 @@ impl UsageCache {
     }
 
     /// Records a commit that may have removed rows without reporting it.
-    pub fn record_removal(&self) {
+    pub(crate) fn record_removal(&self) {
         self.removals.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -200,6 +200,7 @@ impl Drop for Reservation {
 }
 
 /// Returns the row that an insert or update stores.
+#[inline]
 pub const fn new_row(mutation: &Mutation) -> Option<&Row> {
     match mutation {
         Mutation::Insert { row } | Mutation::Update { row, .. } => Some(row),
@@ -208,6 +209,7 @@ pub const fn new_row(mutation: &Mutation) -> Option<&Row> {
 }
 
 /// Returns the version that an update or delete removes, with its row if the command includes it.
+#[inline]
 pub const fn old_version(mutation: &Mutation) -> Option<(SeqId, Option<&Row>)> {
     match mutation {
         Mutation::Update { old_seq, old, .. } | Mutation::Delete { old_seq, old, .. } => {

@@ -499,7 +499,7 @@ impl Store {
     }
 
     /// Reclaims the disk space of deleted Raft log entries, which also erases their contents. Blocks.
-    pub fn compact_raft_log(&self, range: Range<&[u8]>) {
+    pub(crate) fn compact_raft_log(&self, range: Range<&[u8]>) {
         let family = self.inner.family(Family::Raft);
         self.inner
             .database

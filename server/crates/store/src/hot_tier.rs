@@ -103,7 +103,7 @@ pub fn read<T>(
 }
 
 /// Returns the bytes of several live rows, in the order of `seqs`.
-pub fn get_many<'a>(
+pub(crate) fn get_many<'a>(
     snapshot: &'a Snapshot,
     slice: &Slice,
     seqs: &[SeqId],
@@ -282,10 +282,10 @@ pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
 }
 
 /// A callback that receives each row of a table.
-pub type VisitRow<'a> = dyn FnMut(SeqId, &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
+pub(crate) type VisitRow<'a> = dyn FnMut(SeqId, &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
 
 /// Visits every row of a table, across all scopes, until `visit` breaks. Used for the checks before ALTER.
-pub fn visit_table(
+pub(crate) fn visit_table(
     reader: &impl Reader,
     family: Family,
     table: TableNumber,

@@ -38,7 +38,10 @@ pub fn supported_analyzer(reader: &impl Reader) -> Result<AnalyzerVersion, Error
 }
 
 /// Returns the range of a slice's rows that may lack their full-text entries.
-pub fn deferred_rows(reader: &impl Reader, slice: &Slice) -> Result<Option<SeqRange>, Error> {
+pub(crate) fn deferred_rows(
+    reader: &impl Reader,
+    slice: &Slice,
+) -> Result<Option<SeqRange>, Error> {
     Ok(SWEEPS.get(reader, slice)?.and_then(|sweep| sweep.deferred))
 }
 

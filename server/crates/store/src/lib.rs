@@ -61,7 +61,6 @@ pub use outbox::Outbox;
 pub use raft_groups::LastSeqs;
 pub use read_log::{ReadLog, ReadTracking};
 pub use row_cache::RowCacheStatistics;
-pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,

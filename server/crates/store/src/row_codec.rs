@@ -22,7 +22,7 @@ use crate::row_layout::{ColumnLayout, Layouts, StoredLayout, ValuePosition, wide
 
 mod decode_to_arrow;
 
-pub use decode_to_arrow::ColumnBuilders;
+pub(crate) use decode_to_arrow::ColumnBuilders;
 pub(crate) use decode_to_arrow::repeated;
 
 /// The first byte of every row.
@@ -138,7 +138,7 @@ fn fill_with_nulls(row: &mut Vec<Value>, width: usize) {
 }
 
 /// Decodes the current columns at the positions in `projection`.
-pub fn decode_columns(
+pub(crate) fn decode_columns(
     layouts: &Layouts,
     bytes: &[u8],
     projection: &[usize],

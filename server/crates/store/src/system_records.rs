@@ -110,7 +110,7 @@ pub const SERIAL_COUNTERS: Space<(TableNumber, u32), SerialCounter> =
 /// The entry in [`COUNTERS`] for the next table or index number.
 pub const TABLE_COUNTER: &str = "table";
 /// The entry in [`COUNTERS`] for the next audit record number.
-pub const AUDIT_COUNTER: &str = "audit";
+pub(crate) const AUDIT_COUNTER: &str = "audit";
 /// The entry in [`COUNTERS`] for the snowflake watermark, in Unix milliseconds. New ids continue after it.
 pub const SNOWFLAKE_COUNTER: &str = "snowflake_ms";
 /// The entry in [`COUNTERS`] for the time up to which purged accounts are erased from the files, in Unix milliseconds.
@@ -241,7 +241,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 
     /// Works like [`next_page`](Self::next_page), for the records whose keys start with `first`.
-    pub fn next_page_under(
+    pub(crate) fn next_page_under(
         &self,
         reader: &impl Reader,
         first: &impl PrefixOf<K>,

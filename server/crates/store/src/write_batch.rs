@@ -186,7 +186,7 @@ impl Batch {
     }
 
     /// Returns the column families that have writes.
-    pub fn touched(&self) -> impl Iterator<Item = Family> + '_ {
+    pub(crate) fn touched(&self) -> impl Iterator<Item = Family> + '_ {
         Family::all(true).filter(|family| {
             let overlay = &self.overlays[*family as usize];
             !overlay.entries.is_empty() || !overlay.deleted.is_empty()

@@ -44,7 +44,7 @@ impl Block {
 
 impl Engine {
     /// Returns the next `count` numbers of a serial column in ascending order.
-    pub async fn next_serials(
+    pub(crate) async fn next_serials(
         &self,
         table: &TableDef,
         column: &ColumnDef,

@@ -2,10 +2,10 @@
 
 use std::sync::mpsc;
 
-use kalam_engine::Drafter;
 use kalam_model::constraint::{Constraint, ConstraintRule, ConstraintState, ForeignKey, OnDelete};
 use kalam_model::topic::Author;
 use kalam_model::{ColumnId, Command, SeqRange, TableKind, WriteCommand};
+use kalam_state::Drafter;
 use kalam_store::Sync;
 use kalam_store::cold_tier::directories;
 

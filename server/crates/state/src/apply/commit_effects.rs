@@ -22,7 +22,7 @@ pub struct Effects {
     pub catalog: Option<Arc<Catalog>>,
     pub users: BTreeSet<UserId>,
     /// STREAM tables that received rows, each with its newest sequence number.
-    pub streams: BTreeMap<TableNumber, SeqId>,
+    pub(crate) streams: BTreeMap<TableNumber, SeqId>,
     /// The row changes of watched tables, in commit order.
     pub changes: Vec<Change>,
     /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
@@ -31,10 +31,10 @@ pub struct Effects {
     /// Changes to the membership rows that policies read.
     pub membership_changes: Vec<MembershipChange>,
     /// An upper bound on the hot rows that each slice gained. Only tables with a flush policy are counted.
-    pub added_hot_rows: Vec<(SliceName, u64)>,
+    pub(crate) added_hot_rows: Vec<(SliceName, u64)>,
     /// Topics whose messages or consumer groups changed.
-    pub topics: BTreeSet<TopicNumber>,
-    pub has_file_work: bool,
+    pub(crate) topics: BTreeSet<TopicNumber>,
+    pub(crate) has_file_work: bool,
     /// Whether data of a purged account was deleted.
     pub(crate) has_erasure_work: bool,
     /// Whether an index must be built, or swept of stale entries.
@@ -47,13 +47,14 @@ pub struct Effects {
     /// Whether rows were dropped, expired or flushed, which `usage_changes` does not report.
     pub(crate) may_lower_usage: bool,
     /// The data group's newest sequence number after the commit.
-    pub last_seq: SeqId,
+    pub(crate) last_seq: SeqId,
 }
 
 impl Effects {
     /// Returns whether the commit must be fsynced before it is acknowledged (I12). Data that expires on its own needs
     /// no fsync.
     #[must_use]
+    #[inline]
     pub fn needs_sync(&self) -> bool {
         self.durable
     }
@@ -72,6 +73,7 @@ impl Effects {
         }
     }
 
+    #[inline]
     pub fn has_stream_rows(&self) -> bool {
         !self.streams.is_empty()
     }

@@ -53,7 +53,7 @@ pub struct NestedChange {
 }
 
 /// Returns the seq of the last change to `user`'s memberships in `table`.
-pub fn changed_at(
+pub(crate) fn changed_at(
     reader: &impl Reader,
     table: TableNumber,
     user: &UserId,
@@ -91,6 +91,7 @@ impl MembershipChange {
     }
 
     /// Returns the memory used, for enforcing queue limits.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         let heap_bytes =
             |member: &AffectedMembership| member.user.as_str().len() + member.value.heap_bytes();

@@ -67,6 +67,7 @@ impl DiskReserve {
     }
 
     /// Admits a write that adds about `bytes`. The future needs no async runtime.
+    #[inline]
     pub async fn admit(
         &self,
         store: &Store,
@@ -104,6 +105,7 @@ impl DiskReserve {
         self.grant_credit(store, cluster).await;
     }
 
+    #[inline]
     fn spend(&self, bytes: usize) -> bool {
         let bytes = bytes.max(1) as i64;
         self.credit_bytes.fetch_sub(bytes, Ordering::Relaxed) >= bytes

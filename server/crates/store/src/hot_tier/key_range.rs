@@ -17,7 +17,7 @@ pub struct KeyRange {
 impl KeyRange {
     /// Returns the range of the keys that start with `prefix`.
     #[must_use]
-    pub fn with_prefix(prefix: &RowKey) -> Self {
+    pub(crate) fn with_prefix(prefix: &RowKey) -> Self {
         let mut range = Self::default();
         range.at_least(prefix);
         range.at_most(prefix);
@@ -30,7 +30,7 @@ impl KeyRange {
     }
 
     /// Restricts the range to keys that sort after all keys starting with `prefix`.
-    pub fn above(&mut self, prefix: &RowKey) {
+    pub(crate) fn above(&mut self, prefix: &RowKey) {
         match key_encoding::after_prefix(&prefix.0) {
             Some(from) => self.raise(from),
             None => self.to = Some(Vec::new()),
@@ -43,7 +43,7 @@ impl KeyRange {
     }
 
     /// Restricts the range to keys that start with `prefix` or sort before it.
-    pub fn at_most(&mut self, prefix: &RowKey) {
+    pub(crate) fn at_most(&mut self, prefix: &RowKey) {
         if let Some(to) = key_encoding::after_prefix(&prefix.0) {
             self.lower(to);
         }

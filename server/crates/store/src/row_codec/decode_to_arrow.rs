@@ -22,7 +22,7 @@ mod variable_length_builder;
 use variable_length_builder::VarLenBuilder;
 
 /// A set of Arrow builders that decodes selected columns of stored rows into a record batch.
-pub struct ColumnBuilders {
+pub(crate) struct ColumnBuilders {
     layouts: Arc<Layouts>,
     schema: SchemaRef,
     columns: Vec<Column>,
@@ -79,17 +79,6 @@ impl ColumnBuilders {
             columns,
             rows: 0,
         }
-    }
-
-    #[must_use]
-    pub fn schema(&self) -> &SchemaRef {
-        &self.schema
-    }
-
-    /// Returns the number of rows appended since the last [`finish`](Self::finish).
-    #[must_use]
-    pub fn rows(&self) -> usize {
-        self.rows
     }
 
     /// Appends a row. After an error, the builders must not be used again.

@@ -315,10 +315,8 @@ fn a_projection_of_no_column_counts_rows() {
     let mut builders = ColumnBuilders::new(&layouts, &[], 0);
     builders.append(SeqId(1), &stored).unwrap();
     builders.append(SeqId(2), &stored).unwrap();
-    assert_eq!(
-        (builders.finish().unwrap().num_rows(), builders.rows()),
-        (2, 0)
-    );
+    assert_eq!(builders.finish().unwrap().num_rows(), 2);
+    assert_eq!(builders.finish().unwrap().num_rows(), 0);
 }
 
 #[test]

@@ -270,7 +270,7 @@ impl Assignment {
     }
 
     /// Returns the messages that workers have leased.
-    pub fn leased(&self, now: Instant) -> impl Iterator<Item = u64> {
+    pub(crate) fn leased(&self, now: Instant) -> impl Iterator<Item = u64> {
         let held = self.expiries.range((now, 0)..).map(|(_, offset)| *offset);
         held.filter(|offset| self.holder_of(*offset) != Some(LeaseHolder::Delay))
     }
