@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use kalam_link::Client;
+use kalam_link::core::quote;
 
 use crate::error::Error;
 use crate::migrate::is_history_namespace;
 use crate::output::escape_for_terminal;
-use crate::shell::{OutputSink, Pager, names, quoted};
+use crate::shell::{OutputSink, Pager, names};
 
 /// Print SQL that recreates the schema
 #[derive(clap::Args, Clone, Debug)]
@@ -31,7 +32,7 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
         namespaces = names(&client.query("SHOW NAMESPACES", &[]).await?, 0);
         namespaces.retain(|name| !is_history_namespace(name));
     }
-    let namespaces = Vec::from_iter(namespaces.iter().map(|name| quoted(name)));
+    let namespaces = Vec::from_iter(namespaces.iter().map(|name| quote::if_needed(name)));
     let sql = format!("SHOW CREATE NAMESPACE {}", namespaces.join(", "));
     let response = client.query(sql, &[]).await?;
     let mut sink = match args.output.as_deref() {

@@ -7,6 +7,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
+use kalam_link::core::quote;
 use kalam_link::core::statements::{Ending, Piece, pieces, split};
 
 use crate::error::Error;
@@ -160,12 +161,8 @@ fn value(
     let inner = || name.get(1..name.len() - 1).unwrap_or_default();
     Ok(match kind {
         Piece::Word => Some(find(name)?.clone()),
-        Piece::String if is_variable_name(inner()) => {
-            Some(format!("'{}'", find(inner())?.replace('\'', "''")))
-        }
-        Piece::QuotedName if is_variable_name(inner()) => {
-            Some(format!("\"{}\"", find(inner())?.replace('"', "\"\"")))
-        }
+        Piece::String if is_variable_name(inner()) => Some(quote::literal(find(inner())?)),
+        Piece::QuotedName if is_variable_name(inner()) => Some(quote::identifier(find(inner())?)),
         _ => None,
     })
 }

@@ -29,7 +29,7 @@ use crate::shell::meta_command::MetaCommand;
 use crate::shell::spinner::Spinner;
 
 pub use ctrl_c::Interrupts;
-pub use describe_queries::{names, quoted};
+pub use describe_queries::names;
 pub use output_sink::{OutputSink, terminal_size};
 pub use transaction::TransactionBlock;
 

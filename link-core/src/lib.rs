@@ -22,6 +22,8 @@ pub mod live_rows;
 pub mod message;
 #[doc(hidden)]
 pub mod parents_first;
+#[doc(hidden)]
+pub mod quote;
 mod random;
 pub mod session;
 mod sorted_map;

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use futures::SinkExt as _;
+use kalam_link_core::quote;
 use tokio_postgres::{Client, NoTls, Row, Statement, types::ToSql};
 
 use super::{
@@ -55,8 +56,8 @@ impl Postgres {
         for (table, conversations) in [("big", 100), ("chat", conversations(rows))] {
             let insert = format!(
                 "INSERT INTO {SCHEMA}.{table} (id, conversation_id, author, body)
-                 SELECT n, n % {conversations}, 'author-' || n % 50, '{}' FROM generate_series(0, {rows} - 1) n",
-                TEXT.replace('\'', "''")
+                 SELECT n, n % {conversations}, 'author-' || n % 50, {} FROM generate_series(0, {rows} - 1) n",
+                quote::literal(TEXT)
             );
             client.batch_execute(&insert).await?;
             // Send VACUUM separately: a multi-statement query runs in a transaction, where VACUUM is not allowed.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use indicatif::ProgressBar;
+use kalam_link::core::quote;
 use kalam_link::core::statements::{enclosable, parameter_number, pieces};
 use kalam_link::{Client, Json, SqlRequest, Transport};
 use tokio::io::{AsyncRead, ReadBuf};
@@ -90,10 +91,7 @@ async fn attach(
     params.extend(args.params.iter().map(|text| parameter(text)));
     let sql = match &args.scope.as_user {
         // The line break ends a trailing comment.
-        Some(user) => format!(
-            "EXECUTE AS USER '{}' ({statement}\n)",
-            user.replace('\'', "''")
-        ),
+        Some(user) => format!("EXECUTE AS USER {} ({statement}\n)", quote::literal(user)),
         None => statement.to_owned(),
     };
     let request = SqlRequest {

@@ -7,6 +7,7 @@ use std::str::CharIndices;
 
 use clap::ValueEnum;
 use kalam_link::Client;
+use kalam_link::core::quote;
 
 use super::error::Error;
 use super::export::{self, export};
@@ -103,10 +104,7 @@ fn syntax_error(text: &str) -> Error {
 }
 
 fn select(table: &str, columns: &[String]) -> Result<String, Error> {
-    let names: Vec<String> = columns
-        .iter()
-        .map(|name| target_table::quoted(name))
-        .collect();
+    let names: Vec<String> = columns.iter().map(|name| quote::identifier(name)).collect();
     let table = target_table::table_name(None, table)?;
     Ok(format!("SELECT {} FROM {table}", names.join(", ")))
 }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kalam_link::core::quote;
 use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Transport};
 use tokio::sync::mpsc;
 
@@ -14,7 +15,7 @@ use super::ordered_rows::OrderedRows;
 use super::progress_tracker::{BatchOutcome, Progress, RejectedRow};
 use super::row_source::{Params, Row, RowSource};
 use super::state_file::ImportState;
-use super::target_table::{OnConflict, TargetTable, quoted};
+use super::target_table::{OnConflict, TargetTable};
 
 /// The server's limit on parameters per statement.
 const PARAMETERS_MAX: usize = 65_535;
@@ -276,7 +277,11 @@ impl BatchWriter {
                 return Ok(false);
             };
             params.push(param.clone());
-            conditions.push(format!("{} = ${}", quoted(&key.name), params.len()));
+            conditions.push(format!(
+                "{} = ${}",
+                quote::identifier(&key.name),
+                params.len()
+            ));
         }
         if params.is_empty() {
             return Ok(false);

@@ -4,6 +4,7 @@ mod column_type;
 
 use std::collections::HashSet;
 
+use kalam_link::core::quote;
 use kalam_link::{DataType, Field};
 
 use self::column_type::TypeGuess;
@@ -15,7 +16,6 @@ use super::input_options::ReadOptions;
 use super::print_warnings::Notices;
 use super::reader::{ExpectedColumns, Input, Reader};
 use super::row_source::RowSource;
-use super::target_table::quoted;
 
 // The server's limit.
 const COLUMNS_MAX: usize = 1_000;
@@ -44,7 +44,7 @@ pub fn open(
     let columns = new_columns(reader.names(), &guesses, &input)?;
     let key = key
         .iter()
-        .map(|name| Ok(quoted(&columns[find(&columns, name)?].name)));
+        .map(|name| Ok(quote::identifier(&columns[find(&columns, name)?].name)));
     let key = key.collect::<Result<Vec<_>, Error>>()?;
     let mut targets = vec![None; guesses.len()];
     let mut fields = Vec::new();
@@ -81,7 +81,11 @@ pub fn open(
         if types.is_empty() && is_number(converter.data_type) {
             converter.data_type = guesses[column.index].number_type(converter.format.mark);
         }
-        lines.push(format!("{} {}", quoted(&column.name), converter.data_type));
+        lines.push(format!(
+            "{} {}",
+            quote::identifier(&column.name),
+            converter.data_type
+        ));
     }
     if key.is_empty() {
         let name = column_name("row_id", 0, |name| {
@@ -91,7 +95,7 @@ pub fn open(
             0,
             format!(
                 "{} BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()",
-                quoted(&name)
+                quote::identifier(&name)
             ),
         );
     } else {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use kalam_link::core::parents_first::SelfReferences;
+use kalam_link::core::quote;
 use kalam_link::core::value::FieldFlag;
 use kalam_link::{Client, Field, Json, json};
 
@@ -132,13 +133,16 @@ impl TargetTable {
         if on_conflict == OnConflict::Error {
             return Ok(String::new());
         }
-        let key: Vec<String> = self.key().map(|field| quoted(&field.name)).collect();
+        let key: Vec<String> = self
+            .key()
+            .map(|field| quote::identifier(&field.name))
+            .collect();
         if key.is_empty() {
             return Err(Error::NoKey);
         }
         let assignments: Vec<String> = columns
             .iter()
-            .map(|field| quoted(&field.name))
+            .map(|field| quote::identifier(&field.name))
             .filter(|name| on_conflict == OnConflict::Update && !key.contains(name))
             .map(|name| format!("{name} = EXCLUDED.{name}"))
             .collect();
@@ -157,7 +161,10 @@ impl TargetTable {
         rows: impl Iterator<Item = &'a Params>,
         conflict_clause: &str,
     ) -> String {
-        let names: Vec<String> = columns.iter().map(|field| quoted(&field.name)).collect();
+        let names: Vec<String> = columns
+            .iter()
+            .map(|field| quote::identifier(&field.name))
+            .collect();
         let mut sql = format!("INSERT INTO {} ({}) VALUES ", self.name, names.join(", "));
         let mut number = 0;
         for (row, params) in rows.enumerate() {
@@ -205,7 +212,7 @@ pub fn table_name(namespace: Option<&str>, name: &str) -> Result<String, Error> 
             Some(after) if parts < 2 => rest = after,
             None if rest.is_empty() => {
                 let name = name.trim();
-                let namespace = namespace.filter(|_| parts == 1).map(quoted);
+                let namespace = namespace.filter(|_| parts == 1).map(quote::identifier);
                 return Ok(namespace.map_or(name.to_owned(), |space| format!("{space}.{name}")));
             }
             _ => return Err(bad()),
@@ -222,10 +229,6 @@ fn identifier(text: &str) -> Option<usize> {
     let end = text.find(|c| !is_part(c)).unwrap_or(text.len());
     let has_valid_start = !text.starts_with(|c: char| c.is_ascii_digit());
     (end > 0 && has_valid_start).then_some(end)
-}
-
-pub fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]

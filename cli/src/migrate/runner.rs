@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
+use kalam_link::core::quote;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::MigrateError;
@@ -211,10 +212,10 @@ impl Runner<'_> {
 
     async fn complete_file(&self, migration: &Migration) -> Result<Pass, Error> {
         let sql = format!(
-            "INSERT INTO {}.files (version, name) VALUES ({}, '{}') ON CONFLICT DO NOTHING",
+            "INSERT INTO {}.files (version, name) VALUES ({}, {}) ON CONFLICT DO NOTHING",
             self.history.namespace,
             migration.version,
-            migration.name.replace('\'', "''")
+            quote::literal(&migration.name)
         );
         if !self.run_fenced(&sql).await? {
             return Ok(Pass::Overtaken);

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use kalam_link::core::quote;
 use kalam_link::core::statements::{Piece, pieces, split};
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
 use crate::repl::keywords::{FUNCTIONS, KEYWORDS, TYPES, is_keyword};
 use crate::repl::schema_cache::{Schema, SchemaCache};
 use crate::shell::meta_command::MetaCommand;
-use crate::shell::quoted;
 
 /// Keywords that are followed by a table name.
 const BEFORE_TABLE: &[&str] = &[
@@ -73,7 +73,11 @@ fn candidates(line: &str, position: usize, schema: &Schema) -> Candidates {
     let mut items: Vec<String> = match &context {
         Context::Member(of) => members(of, &tables, schema),
         Context::Table => table_names(schema),
-        Context::Namespace => schema.namespaces.keys().map(|name| quoted(name)).collect(),
+        Context::Namespace => schema
+            .namespaces
+            .keys()
+            .map(|name| quote::if_needed(name))
+            .collect(),
         Context::Other => {
             let columns = columns_of(&tables, schema);
             let functions = FUNCTIONS.iter().map(|name| format!("{name}("));
@@ -266,7 +270,7 @@ fn members(
 ) -> Vec<String> {
     if let Some(table) = tables.get(of) {
         return columns(table, schema)
-            .map(|column| quoted(column))
+            .map(|column| quote::if_needed(column))
             .collect();
     }
     let found = schema
@@ -274,7 +278,7 @@ fn members(
         .get(of)
         .into_iter()
         .flat_map(BTreeMap::keys);
-    found.map(|table| quoted(table)).collect()
+    found.map(|table| quote::if_needed(table)).collect()
 }
 
 fn columns<'a>(
@@ -292,7 +296,7 @@ fn columns_of(tables: &BTreeMap<String, (Option<String>, String)>, schema: &Sche
     let mut all: Vec<String> = tables
         .values()
         .flat_map(|table| columns(table, schema))
-        .map(|column| quoted(column))
+        .map(|column| quote::if_needed(column))
         .collect();
     all.sort();
     all.dedup();
@@ -302,19 +306,23 @@ fn columns_of(tables: &BTreeMap<String, (Option<String>, String)>, schema: &Sche
 /// Returns qualified table names, unqualified table names and namespaces.
 fn table_names(schema: &Schema) -> Vec<String> {
     let whole = schema.namespaces.iter().flat_map(|(namespace, tables)| {
-        tables
-            .keys()
-            .map(move |table| format!("{}.{}", quoted(namespace), quoted(table)))
+        tables.keys().map(move |table| {
+            format!(
+                "{}.{}",
+                quote::if_needed(namespace),
+                quote::if_needed(table)
+            )
+        })
     });
     let bare = schema
         .namespaces
         .values()
         .flat_map(BTreeMap::keys)
-        .map(|table| quoted(table));
+        .map(|table| quote::if_needed(table));
     let namespaces = schema
         .namespaces
         .keys()
-        .map(|name| format!("{}.", quoted(name)));
+        .map(|name| format!("{}.", quote::if_needed(name)));
     let mut all: Vec<String> = whole.chain(bare).chain(namespaces).collect();
     all.sort();
     all

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use kalam_link::core::quote;
 use kalam_link::{Client, Error};
 
-use crate::shell::{names, quoted};
+use crate::shell::names;
 
 /// Number of statements per request.
 const BATCH: usize = 100;
@@ -75,7 +76,7 @@ async fn load(client: &Client) -> Result<Schema, Error> {
     for part in namespaces.chunks(BATCH) {
         let statements = part
             .iter()
-            .map(|name| format!("SHOW TABLES IN {}", quoted(name)));
+            .map(|name| format!("SHOW TABLES IN {}", quote::if_needed(name)));
         for (namespace, table) in part.iter().zip(query_column(client, statements, 1).await?) {
             tables.extend(table.into_iter().map(|table| (namespace.clone(), table)));
         }
@@ -86,7 +87,11 @@ async fn load(client: &Client) -> Result<Schema, Error> {
     }
     for part in tables.chunks(BATCH) {
         let name = |(namespace, table): &(String, String)| {
-            format!("{}.{}", quoted(namespace), quoted(table))
+            format!(
+                "{}.{}",
+                quote::if_needed(namespace),
+                quote::if_needed(table)
+            )
         };
         let statements = part.iter().map(|table| format!("DESCRIBE {}", name(table)));
         for ((namespace, table), columns) in

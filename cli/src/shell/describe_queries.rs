@@ -23,16 +23,6 @@ pub fn names(response: &SqlResponse, column: usize) -> Vec<String> {
     cells.map(str::to_owned).collect()
 }
 
-/// Quotes an identifier if it needs quotes.
-#[must_use]
-pub fn quoted(name: &str) -> String {
-    let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    if name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_') && name.chars().all(plain) {
-        return name.to_owned();
-    }
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
 /// Returns the name that system tables have for a namespace. `public` can be an alias, which only the server can resolve.
 pub async fn real_namespace(client: &Client, name: &str) -> Result<String, kalam_link::Error> {
     let mut real = None;

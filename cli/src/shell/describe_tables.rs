@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use kalam_link::core::quote;
 use kalam_link::{Field, Json};
 
 use crate::error::Error;
 use crate::output::{self, Header, Rows, escape_for_terminal};
 use crate::script_parser::substitute;
 use crate::shell::name_pattern::{NamePattern, has_wildcard, matches};
-use crate::shell::{Shell, names, quoted};
+use crate::shell::{Shell, names};
 
 const DEFAULT_NAMESPACE: &str = "default";
 /// The number of namespaces per request, which is below the server's limit on statements.
@@ -78,7 +79,11 @@ pub async fn describe(shell: &mut Shell, text: &str, detail: Detail) -> Result<(
     let is_for_people =
         output::has_footer(shell.style.format) && shell.style.header == Header::Shown;
     for row in &found.rows {
-        let name = format!("{}.{}", quoted(cell(row, 0)), quoted(cell(row, 1)));
+        let name = format!(
+            "{}.{}",
+            quote::if_needed(cell(row, 0)),
+            quote::if_needed(cell(row, 1))
+        );
         if !is_literal {
             if is_for_people {
                 write_text(shell, &format!("{name}\n"))?;
@@ -95,7 +100,7 @@ pub async fn describe(shell: &mut Shell, text: &str, detail: Detail) -> Result<(
 
 pub async fn namespace_exists(shell: &Shell, name: &str) -> Result<bool, Error> {
     match shell
-        .query(&format!("USE NAMESPACE {}", quoted(name)))
+        .query(&format!("USE NAMESPACE {}", quote::if_needed(name)))
         .await
     {
         Ok(_) => Ok(true),
@@ -120,7 +125,7 @@ async fn find(shell: &Shell, pattern: &NamePattern) -> Result<TableList, Error> 
     };
     let mut found = TableList::default();
     for chunk in namespaces.chunks(NAMESPACES_PER_REQUEST) {
-        let show = |name: &String| format!("SHOW TABLES IN {}", quoted(name));
+        let show = |name: &String| format!("SHOW TABLES IN {}", quote::if_needed(name));
         let sql = Vec::from_iter(chunk.iter().map(show)).join("; ");
         for result in shell.query(&sql).await?.results {
             // A result has a last column for comments only if it contains a comment.

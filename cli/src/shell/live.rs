@@ -4,6 +4,7 @@ mod changes;
 mod full_screen;
 mod topic_messages;
 
+use kalam_link::core::quote;
 use kalam_link::core::statements::{Piece, in_namespace, pieces};
 
 use crate::error::Error;
@@ -44,7 +45,7 @@ fn qualified(sql: &str, shell: &Shell) -> Result<String, Error> {
     let Some(namespace) = &shell.namespace else {
         return Ok(sql);
     };
-    Ok(in_namespace(&sql, &crate::shell::quoted(namespace)))
+    Ok(in_namespace(&sql, &quote::if_needed(namespace)))
 }
 
 #[cfg(test)]

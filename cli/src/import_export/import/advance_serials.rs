@@ -1,11 +1,12 @@
 //! Moves the counters of serial columns past the imported values, so that the next INSERT gets an unused number.
 
 use indicatif::ProgressBar;
+use kalam_link::core::quote;
 use kalam_link::{Client, Json};
 
 use crate::import_export::error::Error;
 use crate::import_export::print_warnings::Notices;
-use crate::import_export::target_table::{query_rows, quoted};
+use crate::import_export::target_table::query_rows;
 
 /// Advances the serial columns among `filled`. A caller who may not alter the table gets a warning instead.
 pub async fn advance_serials(
@@ -21,7 +22,7 @@ pub async fn advance_serials(
         if !default.eq_ignore_ascii_case("nextval()") || !filled.contains(name) {
             continue;
         }
-        let column = quoted(name);
+        let column = quote::identifier(name);
         let sql = format!("SELECT CAST(max({column}) AS TEXT) FROM {table} WHERE {column} > 0");
         let Some(Json::String(used)) = query_rows(client, &sql, &[]).await?.concat().pop() else {
             continue;

@@ -77,6 +77,8 @@ pub enum Error {
     /// A value that a function does not accept, although it has the right type.
     #[error("{message}")]
     Argument { message: String },
+    #[error("the result of {function}() exceeds {} bytes", crate::TEXT_BYTES_MAX)]
+    ResultTooLarge { function: &'static str },
     #[error("arithmetic overflow")]
     Overflow,
     #[error("division by zero")]
@@ -150,6 +152,7 @@ impl Error {
             },
             Self::OutOfRange { .. }
             | Self::Argument { .. }
+            | Self::ResultTooLarge { .. }
             | Self::Overflow
             | Self::DivisionByZero
             | Self::TextBytes { .. }

@@ -10,6 +10,7 @@ pub mod transaction;
 
 use kalam_backup::UserDataError;
 use kalam_dialect::Error as DialectError;
+use kalam_link_core::quote;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::topic::TopicRejection;
 use kalam_model::{AllUsersJob, ConstraintKind, MemberId, NameError, TableDef};
@@ -471,7 +472,7 @@ impl Error {
             Self::File(error) => error.hint().map(str::to_owned),
             Self::Constraint(error) => error.hint(),
             Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
-                format!("ALTER TABLE {table} DROP CONSTRAINT \"{constraint}\" first"),
+                format!("ALTER TABLE {table} DROP CONSTRAINT {} first", quote::identifier(constraint)),
             ),
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::ColumnNotFound {
@@ -502,8 +503,8 @@ impl Error {
                 Some("DROP NAMESPACE … CASCADE also drops the objects in it".to_owned())
             }
             Self::Engine(kalam_engine::Error::NeededByPolicy { policy, table }) => {
-                let policy = policy.replace('"', "\"\"");
-                Some(format!("DROP POLICY \"{policy}\" ON {table} first"))
+                let policy = quote::identifier(policy);
+                Some(format!("DROP POLICY {policy} ON {table} first"))
             }
             Self::Engine(kalam_engine::Error::NoLeader | kalam_engine::Error::Lagging) => {
                 Some("try again, or send the request to another node".to_owned())

@@ -105,8 +105,12 @@ fn check_limit(count: usize, max: usize, unit: &str) -> Result<()> {
     if count <= max {
         return Ok(());
     }
+    Err(limit_exceeded(max, unit))
+}
+
+fn limit_exceeded(max: usize, unit: &str) -> Error {
     let message = format!("the catalog query exceeds the limit of {max} {unit}");
-    Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message))
+    Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
 }
 
 fn syntax_error(message: impl Into<String>) -> Error {

@@ -11,7 +11,7 @@ pub(crate) mod rewrite;
 pub(crate) mod rows;
 pub(crate) mod settings;
 pub(crate) mod types;
-mod values;
+pub(crate) mod values;
 
 pub(crate) use backend::{Output, Severity};
 pub(crate) use column_names::ColumnNames;

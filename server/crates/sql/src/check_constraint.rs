@@ -8,13 +8,12 @@ use kalam_link_core::{SeqId, Value};
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{ConstraintRule, TableDef};
 use sqlparser::ast::{self, Ident};
-use sqlparser::keywords::ALL_KEYWORDS;
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, Node, compile};
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
-use crate::token_reader::fold;
+use crate::token_reader::{fold, quoted};
 use crate::walk;
 
 /// The condition of a CHECK constraint, compiled for one version of its table.
@@ -98,8 +97,7 @@ fn rewrite_columns(mut condition: ast::Expr, replace: impl Fn(&str) -> Option<Id
 
 /// Returns an identifier that denotes the column `name` anywhere in an expression.
 fn identifier(name: &str) -> Ident {
-    let is_keyword = ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str());
-    if is_keyword || name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+    if quoted(name) != name {
         Ident::with_quote('"', name)
     } else {
         Ident::new(name)

@@ -8,7 +8,6 @@ use sqlparser::ast::{
     self, Distinct, Expr, GroupByExpr, LimitClause, OrderByKind, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visitor,
 };
-use sqlparser::keywords::ALL_KEYWORDS;
 
 use crate::error::Error;
 use crate::expr::compile::shorten;
@@ -19,7 +18,7 @@ use crate::parse::{canonical, dml};
 use crate::query_allowlist;
 use crate::query_allowlist::check_column;
 use crate::statement::TableRef;
-use crate::token_reader::{TokenReader, fold};
+use crate::token_reader::{TokenReader, fold, quoted};
 use crate::walk;
 use live_select::LiveSelect;
 
@@ -357,19 +356,6 @@ fn dotted(qualifier: &[String], name: Option<&str>) -> String {
         text.push('.');
     }
     text + &name.map_or_else(|| "*".to_owned(), quoted)
-}
-
-/// Quotes an identifier if it would otherwise not parse back as `name`.
-fn quoted(name: &str) -> String {
-    let plain = name.bytes().enumerate().all(|(index, byte)| {
-        byte.is_ascii_lowercase() || byte == b'_' || (index > 0 && byte.is_ascii_digit())
-    });
-    let keyword = ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str());
-    if plain && !keyword && !name.is_empty() {
-        name.to_owned()
-    } else {
-        ast::Ident::with_quote('"', name).to_string()
-    }
 }
 
 #[cfg(test)]

@@ -2,9 +2,11 @@
 //! contents of a string, because it could be a password.
 
 use kalam_link_core::UserId;
+use kalam_link_core::quote;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Namespace, check_identifier};
 use sqlparser::ast::{Expr, Ident, Query};
+use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
@@ -33,6 +35,13 @@ enum Quotable {
     Words,
     /// Nothing, because a password could be anywhere, even unquoted.
     Nothing,
+}
+
+/// Quotes an identifier if it would otherwise not parse back as `name` in an expression.
+pub(crate) fn quoted(name: &str) -> String {
+    quote::if_needed_or(name, |word| {
+        ALL_KEYWORDS.contains(&word.to_ascii_uppercase().as_str())
+    })
 }
 
 /// Returns the name that an identifier denotes. Unquoted identifiers are folded to lower case.

@@ -150,10 +150,8 @@ impl<'a> Call<'a> {
     /// Checks that a result of `bytes` is allowed. Call it before allocating the result.
     pub fn check_size(&self, bytes: usize) -> Result<(), Error> {
         if bytes > TEXT_BYTES_MAX {
-            return Err(Error::argument(format!(
-                "the result of {}() exceeds {TEXT_BYTES_MAX} bytes",
-                self.function.name()
-            )));
+            let function = self.function.name();
+            return Err(Error::ResultTooLarge { function });
         }
         if bytes > self.resources.budget.remaining() {
             return Err(Error::TooMuchText);

@@ -3,25 +3,14 @@
 use std::borrow::Cow;
 use std::fmt::{Display, LowerExp};
 
+use kalam_link_core::quote;
+
 use super::Kind::{Any, Printable, Text};
 use super::encoding::hex;
 use super::signature::TEXT;
 use super::{Call, Datum, Function, Type};
 use crate::cast::{join, timestamp_in_text, to_text};
 use crate::error::Error;
-
-/// The keywords that PostgreSQL 15 quotes in an identifier.
-const RESERVED: &str = "all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean \
-    both case cast char character check coalesce collate collation column concurrently constraint create cross \
-    current_catalog current_date current_role current_schema current_time current_timestamp current_user dec decimal \
-    default deferrable desc distinct do else end except exists extract false fetch float for foreign freeze from full \
-    grant greatest group grouping having ilike in initially inner inout int integer intersect interval into is isnull \
-    join lateral leading least left like limit localtime localtimestamp national natural nchar none normalize not \
-    notnull null nullif numeric offset on only or order out outer overlaps overlay placing position precision primary \
-    real references returning right row select session_user setof similar smallint some substring symmetric table \
-    tablesample then time timestamp to trailing treat trim true union unique user using values varchar variadic verbose \
-    when where window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse xmlpi xmlroot \
-    xmlserialize xmltable";
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("format", &[Text, Any], TEXT, format)
@@ -44,7 +33,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .accepting_nulls()
     .with_kernel(),
     Function::new("quote_ident", &[Text], TEXT, |call| {
-        Ok(Datum::text(quote_identifier(call.text(0)?)))
+        Ok(Datum::text(quote::postgres_identifier(call.text(0)?)))
     }),
     Function::new("quote_literal", &[Any], TEXT, quote_argument),
     Function::new("quote_nullable", &[Any], TEXT, quote_argument).accepting_nulls(),
@@ -111,25 +100,12 @@ fn concatenate<'a>(
     Ok(Datum::text(joined))
 }
 
-fn quote_identifier(name: &str) -> Cow<'_, str> {
-    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
-        && name
-            .bytes()
-            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-        && !RESERVED.split(' ').any(|keyword| keyword == name);
-    if is_plain {
-        return Cow::Borrowed(name);
-    }
-    Cow::Owned(format!("\"{}\"", name.replace('"', "\"\"")))
-}
-
 fn quote_literal(text: Option<&str>) -> String {
     let Some(text) = text else {
         return "NULL".to_owned();
     };
     let prefix = if text.contains('\\') { "E" } else { "" };
-    let escaped = text.replace('\\', "\\\\").replace('\'', "''");
-    format!("{prefix}'{escaped}'")
+    format!("{prefix}{}", quote::literal(&text.replace('\\', "\\\\")))
 }
 
 fn quote_argument<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
@@ -212,7 +188,7 @@ impl<'a> SpecifierReader<'_, 'a> {
         match (conversion, output_text(self.argument(position)?)?) {
             ('s', text) => Ok(text.unwrap_or_default()),
             ('L', text) => Ok(Cow::Owned(quote_literal(text.as_deref()))),
-            (_, Some(name)) => Ok(Cow::Owned(quote_identifier(&name).into_owned())),
+            (_, Some(name)) => Ok(Cow::Owned(quote::postgres_identifier(&name))),
             (_, None) => Err(Error::argument(
                 "NULL cannot be formatted as an SQL identifier",
             )),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::quote;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{
     Caller, ColumnId, Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey,
@@ -151,8 +152,8 @@ fn of_foreign_key(
     if let Some(parent) = parent.map(|parent| &parent.def) {
         definition += &format!(
             " REFERENCES {}.{} {}",
-            quoted(parent.id.namespace.as_str()),
-            quoted(&parent.id.name),
+            quote::if_needed(parent.id.namespace.as_str()),
+            quote::if_needed(&parent.id.name),
             column_list(parent, &parent.primary_key)
         );
     }
@@ -180,15 +181,6 @@ fn names(def: &TableDef, ids: &[ColumnId]) -> Vec<String> {
 }
 
 fn column_list(def: &TableDef, ids: &[ColumnId]) -> String {
-    let columns = Vec::from_iter(names(def, ids).iter().map(|name| quoted(name)));
+    let columns = Vec::from_iter(names(def, ids).iter().map(|name| quote::if_needed(name)));
     format!("({})", columns.join(", "))
-}
-
-/// Quotes a name that would otherwise be folded to lower case. Keywords are valid names in these positions.
-fn quoted(name: &str) -> String {
-    if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        format!("\"{name}\"")
-    } else {
-        name.to_owned()
-    }
 }

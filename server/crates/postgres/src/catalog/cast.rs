@@ -1,11 +1,13 @@
 //! Converts values between types, and from and to PostgreSQL's text format.
 
+use kalam_link_core::quote;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 
 use crate::catalog::execute::Execution;
 use crate::catalog::value::Value;
 use crate::catalog::{Result, identifiers, reject_if, types, unsupported};
 use crate::protocol::error::sqlstate;
+use crate::protocol::values::{array, parse_bool};
 use crate::protocol::{Error, Type};
 
 pub(crate) fn cast(run: &mut Execution<'_>, value: Value, from: &Type, to: &Type) -> Result<Value> {
@@ -88,7 +90,7 @@ fn object_name(run: &Execution<'_>, oid: i64, pg_type: &Type) -> Option<String> 
             .catalog()
             .namespaces
             .get(&oid)
-            .map(|one| identifiers::quote(one.name)),
+            .map(|one| quote::postgres_identifier(one.name)),
         _ => None,
     }
 }
@@ -106,7 +108,8 @@ fn input(run: &mut Execution<'_>, text: &str, to: &Type) -> Result<Value> {
             Value::array_from(0, text.split_whitespace().map(Value::from).collect())
         } else {
             reject_if(text.starts_with("{{"), "a multidimensional array")?;
-            Value::array(array_items(text).ok_or_else(invalid)?)
+            let items = kalam_sql::parse_array_literal(text, usize::MAX).map_err(|_| invalid())?;
+            Value::array(items.into_iter().map(sqlparser::ast::Value::into_string))
         };
         return cast(run, items, &Type::TEXT_ARRAY, &types::array_of(element)?);
     }
@@ -120,46 +123,13 @@ fn input(run: &mut Execution<'_>, text: &str, to: &Type) -> Result<Value> {
             .map(Value::Int)
             .ok_or_else(|| missing_object(text, to)),
         Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => Err(invalid()),
-        Type::BOOL => match text.trim().to_ascii_lowercase().as_str() {
-            "t" | "true" | "y" | "yes" | "on" | "1" => Ok(true.into()),
-            "f" | "false" | "n" | "no" | "off" | "0" => Ok(false.into()),
-            _ => Err(invalid()),
-        },
+        Type::BOOL => parse_bool(text).map(Value::Bool).ok_or_else(invalid),
         Type::NAME => Ok(text[..text.floor_char_boundary(IDENTIFIER_BYTES_MAX)].into()),
         Type::CHAR => Ok(String::from_iter(text.chars().next()).into()),
         Type::REGPROC => Ok(text.trim_start_matches("pg_catalog.").into()),
         _ if types::is_string(to) => Ok(text.into()),
         _ => Err(unsupported(format_args!("this value of type {to}"))),
     }
-}
-
-fn array_items(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
-    let mut items = Vec::new();
-    while !rest.is_empty() {
-        if !items.is_empty() {
-            rest = rest.strip_prefix(',')?.trim_start();
-        }
-        if let Some(quoted) = rest.strip_prefix('"') {
-            let (mut item, mut characters) = (String::new(), quoted.chars());
-            loop {
-                match characters.next()? {
-                    '"' => break,
-                    '\\' => item.push(characters.next()?),
-                    other => item.push(other),
-                }
-            }
-            items.push(Some(item));
-            rest = characters.as_str().trim_start();
-        } else {
-            let (item, after) =
-                rest.split_at(rest.find([',', '{', '}', '"', '\\']).unwrap_or(rest.len()));
-            let item = Some(item.trim_end()).filter(|item| !item.is_empty())?;
-            items.push((!item.eq_ignore_ascii_case("null")).then(|| item.to_owned()));
-            rest = after;
-        }
-    }
-    Some(items)
 }
 
 fn array_output(run: &Execution<'_>, array: &Value, pg_type: &Type) -> String {
@@ -171,7 +141,7 @@ fn array_output(run: &Execution<'_>, array: &Value, pg_type: &Type) -> String {
             "NULL".to_owned()
         } else if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special)
         {
-            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+            array::quote_element(&text)
         } else {
             text
         }

@@ -19,7 +19,7 @@ use crate::catalog::value::{Row, Rows, Value};
 use crate::catalog::{Result, Schema, Session, check_limit};
 
 /// The maximum size of a value, and of all arguments of a call. It bounds the work that cannot be interrupted.
-const VALUE_BYTES_MAX: usize = 1 << 20;
+pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
 
 /// The work between two checks for an interrupt, in bytes processed.
 const WORK_PER_CHECK: usize = 1 << 16;

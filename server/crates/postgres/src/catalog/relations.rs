@@ -8,9 +8,9 @@ mod type_rows;
 
 use std::collections::{BTreeMap, HashMap};
 
+use kalam_link_core::quote::postgres_identifier;
 use kalam_model::{Caller, ColumnDef, ForeignKey, IndexMethod};
 
-use crate::catalog::identifiers::quote;
 use crate::catalog::{Schema, Table, View};
 use crate::protocol::Type;
 use system_relations::{PG_CATALOG, SystemRelation};
@@ -155,7 +155,7 @@ impl Catalog<'_> {
     pub(crate) fn shortest_name(&self, oid: Oid) -> Option<String> {
         let relation = self.relations.get(&oid)?;
         Some(if self.is_in_search_path(relation) {
-            quote(&relation.name)
+            postgres_identifier(&relation.name)
         } else {
             relation.qualified_name()
         })
@@ -164,7 +164,11 @@ impl Catalog<'_> {
 
 impl<'a> Relation<'a> {
     pub(crate) fn qualified_name(&self) -> String {
-        format!("{}.{}", quote(self.namespace), quote(&self.name))
+        format!(
+            "{}.{}",
+            postgres_identifier(self.namespace),
+            postgres_identifier(&self.name)
+        )
     }
 
     /// Returns an attribute by its number, which starts at 1.

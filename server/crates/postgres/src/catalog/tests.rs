@@ -45,6 +45,26 @@ fn session_functions_and_casts_need_no_relation() {
 }
 
 #[test]
+fn library_functions_accept_the_types_of_the_catalog() {
+    for (call, expected) in [
+        (
+            "format('%I %L %s %s', 'user', NULL, 1259::regclass, true)",
+            "\"user\" NULL pg_class t",
+        ),
+        ("concat(true, NULL, 1, ARRAY[2])", "t1{2}"),
+        ("substr(datname, 2::int2, 3)", "ala"),
+        (
+            "json_build_object('a', 1::oid, 'b', json_build_object(2, true))",
+            r#"{"a" : "1", "b" : {"2" : true}}"#,
+        ),
+        ("substr(datname, 1, -1)", "22023"),
+        ("repeat(datname, 1000000)", "54000"),
+    ] {
+        check(&format!("SELECT {call} FROM pg_database"), expected);
+    }
+}
+
+#[test]
 fn unimplemented_features_are_rejected() {
     for sql in [
         "SELECT 1 FROM pg_class, notes",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kalam_link_core::quote;
 use sqlparser::tokenizer::Token;
 
 use super::session::value;
@@ -44,6 +45,7 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
         (query, None)
     } else {
         let table = input.table("the name of a table")?;
+        let quoted = |name: String| quote::identifier(&name);
         let table =
             Vec::from_iter(table.namespace.into_iter().chain([table.name]).map(quoted)).join(".");
         let mut columns = "*".to_owned();
@@ -67,10 +69,6 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
         into,
         format: format(options(input)?)?,
     })
-}
-
-fn quoted(name: String) -> String {
-    format!("\"{name}\"")
 }
 
 /// Parses `(FORMAT csv, HEADER)`, or the older syntax `CSV HEADER`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Table};
 use kalam_link_core::Field;
+use kalam_link_core::quote;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableDef, TableKind};
 use kalam_planner::Error;
@@ -180,11 +181,10 @@ fn result_name(
 /// Inserts the rows of the query into the new table, and returns their number. Drops the table if that fails.
 async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Result<u64, Error> {
     let TableDef { id, columns, .. } = &*table.def;
-    let columns = Vec::from_iter(columns.iter().map(|column| format!("\"{}\"", column.name)));
+    let columns = Vec::from_iter(columns.iter().map(|column| quote::identifier(&column.name)));
     let sql = format!(
-        "INSERT INTO \"{}\".\"{}\" ({}) {}",
-        id.namespace,
-        id.name,
+        "INSERT INTO {} ({}) {}",
+        quote::qualified(id.namespace.as_str(), &id.name),
         columns.join(", "),
         kalam_sql::canonical_query(query)
     );

@@ -10,6 +10,7 @@ mod view;
 use std::collections::BTreeSet;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::quote::literal;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
@@ -18,7 +19,7 @@ use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::statement::{ShowCreate, TableRef};
 
-use self::sql_text::{commented_out, escape_strings, identifier, qualified, string};
+use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::views::dependents;
 use super::{namespaces, require_permission};
 use crate::request::statement_env::StatementEnv;
@@ -121,7 +122,7 @@ impl Script {
         let storages = tables.iter().map(|table| &table.def.options.storage_id);
         for storage in BTreeSet::from_iter(storages) {
             if storage != TableOptions::LOCAL_STORAGE {
-                let note = format!("The storage {} must exist", string(storage));
+                let note = format!("The storage {} must exist", literal(storage));
                 self.statements.push(commented_out(&note));
             }
         }
@@ -180,7 +181,7 @@ fn namespace_statements(namespace: &NamespaceDef) -> Vec<String> {
         statements.push(format!("CREATE NAMESPACE {name}"));
     }
     if let Some(description) = &namespace.description {
-        let description = string(description);
+        let description = literal(description);
         statements.push(format!(
             "ALTER NAMESPACE {name} SET DESCRIPTION {description}"
         ));

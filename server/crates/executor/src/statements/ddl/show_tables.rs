@@ -1,6 +1,7 @@
 //! SHOW TABLES, DESCRIBE and SHOW STATS.
 
 use kalam_engine::Table;
+use kalam_link_core::quote;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
@@ -237,8 +238,8 @@ pub(crate) async fn stats(
     let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)?;
     let id = &table.def.id;
     let query = format!(
-        "SELECT count(*), min(_seq), max(_seq) FROM \"{}\".\"{}\"",
-        id.namespace, id.name
+        "SELECT count(*), min(_seq), max(_seq) FROM {}",
+        quote::qualified(id.namespace.as_str(), &id.name)
     );
     let query = kalam_sql::parse_query(&query)?;
     let counted = single_row(env, &query).await?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::Field;
+use kalam_link_core::quote;
 use kalam_model::DataType;
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
@@ -168,12 +169,12 @@ impl<'a> WriteProbe<'a> {
         filter: Option<&Expr>,
     ) -> Result<ast::Query, Error> {
         let id = &self.table.def.id;
-        let alias = self
-            .alias
-            .map_or_else(String::new, |alias| format!(" AS \"{alias}\""));
+        let alias = self.alias.map_or_else(String::new, |alias| {
+            format!(" AS {}", quote::identifier(alias))
+        });
         let mut query = *kalam_sql::parse_query(&format!(
-            "SELECT 1 FROM \"{}\".\"{}\"{alias}",
-            id.namespace, id.name
+            "SELECT 1 FROM {}{alias}",
+            quote::qualified(id.namespace.as_str(), &id.name)
         ))?;
         query.with = self.with.cloned();
         let select = select_of(&mut query)?;

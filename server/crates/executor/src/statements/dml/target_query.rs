@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_engine::Table;
+use kalam_link_core::quote;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, TableKind};
 use kalam_planner::Error;
@@ -224,13 +225,13 @@ impl<'a> TargetQuery<'a> {
     fn select(&self, columns: &[usize], limit: Option<u64>) -> Result<ast::Query, Error> {
         let id = &self.table.def.id;
         let name = self.alias.unwrap_or(&id.name);
-        let alias = self
-            .alias
-            .map_or_else(String::new, |alias| format!(" AS \"{alias}\""));
+        let alias = self.alias.map_or_else(String::new, |alias| {
+            format!(" AS {}", quote::identifier(alias))
+        });
         let limit = limit.map_or_else(String::new, |rows| format!(" LIMIT {rows}"));
         let from = format!(
-            "SELECT 1 FROM \"{}\".\"{}\"{alias}{limit}",
-            id.namespace, id.name
+            "SELECT 1 FROM {}{alias}{limit}",
+            quote::qualified(id.namespace.as_str(), &id.name)
         );
         let mut query = *kalam_sql::parse_query(&from)?;
         query.with = self.sources.with.clone();

@@ -63,7 +63,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     ),
 ];
 
-pub(super) fn split<'t>(text: &'t str, separator: &str) -> Vec<&'t str> {
+fn split<'t>(text: &'t str, separator: &str) -> Vec<&'t str> {
     match (text, separator) {
         ("", _) => Vec::new(),
         (_, "") => vec![text],

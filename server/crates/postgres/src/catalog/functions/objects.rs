@@ -1,10 +1,12 @@
 //! Functions that look up and describe catalog objects. An unknown oid results in NULL.
 
+use kalam_link_core::quote;
+
 use super::{Call, Definition, null};
 use crate::catalog::relations::definitions::Style;
 use crate::catalog::relations::{OWNER_OID, Relation, RelationKind, role_oid};
 use crate::catalog::value::Value;
-use crate::catalog::{Result, cast, identifiers, types};
+use crate::catalog::{Result, cast, types};
 use crate::protocol::error::sqlstate;
 use crate::protocol::{Error, Type};
 
@@ -71,7 +73,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         "pg_get_keywords() record setof word:text catcode:char",
         |_| {
             Ok(Value::array(
-                identifiers::KEYWORDS
+                quote::POSTGRES_KEYWORDS
                     .iter()
                     .map(|(word, code)| Value::array([*word, *code])),
             ))
@@ -134,7 +136,7 @@ fn index_definition(call: &mut Call<'_, '_>) -> Result<Value> {
             .index_definition(relation, index, style(&call[2])),
         number => relation
             .attribute(number)
-            .map(|one| identifiers::quote(one.name))
+            .map(|one| quote::postgres_identifier(one.name))
             .unwrap_or_default(),
     }))
 }

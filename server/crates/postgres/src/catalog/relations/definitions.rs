@@ -1,10 +1,10 @@
 //! Prints indexes, constraints and defaults in PostgreSQL's format, which clients parse.
 
+use kalam_link_core::quote::postgres_identifier;
 use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::OnDelete;
 
 use super::{Attribute, Catalog, Index, Oid, Relation, Rule};
-use crate::catalog::identifiers::quote;
 use crate::catalog::types;
 
 /// The `pretty` argument of the `pg_get_*def` functions.
@@ -28,7 +28,7 @@ impl Catalog<'_> {
         };
         let columns = relation.attributes.iter().zip(&index.descending);
         let columns = columns.map(|(column, is_descending)| {
-            quote(column.name) + if *is_descending { " DESC" } else { "" }
+            postgres_identifier(column.name) + if *is_descending { " DESC" } else { "" }
         });
         let options = index
             .method
@@ -37,7 +37,7 @@ impl Catalog<'_> {
         format!(
             "CREATE {}INDEX {} ON {table} USING {} ({}){}",
             if index.is_unique { "UNIQUE " } else { "" },
-            quote(&relation.name),
+            postgres_identifier(&relation.name),
             index.method.name(),
             Vec::from_iter(columns).join(", "),
             options.unwrap_or_default()
@@ -101,6 +101,6 @@ impl Catalog<'_> {
         let attributes = numbers
             .iter()
             .filter_map(|number| self.relations[&table].attribute(*number));
-        Vec::from_iter(attributes.map(|one| quote(one.name))).join(", ")
+        Vec::from_iter(attributes.map(|one| postgres_identifier(one.name))).join(", ")
     }
 }

@@ -8,6 +8,7 @@ use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{EncodedColumns, EncodedRows, Freshness, RequestMeta, RowStream};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::{QueryResult, SqlRequest};
+use kalam_link_core::quote;
 use kalam_link_core::statements::enclosable;
 use kalam_model::Caller;
 use kalam_serving::metrics::RunningSql;
@@ -135,7 +136,7 @@ impl Connection {
             params.push(role.into());
             format!("EXECUTE AS USER ${} ({sql})", params.len())
         } else {
-            format!("EXECUTE AS USER '{}' ({sql})", role.replace('\'', "''"))
+            format!("EXECUTE AS USER {} ({sql})", quote::literal(role))
         };
         Ok(())
     }

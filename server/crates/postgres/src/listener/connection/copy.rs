@@ -4,6 +4,7 @@
 use futures::TryFutureExt;
 use kalam_link_core::Field;
 use kalam_link_core::parents_first::ParentsFirst;
+use kalam_link_core::quote;
 use kalam_sql::PARAMETERS_MAX;
 use kalam_sql::parse::copy::CopyStatement;
 use serde_json::Value as Json;
@@ -215,7 +216,7 @@ impl Connection {
             return Ok(());
         }
         let columns =
-            Vec::from_iter(fields.iter().map(|field| format!("\"{}\"", field.name))).join(",");
+            Vec::from_iter(fields.iter().map(|field| quote::identifier(&field.name))).join(",");
         let placeholders =
             Vec::from_iter((1..=batch.values.len()).map(|number| format!("${number}")));
         let rows =

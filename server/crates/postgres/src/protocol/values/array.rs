@@ -4,13 +4,17 @@ use kalam_sql::{Error, PARAMETERS_MAX, ast, parse_array_literal};
 
 pub(crate) fn format(elements: &[Option<String>]) -> String {
     let quote = |element: &Option<String>| match element {
-        Some(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+        Some(text) => quote_element(text),
         None => "NULL".to_owned(),
     };
     format!(
         "{{{}}}",
         Vec::from_iter(elements.iter().map(quote)).join(",")
     )
+}
+
+pub(crate) fn quote_element(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 pub(crate) fn parse(text: &str) -> Result<Vec<Option<String>>, Error> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use kalam_engine::Table;
+use kalam_link_core::quote;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
 use kalam_planner::Error;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
@@ -173,11 +174,11 @@ async fn scopes(
 }
 
 fn update_statement(table: &Table, column: &ColumnDef) -> String {
-    let (id, name) = (&table.def.id, &column.name);
+    let (id, name) = (&table.def.id, quote::identifier(&column.name));
     let default = column.default.as_deref().unwrap_or("NULL");
     format!(
-        "UPDATE \"{}\".\"{}\" SET \"{name}\" = {default} WHERE \"{name}\" IS NULL",
-        id.namespace, id.name
+        "UPDATE {} SET {name} = {default} WHERE {name} IS NULL",
+        quote::qualified(id.namespace.as_str(), &id.name)
     )
 }
 

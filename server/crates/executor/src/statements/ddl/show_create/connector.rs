@@ -1,17 +1,18 @@
 //! Writes the CREATE statement of a sink or a source, without its secrets.
 
 use kalam_engine::Catalog;
+use kalam_link_core::quote::literal;
 use kalam_model::connector::{ConnectorDef, ConnectorKind};
 
-use super::sql_text::{qualified, string};
+use super::sql_text::qualified;
 
 /// Returns `None` if the catalog lacks the source's table.
 pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String> {
-    let (name, endpoint) = (qualified(&def.id), string(&def.endpoint));
+    let (name, endpoint) = (qualified(&def.id), literal(&def.endpoint));
     let mut options = Vec::from_iter(
         def.options
             .iter()
-            .map(|(name, value)| format!("{name} = {}", string(value))),
+            .map(|(name, value)| format!("{name} = {}", literal(value))),
     );
     let (head, secret) = match &def.kind {
         ConnectorKind::WebhookSink { topic } => (
@@ -31,7 +32,7 @@ pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String>
         ConnectorKind::KafkaSource { table } => {
             let (table, owner) = (
                 qualified(&catalog.table_by_number(*table)?.def.id),
-                string(def.owner.as_str()),
+                literal(def.owner.as_str()),
             );
             (
                 format!("SOURCE {name} FROM KAFKA {endpoint} INTO {table} AS USER {owner}"),

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::quote::literal;
 use kalam_model::{
     AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
     TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
@@ -12,7 +13,7 @@ use kalam_planner::system::constraints;
 use kalam_sql::ast::{Ident, ObjectName};
 use kalam_sql::walk;
 
-use super::sql_text::{identifier, qualified, string};
+use super::sql_text::{identifier, qualified};
 use crate::statements::ddl::show_tables::shown_type;
 
 /// The statements of one table, without semicolons.
@@ -133,7 +134,7 @@ fn with_clause(def: &TableDef) -> String {
         (write_level != default_write_level).then(|| format!("WRITE_LEVEL='{write_level}'")),
         flush_policy.map(|policy| format!("FLUSH_POLICY='{policy}'")),
         (storage_id != TableOptions::LOCAL_STORAGE)
-            .then(|| format!("STORAGE_ID={}", string(storage_id))),
+            .then(|| format!("STORAGE_ID={}", literal(storage_id))),
         use_user_storage.then(|| "USE_USER_STORAGE=true".to_owned()),
         (*hours != TableOptions::DELETED_RETENTION_HOURS_DEFAULT)
             .then(|| format!("DELETED_RETENTION_HOURS={hours}")),
@@ -149,11 +150,11 @@ fn comments(def: &TableDef) -> Vec<String> {
     let table = qualified(&def.id);
     let mut statements = Vec::new();
     if let Some(comment) = &def.comment {
-        statements.push(format!("COMMENT ON TABLE {table} IS {}", string(comment)));
+        statements.push(format!("COMMENT ON TABLE {table} IS {}", literal(comment)));
     }
     for column in &def.columns {
         if let Some(comment) = &column.comment {
-            let (name, comment) = (identifier(&column.name), string(comment));
+            let (name, comment) = (identifier(&column.name), literal(comment));
             statements.push(format!("COMMENT ON COLUMN {table}.{name} IS {comment}"));
         }
     }

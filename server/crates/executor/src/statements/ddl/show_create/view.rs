@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::quote;
 use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::{Namespace, TableBinding, TableId, ViewDef};
 use kalam_planner::Error;
@@ -109,8 +110,8 @@ fn original_columns(table: &Table, binding: &TableBinding, usage: &ColumnUsage) 
         return None;
     }
     let item = |(now, then): (&str, &str)| match now == then {
-        true => format!("\"{now}\""),
-        false => format!("\"{now}\" AS \"{then}\""),
+        true => quote::identifier(now),
+        false => format!("{} AS {}", quote::identifier(now), quote::identifier(then)),
     };
     let mut items = Vec::from_iter(bound.into_iter().map(item));
     if usage.names.contains(SEQ) || items.is_empty() {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
+use kalam_link_core::quote;
 use kalam_link_core::{ErrorCode, Field};
 use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
 use kalam_planner::Error;
@@ -108,7 +109,10 @@ pub(crate) async fn report(
 
 /// Plans a view without running it, and returns its result columns.
 pub(crate) async fn fields(env: &StatementEnv<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
-    let query = format!("SELECT * FROM \"{}\".\"{}\"", view.namespace, view.name);
+    let query = format!(
+        "SELECT * FROM {}",
+        quote::qualified(view.namespace.as_str(), &view.name)
+    );
     let query = kalam_sql::parse_query(&query)?;
     let context = env.context();
     env.state.planner.fields(env.caller, &query, &context).await
