@@ -1,6 +1,6 @@
 //! The errors that the dialect raises itself, as opposed to those that come from DataFusion.
 
-/// The reason why a query was rejected or stopped. `kalam-executor` converts it to its own error, which adds the error
+/// The reason why a query was rejected or stopped. `kalam-planner` converts it to its own error, which adds the error
 /// code.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {

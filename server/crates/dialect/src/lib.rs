@@ -1,6 +1,6 @@
 //! KalamDB's SQL dialect on top of DataFusion: syntax rewrites, plan rewrites, optimizer rules and functions.
 //!
-//! This crate does not know about the catalog, callers or permissions. `kalam-executor` installs its parts in a
+//! This crate does not know about the catalog, callers or permissions. `kalam-planner` installs its parts in a
 //! DataFusion session and calls its passes in order.
 //!
 //! The modules are layers, listed from top to bottom. A module may import only the modules below it.
@@ -11,7 +11,7 @@
 //! | `semantics` | Gives syntax, types, operators and functions PostgreSQL's meaning. |
 //! | `workarounds` | Avoids wrong results and errors that DataFusion bugs would cause. |
 //! | `limits` | Bounds the memory and CPU time of a query, and makes it cancellable. |
-//! | `common` | Holds helpers for types, literals, identifiers and plans. |
+//! | `common` | Holds helpers for types, literals, identifiers, functions and plans. |
 //! | `error` | Defines the error type. |
 
 mod common;
@@ -22,13 +22,14 @@ mod semantics;
 mod workarounds;
 
 pub use common::identifiers::folded_name;
+pub use common::physical_rule::physical_rule;
 pub use common::plan_inspection::is_comparison;
 pub use common::scalar_values::{decimal_scalar, scalar_of, unnamed_column};
 pub use common::wire_types::{wire_type, wire_type_of};
 pub use error::Error;
-pub use limits::batch_bytes::LimitBatchBytes;
+pub use limits::batch_bytes::limit_batch_bytes;
 pub use limits::reduce_batch_rows::reduced_batch_rows;
-pub use limits::yield_after_batch::YieldAfterBatch;
+pub use limits::yield_after_batch::yield_after_batch;
 pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
 pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
 pub use semantics::cast_types::CastTypePlanner;

@@ -13,8 +13,9 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
+use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
-use crate::workarounds::hide_outer_join_constants::HideOuterJoinConstants;
+use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to_join};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
@@ -90,6 +91,9 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
 /// see the corrected joins.
 pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
-    rules.insert(0, Arc::new(HideOuterJoinConstants));
+    rules.insert(
+        0,
+        physical_rule("optional_sides", hide_outer_join_constants),
+    );
     rules
 }

@@ -24,7 +24,6 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursio
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::execution_plan::Boundedness;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
@@ -41,34 +40,19 @@ use parking_lot::Mutex;
 use shrink_join_batches::JoinLanes;
 use window_function_memory::BufferedRows;
 
-/// The physical optimizer rule that adds the limits. It must run last, because other rules cannot tell a wrapper from
-/// the operator inside it.
-#[derive(Debug)]
-pub struct LimitBatchBytes;
-
-impl PhysicalOptimizerRule for LimitBatchBytes {
-    fn name(&self) -> &'static str {
-        "bounded_batches"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        _: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let wrapped = plan.transform_up(|node| {
-            let node = limit_operator(cancellation_checkpoints::in_join(node)?.data)?.data;
-            Ok(Transformed::yes(LimitedExec::wrap(
-                node,
-                BatchLimit::Cancellable,
-            )))
-        })?;
-        Ok(wrapped.data)
-    }
+/// Adds the limits. It must run last, because other rules cannot tell a wrapper from the operator inside it.
+pub fn limit_batch_bytes(
+    plan: Arc<dyn ExecutionPlan>,
+    _: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let wrapped = plan.transform_up(|node| {
+        let node = limit_operator(cancellation_checkpoints::in_join(node)?.data)?.data;
+        Ok(Transformed::yes(LimitedExec::wrap(
+            node,
+            BatchLimit::Cancellable,
+        )))
+    })?;
+    Ok(wrapped.data)
 }
 
 /// Wraps `node` or its inputs in the limit that the operator needs, if any.

@@ -11,12 +11,13 @@ use arrow::datatypes::{
 };
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
 };
 use std::sync::Arc;
 
 use super::regex_search_time::{RegexSearch, STEPS_MAX};
 use super::{VALUES_BYTES_MAX, cancellation, memory};
+use crate::common::udf::forward_to_inner;
 
 /// The number of computation steps that count as one byte of result.
 const STEPS_PER_BYTE: u64 = 16;
@@ -307,28 +308,10 @@ impl SizeLimitedFunction {
 }
 
 impl ScalarUDFImpl for SizeLimitedFunction {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(types)
-    }
+    forward_to_inner!(name, aliases, signature, return_type, coerce_types);
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         self.inner.return_field_from_args(args)
-    }
-
-    fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.coerce_types(types)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 
@@ -24,32 +23,18 @@ const GROWING: [&str; 8] = [
     "UnnestExec",
 ];
 
-/// The physical optimizer rule that wraps these operators in a `CooperativeExec`.
-#[derive(Debug)]
-pub struct YieldAfterBatch;
-
-impl PhysicalOptimizerRule for YieldAfterBatch {
-    fn name(&self) -> &'static str {
-        "yielding"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        _: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let wrapped = plan.transform_up(|node| {
-            if GROWING.contains(&node.name()) {
-                return Ok(Transformed::yes(
-                    Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>
-                ));
-            }
-            Ok(Transformed::no(node))
-        })?;
-        Ok(wrapped.data)
-    }
+/// Wraps the [`GROWING`] operators in a `CooperativeExec`.
+pub fn yield_after_batch(
+    plan: Arc<dyn ExecutionPlan>,
+    _: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let wrapped = plan.transform_up(|node| {
+        if GROWING.contains(&node.name()) {
+            return Ok(Transformed::yes(
+                Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>
+            ));
+        }
+        Ok(Transformed::no(node))
+    })?;
+    Ok(wrapped.data)
 }

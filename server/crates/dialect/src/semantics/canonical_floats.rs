@@ -3,11 +3,11 @@
 //!
 //! Without this, `ceil(-0.5) = 0` would be false, and GROUP BY would put `0` and `-0` into different groups.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable as _, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility,
@@ -15,6 +15,7 @@ use datafusion::logical_expr::{
 
 use super::checked_arithmetic::{canonical, is_float};
 use super::functions::vector_distance::VectorDistance;
+use crate::common::udf::shaped_like;
 
 /// Wraps a call or cast that may return `-0` or a non-canonical NaN. Returns any other expression unchanged.
 pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
@@ -84,12 +85,6 @@ impl ScalarUDFImpl for CanonicalFloat {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(match &args.args[0] {
-            ColumnarValue::Array(floats) => ColumnarValue::Array(canonical(Arc::clone(floats))),
-            ColumnarValue::Scalar(float) => {
-                let float = canonical(float.to_array()?);
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&float, 0)?)
-            }
-        })
+        shaped_like(&args.args, canonical(args.args[0].to_array(1)?))
     }
 }

@@ -31,6 +31,7 @@ use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
 use crate::common::preserve_column_names::rewrite_expressions;
+use crate::common::udf::{all_scalars, shaped_like};
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
 use crate::workarounds::strip_comparison_metadata::strip_operand_metadata;
 
@@ -268,11 +269,8 @@ impl ScalarUDFImpl for CheckedFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let all_scalars = args
-            .args
-            .iter()
-            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let rows = if all_scalars { 1 } else { args.number_rows };
+        let is_constant = all_scalars(&args.args);
+        let rows = if is_constant { 1 } else { args.number_rows };
         let result = match self.operation {
             CheckedOperator::Concat => concat(&args.args, rows)?,
             CheckedOperator::Add => on_columns(&args.args, numeric::add)?,
@@ -282,11 +280,7 @@ impl ScalarUDFImpl for CheckedFunction {
             CheckedOperator::Remainder => on_columns(&args.args, numeric::rem)?,
         };
         let result = canonical(result);
-        let result = if all_scalars {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
-        } else {
-            ColumnarValue::Array(result)
-        };
+        let result = shaped_like(&args.args, result)?;
         match self.operation {
             CheckedOperator::Concat => memory::track_result(result, args.number_rows),
             _ => Ok(result),

@@ -7,7 +7,7 @@ use datafusion::execution::SessionStateDefaults;
 use super::functions::{aggregate_functions, scalar_functions};
 use super::syntax::function_calls::rewritten_names;
 
-/// Returns the names and aliases of all functions, except those that `kalam-executor` defines for each statement.
+/// Returns the names and aliases of all functions, except those that `kalam-planner` defines for each statement.
 #[must_use]
 pub fn function_names() -> BTreeSet<String> {
     let shared = kalam_sql::functions::all().flat_map(|function| function.names());

@@ -1,6 +1,6 @@
 //! The SQL functions: DataFusion's built-in ones, our kernels for some of them, and those shared with row expressions.
 //!
-//! Functions that depend on the caller or the clock, such as `NOW()`, are defined in `kalam-executor`.
+//! Functions that depend on the caller or the clock, such as `NOW()`, are defined in `kalam-planner`.
 
 pub(crate) mod aggregates;
 mod array_operators;

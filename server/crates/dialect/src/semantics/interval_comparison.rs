@@ -24,6 +24,7 @@ use datafusion::logical_expr::{
 
 use super::functions::date_time::{INTERVAL, as_intervals};
 use crate::common::plan_inspection::is_comparison;
+use crate::common::udf::shaped_like;
 use crate::workarounds::range_frames::has_offset;
 
 /// Rewrites a comparison of intervals into a comparison of their lengths. Returns any other expression unchanged.
@@ -141,13 +142,7 @@ impl ScalarUDFImpl for IntervalLength {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(match &args.args[0] {
-            ColumnarValue::Array(intervals) => ColumnarValue::Array(lengths(intervals)?),
-            ColumnarValue::Scalar(interval) => {
-                let length = lengths(&interval.to_array()?)?;
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&length, 0)?)
-            }
-        })
+        shaped_like(&args.args, lengths(&args.args[0].to_array(1)?)?)
     }
 }
 

@@ -18,6 +18,7 @@ use kalam_store::arrow_types::typed_field;
 use super::functions::scalar_function::sql_error;
 use super::numeric_casts::OnCastFailure;
 use super::uuid_embedding_literals::invalid;
+use crate::common::udf::shaped_like;
 
 /// Returns `expr` validated as a value of type `target`. UUIDs are normalized to their stored form, and JSON is left
 /// unchanged.
@@ -112,14 +113,6 @@ impl ScalarUDFImpl for TextCast {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        match &args.args[0] {
-            ColumnarValue::Array(values) => Ok(ColumnarValue::Array(self.converted(values)?)),
-            ColumnarValue::Scalar(text) => {
-                let text = self.converted(&text.to_array()?)?;
-                Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
-                    &text, 0,
-                )?))
-            }
-        }
+        shaped_like(&args.args, self.converted(&args.args[0].to_array(1)?)?)
     }
 }

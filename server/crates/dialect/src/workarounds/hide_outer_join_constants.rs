@@ -19,7 +19,6 @@ use datafusion::common::{JoinType, Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::execution_plan::CardinalityEffect;
 use datafusion::physical_plan::filter_pushdown::{FilterDescription, FilterPushdownPhase};
@@ -29,60 +28,46 @@ use datafusion::physical_plan::{
     PlanProperties, ReplaceChildrenOptions, StatisticsArgs, replace_children_if_necessary,
 };
 
-/// The physical optimizer rule that wraps each nullable join input that has constants, and the input of grouping sets.
-#[derive(Debug)]
-pub(crate) struct HideOuterJoinConstants;
-
-impl PhysicalOptimizerRule for HideOuterJoinConstants {
-    fn name(&self) -> &'static str {
-        "optional_sides"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        _: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let changed = plan.transform_up(|node| {
-            if let Some(aggregate) = node.downcast_ref::<AggregateExec>()
-                && aggregate.group_expr().has_grouping_set()
-                && *aggregate.mode() == AggregateMode::Partial
-            {
-                let input: Arc<dyn ExecutionPlan> = Arc::new(OptionalExec::new(
-                    Arc::clone(aggregate.input()),
-                    Hidden::Everything,
-                )?);
-                return replace_children_if_necessary(node, vec![input]).map(Transformed::yes);
-            }
-            let is_nullable_side = match join_type(&node) {
-                Some(JoinType::Left) => [false, true],
-                Some(JoinType::Right) => [true, false],
-                Some(JoinType::Full) => [true, true],
-                _ => return Ok(Transformed::no(node)),
-            };
-            let sides = node.children().into_iter().zip(is_nullable_side);
-            let sides = sides
-                .map(
-                    |(side, is_nullable_side)| -> Result<Arc<dyn ExecutionPlan>> {
-                        let known = side.properties().equivalence_properties();
-                        if !is_nullable_side || known.constants().is_empty() {
-                            return Ok(Arc::clone(side));
-                        }
-                        Ok(Arc::new(OptionalExec::new(
-                            Arc::clone(side),
-                            Hidden::Constants,
-                        )?))
-                    },
-                )
-                .collect::<Result<Vec<_>>>()?;
-            replace_children_if_necessary(node, sides).map(Transformed::yes)
-        })?;
-        Ok(changed.data)
-    }
+/// Wraps each nullable join input that has constants, and the input of grouping sets.
+pub(crate) fn hide_outer_join_constants(
+    plan: Arc<dyn ExecutionPlan>,
+    _: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let changed = plan.transform_up(|node| {
+        if let Some(aggregate) = node.downcast_ref::<AggregateExec>()
+            && aggregate.group_expr().has_grouping_set()
+            && *aggregate.mode() == AggregateMode::Partial
+        {
+            let input: Arc<dyn ExecutionPlan> = Arc::new(OptionalExec::new(
+                Arc::clone(aggregate.input()),
+                Hidden::Everything,
+            )?);
+            return replace_children_if_necessary(node, vec![input]).map(Transformed::yes);
+        }
+        let is_nullable_side = match join_type(&node) {
+            Some(JoinType::Left) => [false, true],
+            Some(JoinType::Right) => [true, false],
+            Some(JoinType::Full) => [true, true],
+            _ => return Ok(Transformed::no(node)),
+        };
+        let sides = node.children().into_iter().zip(is_nullable_side);
+        let sides = sides
+            .map(
+                |(side, is_nullable_side)| -> Result<Arc<dyn ExecutionPlan>> {
+                    let known = side.properties().equivalence_properties();
+                    if !is_nullable_side || known.constants().is_empty() {
+                        return Ok(Arc::clone(side));
+                    }
+                    Ok(Arc::new(OptionalExec::new(
+                        Arc::clone(side),
+                        Hidden::Constants,
+                    )?))
+                },
+            )
+            .collect::<Result<Vec<_>>>()?;
+        replace_children_if_necessary(node, sides).map(Transformed::yes)
+    })?;
+    Ok(changed.data)
 }
 
 /// The properties of an input that added NULLs invalidate.

@@ -20,19 +20,19 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::prelude::SessionConfig;
 use kalam_dialect::spilling::{SpillRuntimes, can_spill};
 use kalam_dialect::{
-    BATCH_ROWS, CastTypePlanner, CheckedArithmetic, FilteredArguments, LimitBatchBytes,
-    NullAwareSubqueries, YieldAfterBatch, aggregate_functions, expr_planners, memory,
-    optimizer_rules, physical_optimizer_rules, scalar_functions,
+    BATCH_ROWS, CastTypePlanner, CheckedArithmetic, FilteredArguments, NullAwareSubqueries,
+    aggregate_functions, expr_planners, limit_batch_bytes, memory, optimizer_rules,
+    physical_optimizer_rules, physical_rule, scalar_functions, yield_after_batch,
 };
 use kalam_engine::PolicyCache;
 use kalam_model::Caller;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::parallelize_scans::ParallelScans;
+use super::parallelize_scans::parallelize_scans;
 use super::table_provider::ReadContext;
-use super::table_scan::index_join_rule::IndexJoins;
-use super::table_scan::join_sides::JoinSides;
-use super::table_scan::nearest_neighbors::NearestNeighbors;
+use super::table_scan::index_join_rule::narrow_joins;
+use super::table_scan::join_sides::choose_join_sides;
+use super::table_scan::nearest_neighbors::use_vector_indexes;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
@@ -232,16 +232,16 @@ fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
         .with_physical_optimizer_rules(
             [
                 vec![
-                    Arc::new(IndexJoins) as _,
-                    Arc::new(NearestNeighbors) as _,
-                    Arc::new(JoinSides) as _,
+                    physical_rule("index_joins", narrow_joins),
+                    physical_rule("nearest_neighbors", use_vector_indexes),
+                    physical_rule("join_sides", choose_join_sides),
                 ],
                 physical_optimizer_rules(),
             ]
             .concat(),
         )
-        .with_physical_optimizer_rule(Arc::new(ParallelScans))
-        .with_physical_optimizer_rule(Arc::new(YieldAfterBatch))
-        .with_physical_optimizer_rule(Arc::new(LimitBatchBytes))
+        .with_physical_optimizer_rule(physical_rule("parallel_scans", parallelize_scans))
+        .with_physical_optimizer_rule(physical_rule("yielding", yield_after_batch))
+        .with_physical_optimizer_rule(physical_rule("bounded_batches", limit_batch_bytes))
         .build())
 }

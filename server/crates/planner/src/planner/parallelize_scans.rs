@@ -11,7 +11,6 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::filter::FilterExec;
@@ -23,34 +22,20 @@ use datafusion::physical_plan::{ExecutionPlan, Partitioning};
 
 use super::table_scan::TableScan;
 
-/// The optimizer rule that replaces a round-robin repartition of a scan with a partitioned scan.
-#[derive(Debug)]
-pub(crate) struct ParallelScans;
-
-impl PhysicalOptimizerRule for ParallelScans {
-    fn name(&self) -> &'static str {
-        "parallel_scans"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        config: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let changed = keep_result_order(plan)?.transform_up(|node| {
-            Ok(match partitioned(&node)? {
-                Some(scan) => Transformed::yes(scan),
-                None => Transformed::no(node),
-            })
-        })?;
-        match config.execution.target_partitions {
-            1 => Ok(changed.data),
-            threads => add_read_ahead(changed.data, threads),
-        }
+/// Replaces a round-robin repartition of a scan with a partitioned scan.
+pub(crate) fn parallelize_scans(
+    plan: Arc<dyn ExecutionPlan>,
+    config: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let changed = keep_result_order(plan)?.transform_up(|node| {
+        Ok(match partitioned(&node)? {
+            Some(scan) => Transformed::yes(scan),
+            None => Transformed::no(node),
+        })
+    })?;
+    match config.execution.target_partitions {
+        1 => Ok(changed.data),
+        threads => add_read_ahead(changed.data, threads),
     }
 }
 

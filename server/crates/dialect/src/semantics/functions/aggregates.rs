@@ -15,10 +15,9 @@ use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
-use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, Signature,
-};
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator};
 
+use crate::common::udf::forward_to_inner;
 use float_extremes::FloatExtremes;
 use percentile::Percentile;
 use sliding_frame::SlidingFrame;
@@ -69,25 +68,7 @@ struct CorrectedAggregate {
 }
 
 impl AggregateUDFImpl for CorrectedAggregate {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.coerce_types(types)
-    }
-
-    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(types)
-    }
+    forward_to_inner!(name, aliases, signature, coerce_types, return_type);
 
     fn default_value(&self, data_type: &ArrowType) -> Result<ScalarValue> {
         self.inner.default_value(data_type)

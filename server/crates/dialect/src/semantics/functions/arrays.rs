@@ -10,10 +10,11 @@ use arrow::compute::{SortOptions, interleave, is_null, nullif, or};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
 };
 
 use super::scalar_function::strict_cast;
+use crate::common::udf::forward_to_inner;
 
 /// Wraps `function` if it needs a correction, and returns any other function unchanged.
 pub(super) fn corrected(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
@@ -49,21 +50,7 @@ struct ArrayFunction {
 }
 
 impl ScalarUDFImpl for ArrayFunction {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(types)
-    }
+    forward_to_inner!(name, aliases, signature, return_type);
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         let field = self.inner.return_field_from_args(args)?;

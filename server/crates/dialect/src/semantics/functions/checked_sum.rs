@@ -15,8 +15,10 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF,
-    SetMonotonicity, Signature,
+    SetMonotonicity,
 };
+
+use crate::common::udf::forward_to_inner;
 
 /// Wraps `function` if it is SUM, and returns any other function unchanged.
 pub(super) fn checked(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
@@ -74,20 +76,10 @@ fn exact_args<'a>(
 }
 
 impl AggregateUDFImpl for CheckedSum {
+    forward_to_inner!(signature, return_type, coerce_types);
+
     fn name(&self) -> &str {
         "sum"
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(types)
-    }
-
-    fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.coerce_types(types)
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {

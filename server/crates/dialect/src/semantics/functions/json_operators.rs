@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Array as _, ArrayRef, AsArray as _, StringBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type};
-use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, plan_err};
+use datafusion::common::{DFSchema, Result, exec_err, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
     Cast, ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
@@ -18,6 +18,7 @@ use kalam_sql::{JsonKey, json_text, json_value};
 use kalam_store::arrow_types::{data_type_of, typed_field};
 
 use super::scalar_function::sql_error;
+use crate::common::udf::{all_scalars, shaped_like};
 use crate::limits::{VALUES_BYTES_MAX, memory};
 
 /// The expression planner for the two operators.
@@ -91,17 +92,10 @@ impl ScalarUDFImpl for JsonGet {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let all_scalars = matches!(
-            args.args[..],
-            [ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)]
-        );
-        let rows = if all_scalars { 1 } else { args.number_rows };
+        let is_constant = all_scalars(&args.args);
+        let rows = if is_constant { 1 } else { args.number_rows };
         let found = self.extract(&args.args[0].to_array(rows)?, &args.args[1].to_array(rows)?)?;
-        let found = if all_scalars {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&found, 0)?)
-        } else {
-            ColumnarValue::Array(found)
-        };
+        let found = shaped_like(&args.args, found)?;
         memory::track_result(found, args.number_rows)
     }
 }

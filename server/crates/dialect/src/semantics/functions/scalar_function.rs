@@ -7,12 +7,13 @@ use std::hash::Hash;
 use arrow::array::{ArrayRef, AsArray as _, StringArray, StringBuilder, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
-use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err, plan_err};
+use datafusion::common::{DataFusionError, Result, exec_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
 
+use crate::common::udf::shaped_like;
 use crate::error::Error;
 use crate::limits::{VALUES_BYTES_MAX, cancellation, memory};
 
@@ -149,15 +150,7 @@ impl<K: Kernel> ScalarUDFImpl for KernelFunction<K> {
             Some(nulls) => new_null_array(result_type, nulls.len()),
             None => self.kernel.compute(&columns, result_type)?,
         };
-        let is_constant = args
-            .args
-            .iter()
-            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let result = if is_constant {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
-        } else {
-            ColumnarValue::Array(result)
-        };
+        let result = shaped_like(&args.args, result)?;
         if result_type.is_primitive() {
             return Ok(result);
         }

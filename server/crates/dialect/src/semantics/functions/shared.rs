@@ -26,6 +26,7 @@ use kalam_store::arrow_types::typed_field;
 
 use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
+use crate::common::udf::shaped_like;
 use crate::limits::{cancellation, function_result_size, memory};
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use columns::{Column, type_of};
@@ -295,11 +296,7 @@ impl ScalarUDFImpl for SharedFunction {
             .finish()?;
         let is_counted =
             results.data_type().is_primitive() || function_result_size::has_size_limit(self.name());
-        let results = if is_constant {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&results, 0)?)
-        } else {
-            ColumnarValue::Array(results)
-        };
+        let results = shaped_like(&args.args, results)?;
         if is_counted {
             return Ok(results);
         }

@@ -8,7 +8,6 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::physical_expr::PhysicalExprRef;
 use datafusion::physical_expr::expressions::{CastExpr, Column};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::limit::GlobalLimitExec;
@@ -20,10 +19,6 @@ use super::TableScan;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The optimizer rule that adds key lookups to joins. It runs first, while the plan still has the shape of the query.
-#[derive(Debug)]
-pub(crate) struct IndexJoins;
-
 /// The scan that a column comes from.
 struct Origin<'a> {
     scan: &'a TableScan,
@@ -34,22 +29,13 @@ struct Origin<'a> {
     may_skip_rows: bool,
 }
 
-impl PhysicalOptimizerRule for IndexJoins {
-    fn name(&self) -> &'static str {
-        "index_joins"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    /// Applies the rule bottom-up and then top-down, so that a small table narrows a chain of joins from either end.
-    fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
-        let narrow = |node: Plan| {
-            Ok(narrowed(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
-        };
-        Ok(plan.transform_up(narrow)?.data.transform_down(narrow)?.data)
-    }
+/// Adds key lookups to joins. It runs first, while the plan still has the shape of the query.
+///
+/// Applies the rule bottom-up and then top-down, so that a small table narrows a chain of joins from either end.
+pub(crate) fn narrow_joins(plan: Plan, _: &ConfigOptions) -> Result<Plan> {
+    let narrow =
+        |node: Plan| Ok(narrowed(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes));
+    Ok(plan.transform_up(narrow)?.data.transform_down(narrow)?.data)
 }
 
 fn narrowed(node: &Plan) -> Result<Option<Plan>> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
@@ -24,25 +23,11 @@ const SIZE_CLASSES: [usize; 4] = [256 << 10, 2 << 20, 16 << 20, 64 << 20];
 /// The estimated memory of a row's fixed-size columns and of its hash table entry.
 const ROW_BYTES_MIN: usize = 64;
 
-/// The optimizer rule that swaps the inputs.
-#[derive(Debug)]
-pub(crate) struct JoinSides;
-
-impl PhysicalOptimizerRule for JoinSides {
-    fn name(&self) -> &'static str {
-        "join_sides"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
-        let swap = |node: Plan| {
-            Ok(swapped(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
-        };
-        Ok(plan.transform_up(swap)?.data)
-    }
+/// Puts the smaller input of each join on the left.
+pub(crate) fn choose_join_sides(plan: Plan, _: &ConfigOptions) -> Result<Plan> {
+    let swap =
+        |node: Plan| Ok(swapped(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes));
+    Ok(plan.transform_up(swap)?.data)
 }
 
 fn swapped(node: &Plan) -> Result<Option<Plan>> {

@@ -10,7 +10,6 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::physical_expr::PhysicalExprRef;
 use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
@@ -25,10 +24,6 @@ use super::{Scan, TableScan, external, row_filter};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The optimizer rule. It runs before DataFusion's rules, while only projections separate a sort from its scan.
-#[derive(Debug)]
-pub(crate) struct NearestNeighbors;
-
 /// The search that is attached to a scan.
 pub(super) struct Nearest {
     index: Arc<IndexDef>,
@@ -39,35 +34,27 @@ pub(super) struct Nearest {
     k: usize,
 }
 
-impl PhysicalOptimizerRule for NearestNeighbors {
-    fn name(&self) -> &'static str {
-        "nearest_neighbors"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
-        let changed = plan.transform_up(|node| match find_search(&node) {
-            Some((scan, depth, nearest))
-                if scan.reader.can_read(&nearest.index).map_err(external)? =>
-            {
-                let scan = Scan {
-                    nearest: Some(Arc::new(nearest)),
-                    ..scan.clone()
-                };
-                replaced(
-                    &node,
-                    &vec![0; depth],
-                    Arc::new(TableScan::new(scan, None)?),
-                )
-                .map(Transformed::yes)
-            }
-            _ => Ok(Transformed::no(node)),
-        })?;
-        Ok(changed.data)
-    }
+/// Makes scans use vector indexes. It runs before DataFusion's rules, while only projections
+/// separate a sort from its scan.
+pub(crate) fn use_vector_indexes(plan: Plan, _: &ConfigOptions) -> Result<Plan> {
+    let changed = plan.transform_up(|node| match find_search(&node) {
+        Some((scan, depth, nearest))
+            if scan.reader.can_read(&nearest.index).map_err(external)? =>
+        {
+            let scan = Scan {
+                nearest: Some(Arc::new(nearest)),
+                ..scan.clone()
+            };
+            replaced(
+                &node,
+                &vec![0; depth],
+                Arc::new(TableScan::new(scan, None)?),
+            )
+            .map(Transformed::yes)
+        }
+        _ => Ok(Transformed::no(node)),
+    })?;
+    Ok(changed.data)
 }
 
 /// Returns the scan, its depth below `node` and its search, if `node` is a sort that a vector index can serve.
