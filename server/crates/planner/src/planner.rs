@@ -23,7 +23,7 @@ mod tie_breaking;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{DFSchemaRef, Result as PlanResult};
@@ -150,6 +150,7 @@ impl Planner {
     }
 
     /// Returns the result cache. The planner holds it because `system.stats` shows its counters.
+    #[inline]
     pub fn results(&self) -> &ResultCache {
         &self.shared.results
     }
@@ -363,7 +364,7 @@ impl PlannerState {
             read_view: ReadView::now(&self.engine),
             cte_results: Vec::new(),
             memory: None,
-            deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
+            deadline: self.limits.deadline(),
         };
         let engine = self.query_engine()?;
         // The polling thread has no runtime, and the wait for other nodes needs a timer.
@@ -372,15 +373,7 @@ impl PlannerState {
         let caller = system::live_query_source::reader();
         let state = engine.session(self.engine.policy_cache(), &caller, &context);
         let (rows, _counted) = memory::with_constants(engine.reservation(), || {
-            let names = NameScope::new(
-                &self.engine,
-                &self.facts,
-                &self.plans,
-                &self.results,
-                &caller,
-                &context,
-                &state,
-            );
+            let names = NameScope::new(self, &caller, &context, &state);
             names.with_system_context(|context| system::live_query_source::rows(context, name))
         });
         rows
@@ -493,25 +486,18 @@ impl PlanningTask {
         Box::pin(stream::once(started).try_flatten())
     }
 
+    fn session(&self) -> SessionState {
+        let policy_cache = self.shared.engine.policy_cache();
+        self.engine
+            .session(policy_cache, &self.caller, &self.context)
+    }
+
     fn names<'a>(&'a self, state: &'a SessionState) -> NameScope<'a> {
-        let shared = &self.shared;
-        NameScope::new(
-            &shared.engine,
-            &shared.facts,
-            &shared.plans,
-            &shared.results,
-            &self.caller,
-            &self.context,
-            state,
-        )
+        NameScope::new(&self.shared, &self.caller, &self.context, state)
     }
 
     fn plan_uncounted(&self, resources: &QueryResources) -> Result<PlannedQuery, Error> {
-        let mut state = self.engine.session(
-            self.shared.engine.policy_cache(),
-            &self.caller,
-            &self.context,
-        );
+        let mut state = self.session();
         let runtime = query_runtime(&mut state, resources)?;
         let handle = cancellation::CancellationHandle {
             token: resources.token.clone(),

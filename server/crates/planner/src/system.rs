@@ -50,7 +50,7 @@ use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;
 use crate::error::from_datafusion::planning_error;
-use crate::output::arrow_conversion;
+use crate::output::{arrow_conversion, result};
 use context::SystemContext;
 
 pub const SYSTEM: &str = "system";
@@ -150,13 +150,7 @@ impl SystemTable {
     }
 
     fn fields(&self) -> Vec<Field> {
-        let describe = |(index, (name, data_type)): (usize, &(&str, DataType))| Field {
-            name: (*name).to_owned(),
-            data_type: *data_type,
-            index,
-            flags: Vec::new(),
-        };
-        self.columns.iter().enumerate().map(describe).collect()
+        result::fields(self.columns)
     }
 }
 
@@ -166,8 +160,8 @@ fn find(namespace: &str, name: &str) -> Option<&'static SystemTable> {
         .find(|table| table.namespace == namespace && table.name == name)
 }
 
-/// Returns whether the name is in a reserved namespace, where no user table can exist.
-pub fn is_reserved_name(namespace: &str, _name: &str) -> bool {
+/// Returns whether the namespace is reserved, so that no user table can exist in it.
+pub fn is_reserved(namespace: &str) -> bool {
     RESERVED_NAMESPACES.contains(&namespace)
 }
 

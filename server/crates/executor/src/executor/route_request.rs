@@ -160,7 +160,7 @@ fn only_user(env: &StatementEnv<'_>, script: &Script) -> Option<(UserId, bool)> 
         is_read_only &= !writes;
         for id in tables_of(env, prepared, statement)? {
             let def = catalog.table(&id).map(|table| &table.def);
-            if system::is_reserved_name(id.namespace.as_str(), &id.name)
+            if system::is_reserved(id.namespace.as_str())
                 || (writes && def?.options.deletes_on_disconnect)
             {
                 return None;

@@ -57,7 +57,7 @@ fn expand(catalog: &Catalog, query: &ast::Query, ids: Vec<TableId>) -> Result<Qu
         if !seen.insert(id.clone()) {
             continue;
         }
-        if system::is_reserved_name(id.namespace.as_str(), &id.name) {
+        if system::is_reserved(id.namespace.as_str()) {
             return Err(not_live("system table", &id));
         }
         // Planning reports a view that names a missing table.

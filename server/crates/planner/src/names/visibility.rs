@@ -43,7 +43,7 @@ pub(crate) fn table_not_found(
         system::visible_names(caller).map(|(namespace, name)| format!("{namespace}.{name}"));
     let visible = Vec::from_iter(own.chain(system_tables).take(SUGGESTIONS_COMPARED_MAX));
     // A table with the name of a hidden system table is no substitute for it.
-    let is_reserved = system::is_reserved_name(namespace, name);
+    let is_reserved = system::is_reserved(namespace);
     let mut namesakes = visible
         .iter()
         .filter(|other| !is_reserved && other.split_once('.').is_some_and(|(_, own)| own == name));
@@ -87,7 +87,7 @@ pub fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> bool {
     };
     let sees = |id: &TableId| match catalog.table(id) {
         Some(table) => caller.can_see(&table.def),
-        None if system::is_reserved_name(id.namespace.as_str(), &id.name) => {
+        None if system::is_reserved(id.namespace.as_str()) => {
             system::sees(caller, id.namespace.as_str(), &id.name)
         }
         // The name is a nested view (whose tables are also in this set), a CTE, or a dropped table, which planning

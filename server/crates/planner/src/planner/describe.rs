@@ -66,11 +66,7 @@ impl Planner {
         read: impl FnOnce(&PlanningTask, &NameScope<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let work = |task: &PlanningTask, _: &QueryResources| {
-            let state = task.engine.session(
-                task.shared.engine.policy_cache(),
-                &task.caller,
-                &task.context,
-            );
+            let state = task.session();
             let names = task.names(&state);
             names.describe(|| read(task, &names))
         };

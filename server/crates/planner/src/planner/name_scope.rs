@@ -38,14 +38,12 @@ use kalam_sql::statement::CteWrites;
 use kalam_sql::text_search_call::SCORE_COLUMN;
 use kalam_store::Snapshot;
 
-use super::plan_cache::{PlanCache, PlanDependencies};
+use super::plan_cache::PlanDependencies;
 use super::statement_functions::StatementFunctions;
 use super::table_provider::provider_of;
 use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
 use super::table_scan::text_search_source::{TextSearch, TextSearchSource};
-use super::tie_breaking;
-use crate::context::result_cache::ResultCache;
-use crate::context::server_facts::ServerFacts;
+use super::{PlannerState, tie_breaking};
 use crate::context::statement_context::{CteResult, StatementContext};
 use crate::error::Error;
 use crate::error::from_datafusion::planning_error;
@@ -56,14 +54,12 @@ use crate::system::context::SystemContext;
 /// The tables, views and functions that one statement can see. They are fixed when the statement starts.
 pub(crate) struct NameScope<'a> {
     pub engine: &'a Arc<Engine>,
-    pub facts: &'a ServerFacts,
+    shared: &'a PlannerState,
     pub caller: &'a Caller,
     pub now: Timestamp,
     pub state: &'a SessionState,
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
-    pub plans: &'a PlanCache,
-    results: &'a ResultCache,
     /// The tables that the statement reads through `all_users`, which must be audited before it runs.
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
@@ -81,11 +77,8 @@ pub(crate) struct NameScope<'a> {
 }
 
 impl<'a> NameScope<'a> {
-    pub fn new(
-        engine: &'a Arc<Engine>,
-        facts: &'a ServerFacts,
-        plans: &'a PlanCache,
-        results: &'a ResultCache,
+    pub(super) fn new(
+        shared: &'a PlannerState,
         caller: &'a Caller,
         context: &StatementContext,
         state: &'a SessionState,
@@ -93,15 +86,13 @@ impl<'a> NameScope<'a> {
         let ReadView { snapshot, catalog } = context.read_view.clone();
         let functions = StatementFunctions::new(context, &caller.user);
         Self {
-            engine,
-            facts,
+            engine: &shared.engine,
+            shared,
             caller,
             now: context.now,
             state,
             snapshot,
             catalog,
-            plans,
-            results,
             all_users_tables: RefCell::default(),
             functions,
             cte_results: context.cte_results.clone(),
@@ -117,11 +108,12 @@ impl<'a> NameScope<'a> {
     /// [`finish`](Self::finish) makes the plan ready to run.
     pub fn plan(&self, query: &ast::Query, namespace: &Namespace) -> Result<LogicalPlan, Error> {
         let key = (namespace.clone(), kalam_sql::canonical_query(query));
-        if let Some(plan) = self.plans.get(&key, &self.catalog, self.caller) {
+        if let Some(plan) = self.shared.plans.get(&key, &self.catalog, self.caller) {
             return Ok(plan);
         }
         let plan = self.plan_uncached(query, namespace)?;
-        self.plans
+        self.shared
+            .plans
             .insert_if_reusable(key, &plan, self.sources.take());
         Ok(plan)
     }
@@ -250,13 +242,13 @@ impl<'a> NameScope<'a> {
     pub fn with_system_context<T>(&self, read: impl FnOnce(&SystemContext<'_>) -> T) -> T {
         read(&SystemContext {
             engine: self.engine,
-            facts: self.facts,
+            facts: &self.shared.facts,
             caller: self.caller,
             now: self.now,
             state: self.state,
             snapshot: self.snapshot.clone(),
             catalog: Arc::clone(&self.catalog),
-            cache_metrics: [self.plans.metrics(), self.results.metrics()].concat(),
+            cache_metrics: [self.shared.plans.metrics(), self.shared.results.metrics()].concat(),
             is_describing: self.describing.get(),
             silent_nodes: &self.silent_nodes,
             sees_view: &|view| visibility::sees_view(&self.catalog, self.caller, view),
@@ -367,7 +359,7 @@ impl NameResolver<'_> {
             scope.sources.borrow_mut().has_rows = true;
             return Ok(Arc::clone(&rows.0));
         }
-        if system::is_reserved_name(namespace, name.table()) {
+        if system::is_reserved(namespace) {
             scope.sources.borrow_mut().has_rows = true;
             let source = scope
                 .with_system_context(|context| system::source(context, namespace, name.table()))?;

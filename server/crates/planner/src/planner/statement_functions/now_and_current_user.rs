@@ -1,6 +1,6 @@
 //! `NOW()`, `CURRENT_USER()` and `CURRENT_SCHEMA()`, which return the same value for every row of a statement.
 
-use arrow::datatypes::{DataType as ArrowType, TimeUnit};
+use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
@@ -8,30 +8,18 @@ use datafusion::logical_expr::{
 use kalam_model::{Namespace, Timestamp, UserId};
 
 pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [ScalarUDF; 3] {
-    let fixed = |name, aliases: &[&str], value| {
+    let fixed = |name, value| {
         ScalarUDF::new_from_impl(ConstantFunction {
             name,
-            aliases: aliases.iter().map(ToString::to_string).collect(),
             value,
             signature: Signature::exact(Vec::new(), Volatility::Stable),
         })
     };
+    let time = ScalarValue::TimestampMicrosecond(Some(now.0), None);
     [
-        fixed(
-            "now",
-            &["current_timestamp"],
-            ScalarValue::TimestampMicrosecond(Some(now.0), None),
-        ),
-        fixed(
-            "current_user",
-            &[],
-            ScalarValue::Utf8(Some(user.to_string())),
-        ),
-        fixed(
-            "current_schema",
-            &[],
-            ScalarValue::Utf8(Some(namespace.as_str().to_owned())),
-        ),
+        fixed("now", time).with_aliases(["current_timestamp"]),
+        fixed("current_user", ScalarValue::from(user.as_str())),
+        fixed("current_schema", ScalarValue::from(namespace.as_str())),
     ]
 }
 
@@ -39,7 +27,6 @@ pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [Scal
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ConstantFunction {
     name: &'static str,
-    aliases: Vec<String>,
     value: ScalarValue,
     signature: Signature,
 }
@@ -49,19 +36,12 @@ impl ScalarUDFImpl for ConstantFunction {
         self.name
     }
 
-    fn aliases(&self) -> &[String] {
-        &self.aliases
-    }
-
     fn signature(&self) -> &Signature {
         &self.signature
     }
 
     fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(match self.value {
-            ScalarValue::Utf8(_) => ArrowType::Utf8,
-            _ => ArrowType::Timestamp(TimeUnit::Microsecond, None),
-        })
+        Ok(self.value.data_type())
     }
 
     fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
