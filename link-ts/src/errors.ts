@@ -18,6 +18,12 @@ export interface KalamErrorInit {
   status?: number | undefined;
   results?: StatementResult[] | undefined;
   cause?: unknown;
+  kind?: string | undefined;
+  statement?: number | undefined;
+  position?: { line: number; column: number } | undefined;
+  row?: number | undefined;
+  subject?: string | undefined;
+  reason?: string | undefined;
 }
 
 /** Error codes for which a retry of the same request may succeed. */
@@ -62,6 +68,18 @@ export class KalamError extends Error {
   readonly status: number | undefined;
   /** The results of the statements that succeeded before the failing one. */
   readonly results: StatementResult[];
+  /** A more specific cause than `code`, as a PostgreSQL condition name such as `undefined_column`. */
+  readonly kind?: string | undefined;
+  /** The 1-based number of the failed statement, in a request that has several. */
+  readonly statement?: number | undefined;
+  /** The 1-based position of a syntax error in the SQL that was sent. */
+  readonly position?: { line: number; column: number } | undefined;
+  /** The 1-based number of the rejected row among the statement's rows. */
+  readonly row?: number | undefined;
+  /** The name or value that the error is about, such as a missing column. */
+  readonly subject?: string | undefined;
+  /** The message without its statement number and position, if it has either. */
+  readonly reason?: string | undefined;
 
   constructor(init: KalamErrorInit) {
     super(init.message, { cause: init.cause });
@@ -74,6 +92,12 @@ export class KalamError extends Error {
     this.details = init.details ?? undefined;
     this.status = init.status;
     this.results = init.results ?? [];
+    this.kind = init.kind;
+    this.statement = init.statement;
+    this.position = init.position;
+    this.row = init.row;
+    this.subject = init.subject;
+    this.reason = init.reason;
   }
 }
 

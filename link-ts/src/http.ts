@@ -170,9 +170,7 @@ export function toError(
   results?: StatementResult[],
 ): KalamError {
   return new KalamError({
-    code: error.code,
-    message: error.message,
-    hint: error.hint,
+    ...error,
     details: error.details ?? undefined,
     results,
     status,

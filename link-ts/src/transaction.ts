@@ -37,8 +37,13 @@ export function inTransaction(
 /** Renumbers the error of a transaction of `count` statements: the server also counts BEGIN and COMMIT. */
 export function withoutBegin(error: unknown, count: number): unknown {
   if (!(error instanceof KalamError)) return error;
-  const message = error.message.replace(/^Statement (\d+)/, (_, sent) =>
-    sent > 1 && sent - 1 <= count ? `Statement ${sent - 1}` : "Transaction",
+  // An older server has the number only in its message.
+  const sent =
+    error.statement ?? Number(/^Statement (\d+)/.exec(error.message)?.[1]);
+  const statement = sent > 1 && sent - 1 <= count ? sent - 1 : undefined;
+  const message = error.message.replace(
+    `Statement ${sent}`,
+    statement ? `Statement ${statement}` : "Transaction",
   );
-  return new KalamError({ ...error, message, cause: error.cause });
+  return new KalamError({ ...error, message, statement, cause: error.cause });
 }

@@ -75,6 +75,8 @@ export interface StatementResult {
   /** The number of rows returned, or the number of rows that a write affected. */
   row_count: number;
   message?: string;
+  /** Remarks about the statement, which `message` repeats. */
+  notices?: { severity: "notice" | "warning"; message: string }[];
   /** The user that the statement ran as. */
   as_user: string;
 }

@@ -52,6 +52,7 @@ test.each([
     name: "KalamError",
     code,
     status: expect.any(Number),
+    statement: number,
     message: expect.stringMatching(`^Statement ${number} failed: `),
   });
 });

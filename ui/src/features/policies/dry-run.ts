@@ -62,10 +62,7 @@ async function rolledBack(
   } catch (error) {
     if (!(error instanceof KalamError && error.status)) throw error;
     // The statement's number and position refer to the script above, which the user does not see.
-    error.message = error.message.replace(
-      /^Statement \d+ failed: | at line \d+, column \d+$/g,
-      "",
-    );
+    error.message = error.reason ?? error.message;
     return error;
   }
 }

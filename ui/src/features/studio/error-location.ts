@@ -1,4 +1,5 @@
 // Maps a server error to a location in the editor.
+import type { KalamError } from "kalam-link";
 
 export interface Range {
   from: number;
@@ -24,33 +25,27 @@ export interface ErrorLocation extends Range {
   column: number;
 }
 
-/** Matches the position in an error message. The position is relative to the SQL that was sent. */
-export const POSITION = / at line (\d+), column (\d+)/;
-
 /**
- * Finds an error's range. It uses the position in the message if there is one, then the name that the message quotes,
+ * Finds an error's range. It uses the error's position if there is one, then the name that the error is about,
  * and otherwise the whole failed statement.
  */
 function rangeIn(
   sql: string,
   statements: Range[],
-  message: string,
+  error: KalamError,
 ): Range | undefined {
-  const [, line, column] = POSITION.exec(message) ?? [];
-  if (line) {
-    const lines = sql.split("\n", Number(line));
-    const before = [...(lines.pop() ?? "")]
-      .slice(0, Number(column) - 1)
-      .join("");
+  if (error.position) {
+    const { line, column } = error.position;
+    const lines = sql.split("\n", line);
+    const before = [...(lines.pop() ?? "")].slice(0, column - 1).join("");
     const from = Math.min(
       [...lines, before].join("\n").length,
       sql.trimEnd().length - 1,
     );
     return { from, to: from + (/^\w+/.exec(sql.slice(from))?.[0].length ?? 1) };
   }
-  const statement =
-    statements[Number(/^statement (\d+)/i.exec(message)?.[1] ?? 1) - 1];
-  const name = /[`'](?:\w+\.)?(\w+)[`']/.exec(message)?.[1];
+  const statement = statements[(error.statement ?? 1) - 1];
+  const name = error.subject?.match(/^(?:\w+\.)?(\w+)$/)?.[1];
   if (!statement || !name) return statement;
   const at = sql
     .slice(statement.from, statement.to)
@@ -64,9 +59,9 @@ export function locateError(
   document: string,
   sent: Excerpt,
   { sql, statements }: Script,
-  message: string,
+  error: KalamError,
 ): ErrorLocation | undefined {
-  const range = rangeIn(sql, statements, message);
+  const range = rangeIn(sql, statements, error);
   if (!range) return undefined;
   const statement = statements.findLast(({ from }) => from <= range.from);
   // An error in the inserted text, such as an invalid user name, has no place in the editor.

@@ -16,7 +16,6 @@ import {
   type ErrorLocation,
   type Excerpt,
   locateError,
-  POSITION,
   type Script,
 } from "./error-location";
 
@@ -67,8 +66,12 @@ async function execute(
     if (signal.aborted) return { kind: "cancelled" };
     if (!(error instanceof KalamError && error.status))
       return { kind: "ended", document, results: [], error: error as Error };
-    const errorLocation = locateError(document, sent, script, error.message);
-    error.message = error.message.replace(POSITION, "");
+    const errorLocation = locateError(document, sent, script, error);
+    // The position in the message refers to the script, not to the editor.
+    if (error.reason)
+      error.message = error.statement
+        ? `Statement ${error.statement} failed: ${error.reason}`
+        : error.reason;
     return {
       kind: "ended",
       document,
