@@ -13,9 +13,9 @@ use kalam_engine::cluster::BoxFuture;
 use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, QuerySources};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::{Caller, Change, Namespace, Timestamp};
+use kalam_model::{Caller, Change, Namespace};
+use kalam_planner::Error;
 use kalam_planner::names::query_sources;
-use kalam_planner::{Error, ResultBudget};
 use kalam_sql::{LiveSelect, ast};
 use kalam_store::Snapshot;
 use serde_json::Value as Json;
@@ -106,21 +106,15 @@ impl ReExecutedQuery {
         let state = &*self.state;
         let catalog = state.engine.catalog();
         let env = StatementEnv {
-            state,
-            caller,
-            namespace: self.namespace.clone(),
             sql: &self.sql,
             params: &self.params,
-            now: Timestamp::now(),
-            ids: &state.ids,
             read_view: Some(ReadView { snapshot, catalog }),
-            has_pending_writes: false,
-            cte_results: &[],
-            deadline: state.limits.deadline(),
-            result_budget: ResultBudget::new(&state.limits),
-            meta: RequestMeta::default(),
-            pending_audit: None,
-            is_forwarded: false,
+            ..StatementEnv::new(
+                state,
+                caller,
+                self.namespace.clone(),
+                RequestMeta::default(),
+            )
         };
         loop {
             match &mut self.progress {

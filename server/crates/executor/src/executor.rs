@@ -22,7 +22,7 @@ use kalam_engine::cluster::{BoxFuture, UserRows};
 use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
-use kalam_model::{Caller, Namespace, Timestamp, UserId};
+use kalam_model::{Caller, Namespace, UserId};
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::context::server_facts::ServerFacts;
 use kalam_planner::output::json_encoding;
@@ -31,7 +31,7 @@ use kalam_planner::output::unsent_responses::{ResponseReservation, UnsentRespons
 use kalam_planner::resources::ResourceUsage;
 use kalam_planner::resources::fair_budget::RequestReservation;
 use kalam_planner::resources::request_memory::RequestMemory;
-use kalam_planner::{Error, Limits, Planner, QueryStream, ResultBudget};
+use kalam_planner::{Error, Limits, Planner, QueryStream};
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::{ImpersonatedUser, Statement};
@@ -367,39 +367,12 @@ impl Executor {
         let env = StatementEnv {
             sql: &request.sql,
             params,
-            ..self.environment(caller, namespace, meta)
+            ..StatementEnv::new(&self.state, caller, namespace, meta)
         };
         if meta.freshness == Freshness::Stale {
             read_barrier::check_read_only(&env, &script.statements)?;
         }
         Ok((script, env))
-    }
-
-    /// Creates an environment without a statement.
-    #[inline]
-    fn environment<'a>(
-        &'a self,
-        caller: &'a Caller,
-        namespace: Namespace,
-        meta: RequestMeta<'a>,
-    ) -> StatementEnv<'a> {
-        StatementEnv {
-            state: &self.state,
-            caller,
-            namespace,
-            sql: "",
-            params: &[],
-            now: Timestamp::now(),
-            ids: &self.state.ids,
-            read_view: None,
-            has_pending_writes: false,
-            cte_results: &[],
-            deadline: self.state.limits.deadline(),
-            result_budget: ResultBudget::new(&self.state.limits),
-            meta,
-            pending_audit: None,
-            is_forwarded: false,
-        }
     }
 
     async fn open_stream(

@@ -15,7 +15,7 @@ use kalam_sql::statement::Statement;
 use serde_json::Value as Json;
 
 use super::Executor;
-use crate::request::statement_env::RequestMeta;
+use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::ddl::namespaces;
 use crate::statements::describe::{self, ParameterTypes};
 use crate::statements::users;
@@ -132,7 +132,7 @@ impl Executor {
         meta: RequestMeta<'a>,
     ) -> BoxFuture<'a, Result<Caller, Error>> {
         Box::pin(async move {
-            let env = self.environment(caller, Namespace::default_namespace(), meta);
+            let env = StatementEnv::new(&self.state, caller, Namespace::default_namespace(), meta);
             let (impersonated, audit) = users::impersonate_for_tables(&env, user, tables).await?;
             if !tables.is_empty() {
                 audit.write(&self.state).await?;
@@ -152,13 +152,13 @@ impl Executor {
         caller: &'a Caller,
     ) -> BoxFuture<'a, Result<VisibleSchema, Error>> {
         Box::pin(async move {
-            let context = self
-                .environment(
-                    caller,
-                    Namespace::default_namespace(),
-                    RequestMeta::default(),
-                )
-                .context();
+            let context = StatementEnv::new(
+                &self.state,
+                caller,
+                Namespace::default_namespace(),
+                RequestMeta::default(),
+            )
+            .context();
             let catalog = &context.read_view.catalog;
             let mut views = Vec::from_iter(
                 catalog

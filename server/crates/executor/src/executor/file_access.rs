@@ -62,7 +62,12 @@ impl Executor {
     pub async fn upload_target(&self, request: FileRequest<'_>) -> Result<UploadTarget, Error> {
         let (caller, reference) = self.admit_file_request(request).await?;
         target(
-            &self.environment(&caller, Namespace::default_namespace(), request.meta),
+            &StatementEnv::new(
+                &self.state,
+                &caller,
+                Namespace::default_namespace(),
+                request.meta,
+            ),
             &reference,
         )
     }
@@ -108,7 +113,12 @@ impl Executor {
         id: UploadId,
     ) -> Result<UploadedFile, Error> {
         let (caller, reference) = self.admit_file_request(request).await?;
-        let env = self.environment(&caller, Namespace::default_namespace(), request.meta);
+        let env = StatementEnv::new(
+            &self.state,
+            &caller,
+            Namespace::default_namespace(),
+            request.meta,
+        );
         let found = env.read_with_deadline(find(&env, &reference, id)).await?;
         Ok(found.ok_or(FileError::NotFound)?)
     }
@@ -135,7 +145,12 @@ impl Executor {
         else {
             return Ok((request.caller.clone(), reference));
         };
-        let env = self.environment(request.caller, Namespace::default_namespace(), request.meta);
+        let env = StatementEnv::new(
+            &self.state,
+            request.caller,
+            Namespace::default_namespace(),
+            request.meta,
+        );
         let table = table_lookup::table_id(&env.namespace, &reference).map(|id| id.to_string());
         let (caller, audit) = users::impersonate_for_tables(&env, user, table.as_slice()).await?;
         audit.write(env.state).await?;

@@ -58,7 +58,8 @@ impl Executor {
         // A node that loses the leadership leaves the records to the next leader.
         let env = StatementEnv {
             is_forwarded: true,
-            ..self.environment(
+            ..StatementEnv::new(
+                &self.state,
                 &batch.owner,
                 table.id.namespace.clone(),
                 RequestMeta::default(),

@@ -153,6 +153,33 @@ pub(crate) struct StatementEnv<'a> {
 }
 
 impl<'a> StatementEnv<'a> {
+    /// Creates an environment without a statement.
+    #[inline]
+    pub fn new(
+        state: &'a ExecutorState,
+        caller: &'a Caller,
+        namespace: Namespace,
+        meta: RequestMeta<'a>,
+    ) -> Self {
+        Self {
+            state,
+            caller,
+            namespace,
+            sql: "",
+            params: &[],
+            now: Timestamp::now(),
+            ids: &state.ids,
+            read_view: None,
+            has_pending_writes: false,
+            cte_results: &[],
+            deadline: state.limits.deadline(),
+            result_budget: ResultBudget::new(&state.limits),
+            meta,
+            pending_audit: None,
+            is_forwarded: false,
+        }
+    }
+
     /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();

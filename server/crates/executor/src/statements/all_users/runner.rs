@@ -12,7 +12,7 @@ use kalam_engine::{ReadView, Table};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
-use kalam_planner::{Error, ResultBudget};
+use kalam_planner::Error;
 use kalam_sql::statement::Statement;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 
@@ -225,26 +225,17 @@ impl<'a> Page<'a> {
         if !all_users_jobs::is_pending(&state.engine.snapshot(), self.job, &owner.user)? {
             return Ok(());
         }
+        let meta = RequestMeta {
+            rounded: stored.rounded.as_ref(),
+            ..RequestMeta::default()
+        };
         let env = StatementEnv {
-            state,
-            caller: owner,
-            namespace: stored.namespace.clone(),
             sql: &stored.sql,
             params: &stored.params,
             now: stored.now,
-            ids: &state.ids,
-            read_view: None,
-            has_pending_writes: false,
-            cte_results: &[],
-            deadline: state.limits.deadline(),
-            result_budget: ResultBudget::new(&state.limits),
-            meta: RequestMeta {
-                rounded: stored.rounded.as_ref(),
-                ..RequestMeta::default()
-            },
-            pending_audit: None,
             // A node that loses the leadership leaves the rest to the next leader's runner.
             is_forwarded: true,
+            ..StatementEnv::new(state, owner, stored.namespace.clone(), meta)
         };
         let step = Step {
             env,
