@@ -218,9 +218,10 @@ install_node() {
 # Compiles one binary of a crate. These tools run for seconds, so optimising them would cost more time than it saves.
 compile_tool() {
     local crate=$1 version=$2 binary=$3
+    shift 3
     say "compiling $binary $version, which takes a few minutes"
-    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false cargo install --debug --locked --force \
-        --version "$version" --bin "$binary" --target-dir "${CARGO_TARGET_DIR:-$cache/target}/tools" "$crate" >&2
+    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false cargo install --debug --force \
+        --version "$version" --bin "$binary" --target-dir "${CARGO_TARGET_DIR:-$cache/target}/tools" "$@" "$crate" >&2
 }
 
 # Prefers an installed tool to a prebuilt one, and a prebuilt one to compiling.
@@ -231,7 +232,7 @@ need_tool() {
         mkdir -p "$cargo_bin"
         ln -sf "$prebuilt" "$cargo_bin/$name"
     else
-        compile_tool "$name" "$version" "$name"
+        compile_tool "$name" "$version" "$name" --locked
     fi
 }
 
@@ -239,7 +240,9 @@ need_tool() {
 need_bindgen() {
     local binary=$1 version
     version=$(locked_version wasm-bindgen)
-    [[ $("$binary" --version 2>/dev/null) = *" $version" ]] || compile_tool wasm-bindgen-cli "$version" "$binary"
+    [[ $("$binary" --version 2>/dev/null) = *" $version" ]] && return
+    # The default feature is TLS for remote WebDriver servers, which compiles a large C library.
+    compile_tool wasm-bindgen-cli "$version" "$binary" --no-default-features
 }
 
 need_wasm_tools() {
