@@ -38,7 +38,8 @@ pub fn start(config: &LogConfig) {
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
         .with_target("openraft", raft_level)
-        .with_targets(WORKSPACE_TARGETS.map(|target| (target, level)));
+        // A target matches by prefix, so this covers all crates of the workspace.
+        .with_target("kalam_", level);
     let layer = match config.format {
         LogFormat::Text => fmt::layer()
             .with_writer(io::stderr)
@@ -80,21 +81,6 @@ impl<S: Subscriber> Layer<S> for RecentLogLayer {
         });
     }
 }
-
-/// The log targets of this workspace's crates.
-const WORKSPACE_TARGETS: [&str; 11] = [
-    "kalam_link_core",
-    "kalam_model",
-    "kalam_sql",
-    "kalam_store",
-    "kalam_engine",
-    "kalam_raft",
-    "kalam_dialect",
-    "kalam_executor",
-    "kalam_serving",
-    "kalam_postgres",
-    "kalam_server",
-];
 
 /// Logs a panic's location. Its message is logged only if it is a string literal, because a formatted message may
 /// contain row data.
