@@ -189,9 +189,10 @@ fn run_shell_commands(document: &str, server: &Server) {
 }
 
 #[test]
-fn readme_examples_work() {
-    let server = replay_session("README.md");
-    run_shell_commands("README.md", &server);
+fn live_query_tour_examples_work() {
+    let page = "docs/getting-started/live-queries.md";
+    let server = replay_session(page);
+    run_shell_commands(page, &server);
 }
 
 #[test]
