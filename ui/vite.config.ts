@@ -35,6 +35,10 @@ export default defineConfig({
     hookTimeout: 120_000,
     // The default leaves one core free, which runs the files one by one on a machine with two cores.
     maxWorkers: "100%",
+    // Each file has its own server and browser, so the files can share the slow import of Playwright.
+    isolate: false,
+    reporters: ["default", "junit"],
+    outputFile: "../target/vitest/ui.xml",
     expect: { poll: { timeout: 60_000 } },
   },
 });

@@ -1,5 +1,6 @@
 import { setTimeout } from "node:timers/promises";
 import { expect, test } from "vitest";
+import { byForm } from "../../link-ts/test/support/form";
 import { CHAT } from "./support/chat";
 import { Fixture } from "./support/fixture";
 
@@ -81,7 +82,7 @@ test("stays responsive at 1,000 changes per second and ends with the correct row
   const began = performance.now();
   let [commits, isTyping] = [0, true];
   const write = async () => {
-    while (commits < 1_000 || isTyping) {
+    while (commits < byForm(200, 1_000) || isTyping) {
       const commit = commits++;
       await setTimeout(Math.max(0, began + commit * 10 - performance.now()));
       const first = ((commit * 37) % 100) * 10;

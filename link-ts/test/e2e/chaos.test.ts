@@ -3,7 +3,7 @@
 // I6: whenever the system is idle, every live query has the same rows as SELECT, and no row appears twice. A gap that
 // the server cannot fill causes exactly one resync.
 //
-// With KALAMDB_LONG_TESTS=1, it runs for ten minutes, with 500 dropped connections and 3 restarts.
+// The soak form runs for ten minutes, with 500 dropped connections and 3 restarts.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   Auth,
@@ -14,16 +14,16 @@ import {
   type Row,
   type SubscriptionEvent,
 } from "../../dist/node.js";
+import { byForm } from "../support/form.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { Random } from "../support/random.js";
 import { TestServer, until } from "../support/server.js";
 
-const isLong = process.env.KALAMDB_LONG_TESTS === "1";
-const ROUNDS = isLong ? 50 : 4;
-const DROPS_PER_ROUND = isLong ? 10 : 5;
-const RESTARTS = isLong ? 3 : 1;
+const ROUNDS = byForm(4, 10, 50);
+const DROPS_PER_ROUND = byForm(5, 10);
+const RESTARTS = byForm(1, 3);
 /** The nominal duration of one round, in milliseconds. A round may take longer. */
-const ROUND_MS = isLong ? 12_000 : 2_000;
+const ROUND_MS = byForm(2_000, 6_000, 12_000);
 const TOKEN_SECONDS = 5;
 const SEED = Number(process.env.KALAM_SEED ?? 1);
 const ROOMS = ["a", "b", "c", "d"];

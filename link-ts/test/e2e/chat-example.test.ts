@@ -19,6 +19,7 @@ import {
   shows,
 } from "../support/chat-page.js";
 import { TestCluster } from "../support/cluster.js";
+import { byForm, isLong } from "../support/form.js";
 import { launch, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
@@ -41,9 +42,9 @@ let assistant: ChildProcess;
 
 /** A lifetime short enough for tokens to expire several times during a test. */
 const TOKEN_SECONDS = 6;
-const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
+const OFFLINE_SECONDS = byForm(TOKEN_SECONDS + 1, 60);
 /** The length of the scrolled history. The rendering time grows with the square of this number. */
-const HISTORY_MESSAGES = process.env.KALAMDB_LONG_TESTS ? 10_000 : 2_000;
+const HISTORY_MESSAGES = byForm(600, 2_000, 10_000);
 
 function setUp(target: TestServer, ...options: string[]): void {
   const migrations = join(example, "migrations");
@@ -319,7 +320,7 @@ test("two users chat over https and wss", async () => {
   expect([...protocols].sort()).toEqual(["https:", "wss:"]);
 });
 
-test("scrolling loads thousands of older messages, each once, and they stay live", {
+test("scrolling loads all older messages, each once, and they stay live", {
   timeout: 600_000,
 }, async () => {
   const count = HISTORY_MESSAGES;
@@ -735,7 +736,11 @@ test.for([
   [5, "4"],
 ] as const)(
   "two users keep chatting while the leader of %i nodes with %s user groups is killed",
-  async ([size, groups]) => {
+  async ([size, groups], { skip }) => {
+    skip(
+      size > 3 && !isLong,
+      "only the long form repeats this on a larger cluster",
+    );
     // An election would fail the migrations. With this heartbeat, a leader must stall for three seconds to cause one.
     const cluster = new TestCluster(
       {

@@ -21,6 +21,7 @@ import {
   type TopicEvent,
   type TopicHandler,
 } from "../../dist/node.js";
+import { isLong } from "../support/form.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -30,7 +31,6 @@ interface Note {
 
 const PASSWORD = "Secret-123!";
 const USERS = Array.from({ length: 8 }, (_, index) => `user${index}`);
-const IS_LONG = !!process.env.KALAMDB_LONG_TESTS;
 
 let server: TestServer;
 let root: KalamClient;
@@ -363,7 +363,7 @@ test("a slow handler extends its lease, and is aborted when the lease is lost", 
   await until(() => events.length === 1, "the handler");
   // The long variant runs beyond the one-minute lease.
   for (let round = 1; round <= 4; round += 1) {
-    if (IS_LONG) await sleep(20_000);
+    if (isLong) await sleep(20_000);
     vi.advanceTimersByTime(20_000);
     expect(count("KEEP")).toBe(round);
     await groupHas("in_flight = 1");
@@ -376,7 +376,7 @@ test("a slow handler extends its lease, and is aborted when the lease is lost", 
 });
 
 test("consumers lose nothing and keep the order across dropped connections and a server crash", async () => {
-  const each = IS_LONG ? 500 : 30;
+  const each = isLong ? 500 : 30;
   const ids = Array.from({ length: each }, (_, index) => index + 1);
   for (const user of USERS) await write(user, ...ids);
   const seen = new Map(USERS.map((user) => [user, [] as number[]]));

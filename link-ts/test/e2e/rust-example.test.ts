@@ -1,9 +1,10 @@
-// docs/examples/rust-browser in Chromium.
+// docs/examples/rust-browser in Chromium. Its build takes minutes, so only the long form runs it.
 import { execFileSync } from "node:child_process";
 import { copyFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Page } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
+import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { binary, TestServer } from "../support/server.js";
@@ -14,6 +15,7 @@ const example = join(
 );
 
 test("two Rust pages share notes across a server restart", {
+  skip: !isLong,
   timeout: 900_000,
 }, async () => {
   const server = await TestServer.start();

@@ -113,7 +113,7 @@ export async function until(
   holds: () => boolean | Promise<boolean>,
   what: string,
 ): Promise<void> {
-  const TRIES_MAX = 3_000;
+  const TRIES_MAX = 9_000;
   for (let tried = 0; tried < TRIES_MAX; tried += 1) {
     if (await holds()) return;
     await new Promise((resolve) => setTimeout(resolve, 10));

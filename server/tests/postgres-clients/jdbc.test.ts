@@ -1,9 +1,10 @@
-// Runs JdbcTest.java. It needs a JDK, so only KALAMDB_LONG_TESTS=1 selects it.
+// Runs JdbcTest.java. It needs a JDK, so only the long form runs it.
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { isLong } from "../../../link-ts/test/support/form.js";
 import { useListener } from "./listener.js";
 
-describe.runIf(process.env.KALAMDB_LONG_TESTS)("JDBC", () => {
+describe.runIf(isLong)("JDBC", () => {
   const { url, run } = useListener();
 
   test("passes its tests", async () => {

@@ -7,5 +7,7 @@ export default defineConfig({
     hookTimeout: 120_000,
     // The default leaves one core free, which runs the files one by one on a machine with two cores.
     maxWorkers: "100%",
+    reporters: ["default", "junit"],
+    outputFile: "../../../target/vitest/postgres-clients.xml",
   },
 });

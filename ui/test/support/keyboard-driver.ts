@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import axe from "axe-core";
 import type { Browser, Locator, Page } from "playwright-core";
 import { expect, onTestFinished } from "vitest";
+import { isLong } from "../../../link-ts/test/support/form";
 
 const TABS_MAX = 150;
 const WIDE = { width: 1280, height: 800 };
@@ -68,16 +69,22 @@ export class KeyboardDriver {
 
   async reach(target: Locator): Promise<void> {
     await target.waitFor();
+    const nextKey = (element: Element) => {
+      const place =
+        element.isConnected &&
+        document.activeElement?.compareDocumentPosition(element);
+      return (
+        place &&
+        (place & Node.DOCUMENT_POSITION_FOLLOWING ? "Tab" : "Shift+Tab")
+      );
+    };
+    // Resolving a locator is slow, so it is repeated only at the end, in case the page has replaced the element.
+    let element = await target.elementHandle();
     for (let pressed = 0; pressed < TABS_MAX; pressed += 1) {
-      const key = await target.evaluate((element) => {
-        const place = document.activeElement?.compareDocumentPosition(element);
-        return (
-          place &&
-          (place & Node.DOCUMENT_POSITION_FOLLOWING ? "Tab" : "Shift+Tab")
-        );
-      });
-      if (!key) return;
-      await this.keys(key);
+      const key = await element?.evaluate(nextKey);
+      if (key) await this.keys(key);
+      else if ((await target.evaluate(nextKey)) === 0) return;
+      else element = await target.elementHandle();
     }
     throw new Error(`Tab does not reach ${target}`);
   }
@@ -212,6 +219,13 @@ export class KeyboardDriver {
     for (const colorScheme of ["dark", "light"] as const) {
       await page.emulateMedia({ colorScheme });
       for (const [size, viewport] of Object.entries(SIZES)) {
+        // The short form checks each size in one theme, and runs axe once.
+        if (
+          !isLong &&
+          !process.env.KALAM_SCREENSHOTS &&
+          (colorScheme === "dark") !== (size === "narrow")
+        )
+          continue;
         const view = `${name}-${colorScheme}-${size}`;
         await page.setViewportSize(viewport);
         await expect
@@ -228,7 +242,9 @@ export class KeyboardDriver {
           )
           .toEqual([]);
         // Two axe runs are enough, because colors do not depend on the size and the layout does not depend on the theme.
-        if (size === (colorScheme === "dark" ? "narrow" : "wide")) {
+        if (
+          colorScheme === "dark" ? isLong && size === "narrow" : size === "wide"
+        ) {
           const { violations } = await page.evaluate<axe.AxeResults>(
             "axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => ({ violations }))",
           );
