@@ -141,7 +141,7 @@ impl Node {
             .map(RateLimit::new)
             .map(Arc::new);
         let rate_for = |exposure| rate.clone().filter(|_| exposure == Exposure::Network);
-        let metrics = Arc::new(Metrics::new());
+        let metrics = Arc::new(Metrics::default());
         let lifecycle = Lifecycle::default();
         let facts = server_facts(config, address, started_at);
         let sampler = Sampler::new(

@@ -3,13 +3,14 @@
 //! While the server runs, it keeps one file in the user's configuration directory. The file is readable only by its
 //! owner. It contains the server's location and no secrets.
 
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use kalam_serving::config::{Config, Scheme};
 use serde::Serialize;
+
+use crate::secret_files::write_atomically;
 
 const DISCOVERY_DIR: &str = "kalamdb/servers";
 
@@ -75,15 +76,7 @@ fn write(dir: &Path, path: &Path, address: SocketAddr, config: &Config) -> io::R
         },
     };
     std::fs::create_dir_all(dir)?;
-    let temp_path = path.with_extension("new");
-    let _ = std::fs::remove_file(&temp_path);
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&temp_path)?;
-    file.write_all(&serde_json::to_vec(&contents)?)?;
-    std::fs::rename(&temp_path, path)
+    write_atomically(path, &serde_json::to_vec(&contents)?)
 }
 
 /// Replaces a wildcard listen address with the loopback address, which local clients can connect to.

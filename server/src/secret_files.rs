@@ -2,12 +2,13 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 pub(crate) use kalam_backup::{JWT_SECRET, STORAGE_KEY};
+use kalam_serving::config::Secret;
 
 use crate::error::Error;
-use kalam_serving::config::Secret;
 
 /// The file with the initial root password.
 const ROOT_CREDENTIAL: &str = "root-credential";
@@ -76,27 +77,26 @@ fn random_hexadecimal<const BYTES: usize>() -> Result<String, Error> {
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Writes a temporary file, syncs it and renames it, so that a crash never leaves a partial file.
 fn write_private(path: &Path, text: &str) -> Result<(), Error> {
-    let temp_path = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        let _ = std::fs::remove_file(&temp_path);
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&temp_path)?;
-        file.write_all(text.as_bytes())?;
-        file.write_all(b"\n")?;
-        file.sync_all()?;
-        std::fs::rename(&temp_path, path)?;
-        path.parent()
-            .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-    };
-    write().map_err(|source| Error::SecretFile {
+    write_atomically(path, format!("{text}\n").as_bytes()).map_err(|source| Error::SecretFile {
         path: path.to_owned(),
         source,
     })
+}
+
+/// Writes a file that only its owner can read. A temporary file is synced and renamed, so that a crash never leaves a
+/// partial file.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("new");
+    let _ = std::fs::remove_file(&temp_path);
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = options.open(&temp_path)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&temp_path, path)?;
+    path.parent()
+        .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@ mod types;
 mod value;
 
 use crate::protocol::error::sqlstate;
-pub(crate) use crate::protocol::settings::Scope;
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Type};
 use execute::Execution;

@@ -12,7 +12,7 @@ use crate::metrics::Metrics;
 /// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
 /// a client that stops reading would keep its result in memory forever.
 #[cfg(target_os = "linux")]
-const TCP_USER_TIMEOUT_MS: libc::c_uint = 60_000;
+const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause after a failed accept, which usually means that the process has run out of file descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -63,30 +63,8 @@ pub fn set_tcp_options(stream: &TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "failed to set TCP_NODELAY");
     }
-    bound_unread(stream);
-}
-
-#[cfg(target_os = "linux")]
-fn bound_unread(stream: &TcpStream) {
-    use std::os::fd::AsRawFd as _;
-
-    let size = libc::socklen_t::try_from(size_of::<libc::c_uint>())
-        .expect("the size of an integer fits in `socklen_t`");
-    // SAFETY: the descriptor stays open while `stream` is borrowed, and the pointer refers to an integer of the given
-    // size.
-    let result = unsafe {
-        libc::setsockopt(
-            stream.as_raw_fd(),
-            libc::IPPROTO_TCP,
-            libc::TCP_USER_TIMEOUT,
-            std::ptr::from_ref(&TCP_USER_TIMEOUT_MS).cast(),
-            size,
-        )
-    };
-    if result != 0 {
-        tracing::debug!("failed to set TCP_USER_TIMEOUT");
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_user_timeout(Some(USER_TIMEOUT)) {
+        tracing::debug!(%error, "failed to set TCP_USER_TIMEOUT");
     }
 }
-
-#[cfg(not(target_os = "linux"))]
-fn bound_unread(_: &TcpStream) {}

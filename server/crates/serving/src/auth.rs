@@ -70,6 +70,7 @@ enum AuthMethod {
 }
 
 impl Authenticated {
+    #[inline]
     pub fn caller(&self) -> Caller {
         Caller::new(self.user.id.clone(), self.user.role)
     }
@@ -113,6 +114,7 @@ impl Auth {
     }
 
     /// Authenticates a request from the IP address `from` and returns its caller.
+    #[inline]
     pub async fn caller(
         &self,
         authorization: Option<Authorization<'_>>,
@@ -122,6 +124,7 @@ impl Auth {
     }
 
     /// Authenticates a request from the IP address `from`, by Bearer token or by user name and password.
+    #[inline]
     pub async fn authenticate(
         &self,
         authorization: Option<Authorization<'_>>,
@@ -138,6 +141,7 @@ impl Auth {
 
     /// Authenticates a request against the state of this node. A cluster member must then catch up and
     /// [`confirm`](Self::confirm) the result. A failure needs no confirmation.
+    #[inline]
     pub async fn authenticate_unconfirmed(
         &self,
         authorization: Option<&Authorization<'_>>,
@@ -161,6 +165,7 @@ impl Auth {
     }
 
     /// Authenticates a Bearer token of any kind.
+    #[inline]
     pub async fn authenticate_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
         let unconfirmed = self.bearer_unconfirmed(token).await?;
         if !self.is_clustered() {

@@ -6,6 +6,7 @@
 mod backup_schedule;
 mod cluster_addresses;
 mod display_setting;
+#[cfg(test)]
 mod generate_reference;
 mod load;
 mod memory_defaults;
@@ -16,7 +17,6 @@ mod value_types;
 
 pub use cluster_addresses::PeerList;
 pub use display_setting::{Entry, Origin};
-pub use generate_reference::reference;
 pub use load::{ConfigError, Overrides};
 pub use oidc_providers::ProviderList;
 pub use scheme::Scheme;
@@ -74,6 +74,7 @@ macro_rules! settings {
 
         impl Config {
             /// The key and description of each section, in the order of the reference page.
+            #[cfg(test)]
             const SECTIONS: &'static [(&'static str, &'static str)] =
                 &[$((stringify!($section), concat!($($section_doc),+)),)*];
 

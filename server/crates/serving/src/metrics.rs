@@ -11,7 +11,7 @@ mod queries;
 mod raft;
 mod sampler;
 pub mod system_info;
-mod text_format;
+pub(crate) mod text_format;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
@@ -143,8 +143,8 @@ impl Route {
     }
 }
 
-impl Metrics {
-    pub fn new() -> Self {
+impl Default for Metrics {
+    fn default() -> Self {
         let recorder = PrometheusBuilder::new()
             .set_buckets(&SECONDS_BUCKETS)
             .expect("there is at least one bucket")
@@ -167,7 +167,9 @@ impl Metrics {
             ),
         }
     }
+}
 
+impl Metrics {
     /// Registers a gauge that its owner sets.
     pub fn register_gauge(&self, name: &'static str, help: &'static str) -> Gauge {
         with_local_recorder(&self.recorder, || {
@@ -207,6 +209,7 @@ impl Metrics {
         }
     }
 
+    #[inline]
     pub fn statements_done(&self, statements: usize) {
         self.counters.statements_done.increment(statements as u64);
     }
@@ -234,14 +237,17 @@ impl Metrics {
         self.counters.connections.decrement(1.0);
     }
 
+    #[inline]
     pub fn socket_message_in(&self) {
         self.counters.messages_in.increment(1);
     }
 
+    #[inline]
     pub fn socket_message_out(&self) {
         self.counters.messages_out.increment(1);
     }
 
+    #[inline]
     pub fn socket_bytes_out(&self, bytes: usize) {
         self.counters.socket_bytes_out.increment(bytes as u64);
     }
@@ -321,6 +327,7 @@ pub struct RunningSql {
 }
 
 impl RunningSql {
+    #[inline]
     pub fn begin(metrics: &Arc<Metrics>) -> Self {
         metrics.counters.requests_running.increment(1.0);
         Self {
@@ -336,6 +343,7 @@ impl RunningSql {
         self.is_finished = true;
     }
 
+    #[inline]
     pub fn took(&self) -> Duration {
         self.started.elapsed()
     }

@@ -34,6 +34,7 @@ impl Lifecycle {
         self.stopping.cancel();
     }
 
+    #[inline]
     pub fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
     }

@@ -1,4 +1,4 @@
-//! Runs the statements of an HTTP or WebSocket request: applies the rate limit, records metrics and builds the response
+//! Runs the statements of a request from any listener: applies the rate limit, records metrics and builds the response
 //! envelope.
 
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub struct StatementRunner {
 
 impl StatementRunner {
     /// Charges the request's statements to the caller's rate limit.
+    #[inline]
     pub fn check_rate(&self, caller: &Caller, request: &SqlRequest) -> Result<(), RequestError> {
         let Some(rate) = &self.rate else {
             return Ok(());
@@ -36,6 +37,7 @@ impl StatementRunner {
     }
 
     /// Runs a request that has passed the rate limit. Dropping the future cancels it.
+    #[inline]
     pub fn run<'a>(
         &'a self,
         caller: &'a Caller,
@@ -117,6 +119,7 @@ pub fn take_unsent(response: &mut EncodedResponse) -> Vec<ResponseReservation> {
 }
 
 /// Returns the elapsed time in milliseconds, with three decimals.
+#[inline]
 pub fn milliseconds(running: &RunningSql) -> f64 {
     running.took().as_micros() as f64 / 1_000.0
 }

@@ -6,7 +6,6 @@ mod expiry;
 mod pem_files;
 mod source;
 
-use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +16,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::metrics::text_format::write_value;
 
 pub use pem_files::CertificateError;
 pub use source::CertificateSource;
@@ -79,10 +80,8 @@ impl Tls {
     pub fn render_metrics(&self, text: &mut String) {
         const NAME: &str = "kalamdb_tls_certificate_expiry_timestamp_seconds";
         let seconds = self.certificate.read().expires_at.timestamp();
-        let _ = writeln!(
-            text,
-            "# HELP {NAME} Unix time at which the TLS certificate expires\n# TYPE {NAME} gauge\n{NAME} {seconds}"
-        );
+        let help = "Unix time at which the TLS certificate expires";
+        write_value(text, NAME, help, seconds.max(0).unsigned_abs());
     }
 }
 

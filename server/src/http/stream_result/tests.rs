@@ -31,7 +31,7 @@ async fn body(
     batches: Vec<Result<RecordBatch, ServerError>>,
     format: Format,
 ) -> Result<Bytes, axum::Error> {
-    let metrics = Arc::new(Metrics::new());
+    let metrics = Arc::new(Metrics::default());
     let running = RunningSql::begin(&metrics);
     let response = begin(rows(batches), format, BytesEncoding::Array)
         .await

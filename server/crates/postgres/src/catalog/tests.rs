@@ -8,8 +8,9 @@ use std::sync::Arc;
 use kalam_model::{Policy, PolicyCommand, Role, Timestamp};
 
 use crate::catalog::relations::system_relations;
-use crate::catalog::{CatalogQuery, LockKey, LockRequest, Scope};
+use crate::catalog::{CatalogQuery, LockKey, LockRequest};
 use crate::protocol::Type;
+use crate::protocol::settings::Scope;
 use fixture::{TestSession, check, run, schema};
 
 #[test]

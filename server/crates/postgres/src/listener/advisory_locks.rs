@@ -19,9 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::internal_error;
 use crate::catalog::LockKey;
-use crate::catalog::Scope;
 use crate::protocol::Error;
 use crate::protocol::error::sqlstate;
+use crate::protocol::settings::Scope;
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection waits for the leader. It gives up well before its lease expires.

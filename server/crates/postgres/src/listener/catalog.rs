@@ -17,10 +17,10 @@ use super::advisory_locks::HeldLocks;
 use super::client::{after, statement_timeout};
 use super::rows::Rows;
 use super::{Context, internal_error, query_error};
-use crate::catalog::{CatalogQuery, LockKey, LockRequest, Schema, Scope, Session, Table, View};
+use crate::catalog::{CatalogQuery, LockKey, LockRequest, Schema, Session, Table, View};
 use crate::protocol::error::sqlstate;
 use crate::protocol::parameters::Parameter;
-use crate::protocol::settings::Settings;
+use crate::protocol::settings::{Scope, Settings};
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Type};
 

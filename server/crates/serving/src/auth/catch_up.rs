@@ -47,6 +47,7 @@ impl Authenticated {
 }
 
 impl Auth {
+    #[inline]
     pub fn is_clustered(&self) -> bool {
         self.engine.cluster().is_some()
     }
@@ -77,6 +78,7 @@ impl Auth {
 
     /// Checks credentials again after the node has caught up. A password is hashed again only if its account has
     /// changed.
+    #[inline]
     pub async fn confirm(
         &self,
         unconfirmed: Authenticated,

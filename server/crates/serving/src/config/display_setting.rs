@@ -1,6 +1,6 @@
 //! The displayable form of a setting, used by `--print-config`, `system.settings` and the reference page.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use super::Config;
 use super::value_types::Setting;
@@ -64,6 +64,24 @@ pub(super) fn variable(path: &str) -> String {
 }
 
 impl Config {
+    /// Returns the configuration as TOML, with the source of each value. Secrets are redacted.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        let mut text = String::new();
+        let mut section = "";
+        for entry in self.entries() {
+            if entry.section != section {
+                section = entry.section;
+                let _ = write!(text, "\n[{section}]\n");
+            }
+            let _ = match entry.value {
+                Some(ref value) => writeln!(text, "{} = {value}  # {}", entry.key(), entry.origin),
+                None => writeln!(text, "# {} is not set", entry.key()),
+            };
+        }
+        text
+    }
+
     pub(super) fn entry<T: Setting>(
         &self,
         path: &'static str,

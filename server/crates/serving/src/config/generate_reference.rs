@@ -1,4 +1,4 @@
-//! Generates the configuration reference page and the output of `--print-config`.
+//! Generates the configuration reference page, which a test compares with the documentation.
 
 use std::fmt::Write as _;
 
@@ -18,12 +18,11 @@ Two commands help you check a configuration:
 - `kalamdb-server --print-config` prints every setting with its value and source. Secrets are redacted.
 - `kalamdb-server --check-config` validates the configuration, reports any error and exits.
 
-<!-- Generated from the source. To update: KALAMDB_UPDATE_REFERENCE=1 cargo test -p kalam-server config -->
+<!-- Generated from the source. To update: KALAMDB_UPDATE_REFERENCE=1 cargo test -p kalam-serving config -->
 ";
 
 /// Returns the text of `docs/reference/config.md`.
-#[must_use]
-pub fn reference() -> String {
+pub(super) fn reference() -> String {
     let entries = Config::default().entries();
     let mut page = INTRODUCTION.to_owned();
     append_section("", "", &entries, &mut page);
@@ -61,25 +60,5 @@ fn append_section(section: &str, description: &str, entries: &[Entry], page: &mu
             entry.variable(),
             entry.description.replace('|', "\\|"),
         );
-    }
-}
-
-impl Config {
-    /// Returns the configuration as TOML, with the source of each value. Secrets are redacted.
-    #[must_use]
-    pub fn to_toml(&self) -> String {
-        let mut text = String::new();
-        let mut section = "";
-        for entry in self.entries() {
-            if entry.section != section {
-                section = entry.section;
-                let _ = write!(text, "\n[{section}]\n");
-            }
-            let _ = match entry.value {
-                Some(ref value) => writeln!(text, "{} = {value}  # {}", entry.key(), entry.origin),
-                None => writeln!(text, "# {} is not set", entry.key()),
-            };
-        }
-        text
     }
 }

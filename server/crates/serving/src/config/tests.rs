@@ -1,6 +1,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use super::generate_reference::reference;
 use super::*;
 
 fn load(file: &str, environment: &[(&str, &str)]) -> Result<Config, ConfigError> {

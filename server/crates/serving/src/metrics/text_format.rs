@@ -20,7 +20,7 @@ pub(super) fn describe(text: &mut String, name: &str, help: &str) {
 }
 
 /// Appends a metric without labels.
-pub(super) fn write_value(text: &mut String, name: &str, help: &str, value: u64) {
+pub(crate) fn write_value(text: &mut String, name: &str, help: &str, value: u64) {
     describe(text, name, help);
     let _ = writeln!(text, "{name} {value}");
 }

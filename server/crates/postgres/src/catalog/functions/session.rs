@@ -4,8 +4,9 @@ use super::{Call, Definition};
 use crate::catalog::relations::DATABASE;
 use crate::catalog::relations::system_relations::PG_CATALOG;
 use crate::catalog::value::Value;
-use crate::catalog::{LockKey, LockRequest, Result, Scope, cast, reject_if};
+use crate::catalog::{LockKey, LockRequest, Result, cast, reject_if};
 use crate::protocol::error::sqlstate;
+use crate::protocol::settings::Scope;
 use crate::protocol::{Error, Type};
 
 /// Clients take the first number for the version of PostgreSQL.

@@ -10,9 +10,10 @@ use kalam_model::{
     UserId, Value,
 };
 
-use crate::catalog::{CatalogQuery, LockRequest, Result, Schema, Scope, Session, Table};
+use crate::catalog::{CatalogQuery, LockRequest, Result, Schema, Session, Table};
 use crate::protocol::Error;
 use crate::protocol::error::sqlstate;
+use crate::protocol::settings::Scope;
 
 #[derive(Default)]
 pub(crate) struct TestSession {

@@ -92,16 +92,10 @@ impl Connection {
         self.unit_for(Effect::Write, Position::BeforeOthers, "COPY FROM")?;
         let request = self.request(copy.query.clone(), Vec::new());
         let caller = self.effective_caller(&[]).await?;
-        let describing = self
-            .context
-            .runner
-            .executor
-            .result_columns(&caller, &request);
+        let executor = &self.context.runner.executor;
+        let describing = executor.result_columns(&caller, &request);
         let fields = self.client.run(describing.map_err(query_error)).await?;
-        let references = self
-            .context
-            .runner
-            .executor
+        let references = executor
             .self_references(&caller, &request)
             .map_err(query_error)?;
         let count = i16::try_from(fields.len())

@@ -113,12 +113,10 @@ impl Connection {
                     statement.parameters.iter().map(Parameter::sample).collect(),
                 );
                 let caller = self.effective_caller(&[]).await?;
-                let describing = self
-                    .context
-                    .runner
-                    .executor
-                    .result_columns(&caller, &request);
-                Ok(statement.columns(&self.client.run(describing.map_err(query_error)).await?))
+                let executor = &self.context.runner.executor;
+                let describing = executor.result_columns(&caller, &request);
+                let locate = |error| statement.locate(query_error(error), &request.sql);
+                Ok(statement.columns(&self.client.run(describing.map_err(locate)).await?))
             }
             (None, _) => Ok(Arc::default()),
         }

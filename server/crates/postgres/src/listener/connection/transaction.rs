@@ -8,11 +8,10 @@ use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionM
 
 use super::Connection;
 use super::call_executor::Unit;
-use crate::catalog::Scope;
 use crate::protocol::command::Command;
 use crate::protocol::error::sqlstate;
 use crate::protocol::messages::response::TransactionStatus;
-use crate::protocol::settings::Settings;
+use crate::protocol::settings::{Scope, Settings};
 use crate::protocol::{Error, Severity};
 
 /// A limit that matters only across DDL, because the executor's memory limit is lower by default.
