@@ -128,8 +128,6 @@ pub struct Expr {
 /// A summary of the features that occur anywhere in an expression.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
-    pub columns: bool,
-    pub parameters: bool,
     pub volatile: bool,
     pub user: bool,
     /// Whether a table name stands for its whole row.
@@ -272,13 +270,6 @@ impl Expr {
             Node::Column(index) => Some(index),
             _ => None,
         }
-    }
-
-    /// Returns whether the expression has no columns or parameters. Functions such as NOW() are constant within a
-    /// statement.
-    #[must_use]
-    pub const fn is_constant(&self) -> bool {
-        !self.uses.columns && !self.uses.parameters
     }
 
     /// Returns whether the expression calls a function that returns a new id each time, such as UUID_V7().

@@ -58,6 +58,17 @@ pub fn calls_text_search(sql: &str) -> bool {
 /// Returns whether a default, a CHECK constraint or a policy of the table calls a text search function.
 #[must_use]
 pub fn table_calls_text_search(table: &TableDef) -> bool {
+    let policies = table
+        .each_policy()
+        .flat_map(Policy::conditions)
+        .map(|condition| &condition.sql);
+    defaults_and_checks(table)
+        .chain(policies)
+        .any(|sql| calls_text_search(sql))
+}
+
+/// Returns the SQL of the column defaults and CHECK constraints.
+pub(crate) fn defaults_and_checks(table: &TableDef) -> impl Iterator<Item = &String> {
     let defaults = table
         .columns
         .iter()
@@ -69,12 +80,5 @@ pub fn table_calls_text_search(table: &TableDef) -> bool {
             ConstraintRule::Check { sql, .. } => Some(sql),
             _ => None,
         });
-    let policies = table
-        .each_policy()
-        .flat_map(Policy::conditions)
-        .map(|condition| &condition.sql);
-    defaults
-        .chain(checks)
-        .chain(policies)
-        .any(|sql| calls_text_search(sql))
+    defaults.chain(checks)
 }

@@ -81,7 +81,7 @@ pub use sqlparser::ast;
 pub use subscribe::compile::{LiveQuery, OrderTerm, SelectedColumn};
 pub use subscribe::live_select::{LiveSelect, check_deterministic};
 pub use subscribe::projection::Projection;
-pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription, parse_subscription};
+pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription};
 pub use token_reader::fold;
 pub use tokenize::{EXPRESSION_DEPTH_MAX, SET_OPERATIONS_MAX};
 pub use type_names::{cast_type, is_unconstrained_decimal, is_unsized_vector};

@@ -125,7 +125,7 @@ fn flow(result: Result<(), Error>) -> ControlFlow<Error> {
 }
 
 /// Rejects `clause` if it is present.
-fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
+pub(crate) fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     if present {
         Err(Error::unsupported(clause))
     } else {

@@ -12,7 +12,6 @@ use sqlparser::ast::{
 use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
-use crate::namespace_alias::PublicSchema;
 use crate::params::highest_parameter;
 use crate::parse::{canonical, dml};
 use crate::query_allowlist;
@@ -70,11 +69,6 @@ pub struct OrderName {
     pub column: ColumnName,
     pub descending: bool,
     pub nulls_first: Option<bool>,
-}
-
-/// Parses the SQL of a WebSocket subscription that can be evaluated one row at a time.
-pub fn parse_subscription(text: &str) -> Result<Subscription, Error> {
-    LiveSelect::parse(text, PublicSchema::Literal)?.row_by_row()
 }
 
 /// Parses SUBSCRIBE TO, starting at the keyword.

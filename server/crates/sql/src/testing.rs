@@ -10,6 +10,11 @@ use serde_json::Value as Json;
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
+use crate::{LiveSelect, PublicSchema, Subscription};
+
+pub(crate) fn parse_subscription(text: &str) -> Result<Subscription, Error> {
+    LiveSelect::parse(text, PublicSchema::Literal)?.row_by_row()
+}
 
 pub(crate) fn column(name: &str, data_type: DataType) -> ColumnDef {
     ColumnDef {

@@ -395,8 +395,13 @@ mod tests {
         let user = UserId::new("alice").unwrap();
         let mut index = FeedIndex::default();
         let mut shape = |sql| {
-            let parsed = kalam_sql::parse_subscription(sql).unwrap();
-            let query = parsed.bind(&table.def, &[], &user).unwrap();
+            let parsed =
+                kalam_sql::LiveSelect::parse(sql, kalam_sql::PublicSchema::Literal).unwrap();
+            let query = parsed
+                .row_by_row()
+                .unwrap()
+                .bind(&table.def, &[], &user)
+                .unwrap();
             index.shape(&table, &query)
         };
         let used = shape("SELECT id FROM notes WHERE n = 1");

@@ -20,7 +20,7 @@ const SEQ_COLUMN: TypedNode = TypedNode {
 };
 
 impl Compiler<'_> {
-    pub(super) fn column(&mut self, parts: &[&ast::Ident]) -> Result<TypedNode, Error> {
+    pub(super) fn column(&self, parts: &[&ast::Ident]) -> Result<TypedNode, Error> {
         let names: Vec<String> = parts.iter().map(|part| crate::fold(part)).collect();
         let unknown = || Error::UnknownColumn {
             column: names.join("."),
@@ -29,13 +29,11 @@ impl Compiler<'_> {
         let (table, alias, has_excluded) = match *self.scope {
             ColumnScope::None => return Err(unknown()),
             ColumnScope::Tables(tables) => {
-                self.uses.columns = true;
                 return joined_column(tables, qualifier, name).ok_or_else(unknown);
             }
             ColumnScope::Table { table, alias } => (table, alias, false),
             ColumnScope::TableAndExcluded { table, alias } => (table, alias, true),
         };
-        self.uses.columns = true;
         if has_excluded && qualifier == [EXCLUDED] {
             let index = table.column_index(name).ok_or_else(unknown)?;
             return Ok(column_of(table, index, Node::Excluded(index)));
@@ -61,7 +59,6 @@ impl Compiler<'_> {
         if table.column_index(&name).is_some() || !qualifies(&[name], table, alias) {
             return None;
         }
-        self.uses.columns = true;
         self.uses.whole_row = true;
         let columns = table.columns.iter().enumerate();
         let columns = columns.map(|(index, column)| {

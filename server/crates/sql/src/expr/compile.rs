@@ -229,7 +229,6 @@ impl Compiler<'_> {
                 .map(|number| self.number(number))
                 .ok_or_else(|| needs_planner(ast)),
             ast::Value::Placeholder(text) => {
-                self.uses.parameters = true;
                 let index = literal::placeholder(text)?;
                 Ok(TypedNode {
                     node: Node::Parameter {

@@ -593,22 +593,22 @@ fn numbers_are_assigned_as_written() {
 }
 
 #[test]
-fn usage_flags_describe_the_expression() {
+fn only_id_functions_are_volatile() {
     let table = table();
-    let flags = |expression: &str| {
+    let is_volatile = |expression: &str| {
         let scope = ColumnScope::Table {
             table: &table,
             alias: None,
         };
         let compiled = compile(&crate::parse_expr(expression).unwrap(), &scope).unwrap();
-        (compiled.is_constant(), compiled.is_volatile())
+        compiled.is_volatile()
     };
-    assert_eq!(flags("1 + 1"), (true, false));
-    assert_eq!(flags("NOW()"), (true, false));
-    assert_eq!(flags("SNOWFLAKE_ID() + 1"), (true, true));
-    assert_eq!(flags("small + 1"), (false, false));
-    assert_eq!(flags("$1"), (false, false));
-    assert_eq!(flags("_seq"), (false, false));
+    assert!(!is_volatile("1 + 1"));
+    assert!(!is_volatile("NOW()"));
+    assert!(is_volatile("SNOWFLAKE_ID() + 1"));
+    assert!(!is_volatile("small + 1"));
+    assert!(!is_volatile("$1"));
+    assert!(!is_volatile("_seq"));
 }
 
 #[test]

@@ -16,7 +16,9 @@ use sqlparser::parser::ParserError;
 
 use crate::error::Error;
 use crate::limit_clause::Limit;
-use crate::query_allowlist::{check_column, check_expr, check_query, check_returning, check_write};
+use crate::query_allowlist::{
+    check_column, check_expr, check_query, check_returning, check_write, reject_if,
+};
 use crate::statement::{
     Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement, TableRef, Update,
     WriteLimit,
@@ -95,14 +97,6 @@ fn convert(with: Option<With>, write: ast::Statement) -> Result<Statement, Error
         ast::Statement::Update(update) => convert_update(with, update),
         ast::Statement::Delete(delete) => convert_delete(with, delete),
         _ => Err(Error::unsupported("INSERT into a directory")),
-    }
-}
-
-fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
-    if present {
-        Err(Error::unsupported(clause))
-    } else {
-        Ok(())
     }
 }
 

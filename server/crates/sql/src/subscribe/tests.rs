@@ -1,6 +1,8 @@
 use kalam_link_core::{ErrorCode, SeqId};
 
 use super::*;
+use crate::PublicSchema;
+use crate::testing::parse_subscription;
 
 #[track_caller]
 fn read(text: &str) -> Subscription {

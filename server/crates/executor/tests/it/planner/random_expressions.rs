@@ -534,8 +534,8 @@ async fn live_queries_match_datafusion_or_are_rejected() {
         let filter = expression(&mut rng, Kind::Bool, 3);
         let order = order(&mut rng);
         let live = format!("SELECT * FROM p.t WHERE {filter} ORDER BY {order}");
-        let bound = kalam_sql::parse_subscription(&live)
-            .and_then(|parsed| parsed.bind(&table, &[], &root.user));
+        let bound = kalam_sql::LiveSelect::parse(&live, kalam_sql::PublicSchema::Literal)
+            .and_then(|parsed| parsed.row_by_row()?.bind(&table, &[], &root.user));
         let Ok(query) = bound else { continue };
         accepted += 1;
         let select = format!("SELECT id FROM p.t WHERE ({filter}) AND _seq > 0 ORDER BY {order}");
@@ -598,8 +598,8 @@ async fn a_parameter_means_the_same_to_a_live_query_and_to_datafusion() {
         ("lower(x) LIKE $1 OR x = $1", vec![json!("a%")]),
     ] {
         let live = format!("SELECT * FROM p.t WHERE {filter} ORDER BY id");
-        let query = kalam_sql::parse_subscription(&live)
-            .and_then(|parsed| parsed.bind(&table, &params, &root.user))
+        let query = kalam_sql::LiveSelect::parse(&live, kalam_sql::PublicSchema::Literal)
+            .and_then(|parsed| parsed.row_by_row()?.bind(&table, &params, &root.user))
             .unwrap_or_else(|error| panic!("{live}: {error}"));
         let own = subscribed(&query, &rows).unwrap_or_else(|error| panic!("{live}: {error}"));
         let select = format!("SELECT id FROM p.t WHERE ({filter}) AND _seq > 0 ORDER BY id");

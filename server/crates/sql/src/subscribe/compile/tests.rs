@@ -2,8 +2,7 @@ use kalam_link_core::ErrorCode;
 use serde_json::json;
 
 use super::*;
-use crate::parse_subscription;
-use crate::testing::{row, table, table_with_key};
+use crate::testing::{parse_subscription, row, table, table_with_key};
 
 fn bind_on(table: &TableDef, sql: &str, params: &[Json]) -> Result<LiveQuery, Error> {
     parse_subscription(sql)?.bind(table, params, &UserId::new("alice").unwrap())

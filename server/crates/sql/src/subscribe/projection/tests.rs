@@ -2,8 +2,8 @@ use kalam_link_core::ErrorCode;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{row, table};
-use crate::{LiveQuery, parse_subscription};
+use crate::LiveQuery;
+use crate::testing::{parse_subscription, row, table};
 
 fn bind(list: &str, rest: &str, params: &[Json], user: &str) -> Result<LiveQuery, Error> {
     let sql = format!("SELECT {list} FROM test.things t {rest}");
