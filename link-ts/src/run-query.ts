@@ -15,7 +15,7 @@ const TOKEN_CODES = new Set([
 
 /** Matches the start of a statement that only reads, or that a request id makes idempotent. */
 const IDEMPOTENT =
-  /^(execute[^'(]*('[^']*')*\s*\(\s*)?(select|with|show|describe|explain|use|insert|update|delete|begin|commit|rollback)\b/i;
+  /^(execute[^'(]*('[^']*')*\s*\(\s*)?(select|with|show|describe|explain|use|insert|update|delete|truncate|begin|commit|rollback)\b/i;
 
 /** Runs statements over HTTP. The core must be loaded. */
 export async function runQuery(

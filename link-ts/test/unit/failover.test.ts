@@ -73,6 +73,7 @@ test.each([
 ])("after %j, only reads and row writes are resent", async (fault, code) => {
   for (const sql of [
     "/* first */ select 1",
+    "TRUNCATE t",
     "BEGIN; INSERT INTO t VALUES ('; DROP'); COMMIT",
     "EXECUTE AS USER 'o''(' ( UPDATE t SET n = n + 1)",
   ])
