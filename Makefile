@@ -74,8 +74,12 @@ test: setup-js test-rust test-wasm test-js
 test-long:
 	KALAMDB_LONG_TESTS=1 $(MAKE) test
 
+# Tests that need privileges are marked as ignored. The full-disk tests run if this user can create a mount namespace.
+SHORT_FORM = $(if $(shell unshare -Urm echo yes 2>/dev/null),--run-ignored all --filterset 'not test(isolated_nodes::)')
+LONG_FORM := --run-ignored all --profile long
+
 test-rust: setup-rust setup-tests setup-postgres ui
-	cargo nextest run --workspace --locked --no-fail-fast $(if $(KALAMDB_LONG_TESTS),--profile long --run-ignored all)
+	cargo nextest run --workspace --locked --no-fail-fast $(if $(filter-out 0,$(KALAMDB_LONG_TESTS)),$(LONG_FORM),$(SHORT_FORM))
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
 test-wasm: setup-rust setup-js

@@ -27,6 +27,7 @@ PATH=$node_home/node_modules/.bin:$cargo_bin:$PATH
 
 part=${1:-all}
 wants() { [ "$part" = all ] || [ "$part" = "$1" ]; }
+wants_long_tests() { [ "${KALAMDB_LONG_TESTS:-0}" != 0 ]; }
 has() { command -v "$1" >/dev/null 2>&1; }
 say() { printf 'setup: %s\n' "$*" >&2; }
 fail() {
@@ -56,6 +57,10 @@ missing_packages() {
     if wants rust; then has_libclang || echo libclang-dev; fi
     # strace makes system calls fail, openssl creates certificates, and kcat is a Kafka client with mock brokers.
     if wants tests; then missing strace openssl kcat; fi
+    if wants tests && wants_long_tests; then
+        has ip || echo iproute2
+        has nft || echo nftables
+    fi
     if wants docs; then missing python3; fi
     if wants js || wants ui; then
         has node || echo nodejs
@@ -106,7 +111,7 @@ missing_client_packages() {
     # On Debian and Ubuntu, psql is a wrapper that can exist without a client, and ensurepip is a separate package.
     psql --version >/dev/null 2>&1 || echo postgresql-client
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
-    if [ -n "${KALAMDB_LONG_TESTS:-}" ]; then
+    if wants_long_tests; then
         has javac || echo default-jdk-headless
         [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
     fi

@@ -29,10 +29,8 @@ jobs:
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
       # The tests of full disks mount a small file system in a user namespace, which Ubuntu restricts by default.
-      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 && unshare -Urm true
       - run: make check-rust test-rust
-        env:
-          KALAMDB_REQUIRE_SMALL_DISK: 1
 
   wasm:
     runs-on: ubuntu-latest

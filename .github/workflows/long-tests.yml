@@ -1,0 +1,22 @@
+name: long tests
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test-long:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+      # The partition test needs root to create network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" prlimit --nofile=65536 make test-long
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: test-times
+          path: target/**/*.xml
