@@ -1,6 +1,8 @@
-//! Checks that the links in the documentation resolve.
+//! Checks that the links in the documentation resolve, and that its index is complete.
 
-use super::{check, files, root};
+use std::path::Path;
+
+use super::{check, files, read, root};
 
 /// Returns the line number and target of each `[text](target)` link outside code blocks.
 fn links(text: &str) -> Vec<(usize, String)> {
@@ -69,6 +71,28 @@ fn documentation_links_resolve() {
                     file.path
                 ));
             }
+        }
+    }
+    check(&violations);
+}
+
+/// The site has only the pages of the index. A README stands for the other pages of its directory.
+#[test]
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    let mut violations = Vec::new();
+    for file in files(&["md"]) {
+        let Some(page) = file
+            .path
+            .strip_prefix("docs/")
+            .filter(|page| *page != "README.md")
+        else {
+            continue;
+        };
+        let readme = Path::new(page).with_file_name("README.md");
+        let is_listed = |path: &Path| index.contains(&format!("]({}) |", path.display()));
+        if !is_listed(Path::new(page)) && !is_listed(&readme) {
+            violations.push(format!("docs/README.md does not list {page}"));
         }
     }
     check(&violations);

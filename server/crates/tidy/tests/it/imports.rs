@@ -4,189 +4,38 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
 use super::{check, files, root};
 
-/// The workspace crates and the heavy dependencies that one crate may depend on.
-struct AllowedImports {
-    package: &'static str,
-    workspace: &'static [&'static str],
-    heavy: &'static [&'static str],
-}
-
-const TABLE: [AllowedImports; 21] = [
-    AllowedImports {
-        package: "kalam-link-core",
-        workspace: &[],
-        heavy: &[],
-    },
-    AllowedImports {
-        package: "kalam-link",
-        workspace: &["kalam-link-core"],
-        heavy: &["tokio", "tokio-tungstenite", "futures", "reqwest"],
-    },
-    AllowedImports {
-        package: "kalam-link-wasm",
-        workspace: &["kalam-link-core"],
-        heavy: &["wasm-bindgen", "web-sys", "js-sys", "gloo", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-rust-browser",
-        workspace: &["kalam-link-wasm"],
-        heavy: &["wasm-bindgen", "web-sys"],
-    },
-    AllowedImports {
-        package: "kalam-search",
-        workspace: &[],
-        heavy: &[],
-    },
-    AllowedImports {
-        package: "kalam-model",
-        workspace: &["kalam-link-core", "kalam-search"],
-        heavy: &[],
-    },
-    AllowedImports {
-        package: "kalam-sql",
-        workspace: &["kalam-link-core", "kalam-search", "kalam-model"],
-        heavy: &["sqlparser"],
-    },
-    AllowedImports {
-        package: "kalam-segment",
-        workspace: &["kalam-model"],
-        heavy: &[
-            "arrow",
-            "parquet",
-            "object_store",
-            "reqwest",
-            "tokio",
-            "futures",
-        ],
-    },
-    AllowedImports {
-        package: "kalam-store",
-        workspace: &[
-            "kalam-link-core",
-            "kalam-search",
-            "kalam-model",
-            "kalam-segment",
-        ],
-        heavy: &["rocksdb", "arrow", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-engine",
-        workspace: &[
-            "kalam-link-core",
-            "kalam-model",
-            "kalam-sql",
-            "kalam-segment",
-            "kalam-store",
-        ],
-        heavy: &["tokio", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-raft",
-        workspace: &["kalam-model", "kalam-store", "kalam-engine"],
-        heavy: &["openraft", "tokio", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-backup",
-        workspace: &[
-            "kalam-model",
-            "kalam-segment",
-            "kalam-store",
-            "kalam-engine",
-        ],
-        heavy: &[],
-    },
-    AllowedImports {
-        package: "kalam-connectors",
-        workspace: &[
-            "kalam-model",
-            "kalam-segment",
-            "kalam-store",
-            "kalam-engine",
-        ],
-        heavy: &["kafka-protocol", "reqwest", "tokio", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-pg",
-        workspace: &["kalam-link-core", "kalam-model", "kalam-sql"],
-        heavy: &[],
-    },
-    AllowedImports {
-        package: "kalam-pg-catalog",
-        workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-pg"],
-        heavy: &["sqlparser"],
-    },
-    AllowedImports {
-        package: "kalam-dialect",
-        workspace: &[
-            "kalam-link-core",
-            "kalam-search",
-            "kalam-model",
-            "kalam-sql",
-            "kalam-store",
-        ],
-        heavy: &["datafusion", "arrow", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-executor",
-        workspace: &[
-            "kalam-link-core",
-            "kalam-search",
-            "kalam-model",
-            "kalam-sql",
-            "kalam-segment",
-            "kalam-store",
-            "kalam-engine",
-            "kalam-backup",
-            "kalam-connectors",
-            "kalam-dialect",
-        ],
-        heavy: &["datafusion", "arrow", "tokio", "futures"],
-    },
-    AllowedImports {
-        package: "kalam-server",
-        workspace: &[
-            "kalam-link-core",
-            "kalam-model",
-            "kalam-sql",
-            "kalam-segment",
-            "kalam-store",
-            "kalam-engine",
-            "kalam-raft",
-            "kalam-backup",
-            "kalam-connectors",
-            "kalam-pg",
-            "kalam-pg-catalog",
-            "kalam-executor",
-        ],
-        heavy: &[
-            "axum",
-            "hyper",
-            "tower",
-            "tower-http",
-            "rust-embed",
-            "reqwest",
-            "clap",
-            "arrow",
-            "tokio",
-            "futures",
-        ],
-    },
-    AllowedImports {
-        package: "kalam-cli-common",
-        workspace: &[],
-        heavy: &["clap"],
-    },
-    AllowedImports {
-        package: "kalam-cli",
-        workspace: &["kalam-cli-common", "kalam-link"],
-        heavy: &["clap", "tokio", "futures", "arrow", "parquet"],
-    },
-    AllowedImports {
-        package: "kalam-bench",
-        workspace: &["kalam-cli-common", "kalam-link-core"],
-        heavy: &["clap", "tokio", "futures", "axum", "hyper"],
-    },
-];
+/// The workspace crates and the heavy dependencies that each crate may depend on. Names omit the prefix `kalam-`.
+const ALLOWED_IMPORTS: &str = "
+link-core    | |
+link         | link-core | futures reqwest tokio tokio-tungstenite
+link-wasm    | link-core | futures js-sys wasm-bindgen web-sys
+link-npm     | link-wasm |
+rust-browser | link-wasm | wasm-bindgen web-sys
+cli-common   | | clap
+cli          | link cli-common | arrow clap futures parquet tokio
+bench        | link-core cli-common | axum clap futures hyper tokio
+search       | |
+model        | link-core search |
+functions    | link-core search model | sqlparser
+sql          | link-core search model functions | sqlparser
+segment      | model | arrow futures object_store parquet reqwest tokio
+store        | link-core search model segment | arrow futures rocksdb
+state        | link-core model sql segment store | futures tokio
+live         | link-core model sql segment store state | futures tokio
+jobs         | model segment store state | futures tokio
+engine       | link-core model sql segment store state live jobs | futures tokio
+raft         | model store state live | futures openraft tokio
+connectors   | model segment store engine | futures kafka-protocol reqwest tokio
+backup       | model sql segment store engine | arrow futures tokio
+dialect      | link-core search model sql store | arrow datafusion futures
+planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio
+executor     | link-core model sql segment store engine connectors backup dialect planner | arrow futures sqlparser tokio
+serving      | link-core model segment store engine raft backup executor | axum futures reqwest tokio
+postgres     | link-core model sql engine executor serving | futures sqlparser tokio
+server       | link-core model segment store engine raft connectors backup executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http
+testkit      | |
+tidy         | |
+";
 
 /// Dependencies that are slow to compile or that do I/O. A crate may use only those that its row lists.
 const HEAVY: [&str; 25] = [
@@ -242,20 +91,25 @@ fn imports(package: &Package) -> Vec<&str> {
         .collect()
 }
 
+fn allowed_imports(package: &str) -> Option<Vec<&'static str>> {
+    ALLOWED_IMPORTS.lines().find_map(|row| {
+        let mut names = row.split_whitespace();
+        (names.next()? == package.strip_prefix("kalam-")?).then(|| names.collect())
+    })
+}
+
 #[test]
 fn imports_point_downwards_only() {
     let mut violations = Vec::new();
     for package in packages() {
         let name = package.name.as_str();
-        let Some(allowed) = TABLE.iter().find(|row| row.package == name) else {
+        let Some(allowed) = allowed_imports(name) else {
             violations.push(format!("{name} has no row in the import table"));
             continue;
         };
         for import in imports(&package) {
-            if import.starts_with("kalam-") && !allowed.workspace.contains(&import) {
-                violations.push(format!("{name} must not import {import}"));
-            }
-            if HEAVY.contains(&import) && !allowed.heavy.contains(&import) {
+            let is_restricted = import.starts_with("kalam-") || HEAVY.contains(&import);
+            if is_restricted && !allowed.contains(&import.trim_start_matches("kalam-")) {
                 violations.push(format!("{name} must not depend on {import}"));
             }
         }
@@ -292,7 +146,8 @@ fn i14_queries_and_live_loads_do_not_depend_on_the_tier_of_a_row() {
         &[
             "server/crates/executor/src",
             "server/crates/dialect/src",
-            "server/crates/engine/src/live",
+            "server/crates/planner/src",
+            "server/crates/live/src",
         ],
         &[
             "hot::",

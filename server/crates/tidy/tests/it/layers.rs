@@ -8,19 +8,26 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 6] = [
-    "server/crates/backup/src/",
-    "server/crates/connectors/src/",
-    "server/crates/dialect/src/",
-    "server/crates/engine/src/",
-    "server/crates/executor/src/",
-    "server/crates/raft/src/",
+const LAYERED_CRATES: [&str; 12] = [
+    "backup",
+    "connectors",
+    "dialect",
+    "engine",
+    "executor",
+    "jobs",
+    "live",
+    "planner",
+    "postgres",
+    "raft",
+    "serving",
+    "state",
 ];
 
 #[test]
 fn modules_import_only_from_lower_layers() {
     let sources = files(&["rs"]);
-    let violations = LAYERED_CRATES.map(|directory| violations(directory, &sources));
+    let violations =
+        LAYERED_CRATES.map(|name| violations(&format!("server/crates/{name}/src/"), &sources));
     check(&violations.concat());
 }
 

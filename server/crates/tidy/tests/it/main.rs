@@ -15,6 +15,7 @@ mod release;
 mod sources;
 
 const SOURCE_LINES_MAX: usize = 800;
+const CRATE_LINES_MAX: usize = 27_000;
 
 /// Directories that contain only generated or third-party files.
 const SKIPPED_DIRECTORIES: [&str; 7] = [
@@ -94,14 +95,14 @@ fn check(violations: &[String]) {
 
 #[test]
 fn every_invariant_has_a_test_named_after_it() {
-    let stated: BTreeSet<u32> = read("docs/internals/architecture.md")
+    let stated: BTreeSet<u32> = read("docs/internals/invariants.md")
         .lines()
         .filter_map(|line| line.strip_prefix("- **I")?.split_once("**")?.0.parse().ok())
         .collect();
     assert_eq!(
         stated,
         (1..=23).collect(),
-        "docs/internals/architecture.md states each invariant as `- **In** …`"
+        "docs/internals/invariants.md states each invariant as `- **In** …`"
     );
 
     let mut tested = BTreeSet::new();
