@@ -33,7 +33,7 @@ impl ErrorKind {
     #[must_use]
     pub fn from_message(code: ErrorCode, message: &str) -> Option<Self> {
         let phrases: &[(&str, Self)] = match code {
-            ErrorCode::InvalidSql => &[
+            ErrorCode::InvalidSql | ErrorCode::BatchParseError => &[
                 (" at line ", Self::SyntaxError),
                 ("column not found", Self::UndefinedColumn),
                 ("function not found", Self::UndefinedFunction),

@@ -11,7 +11,8 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LENGTH, CON
 use axum::response::{IntoResponse as _, Response};
 use futures::stream;
 use kalam_executor::{Download, Exports};
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_link_core::ErrorCode;
+use kalam_model::ServerError;
 use kalam_serving::auth::Auth;
 use kalam_serving::auth::credentials::authorization;
 use kalam_serving::auth::rate_limit::RateLimit;

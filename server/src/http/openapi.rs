@@ -98,6 +98,8 @@ pub(crate) struct QueryResult {
     /// The number of rows returned, or the number of rows affected by a write.
     row_count: u64,
     message: Option<String>,
+    /// Remarks that `message` repeats, each with a `severity` (`notice` or `warning`) and a `message`.
+    notices: Option<Vec<Json>>,
     /// The user that the statement ran as.
     as_user: String,
     /// Always false. A result that exceeds a limit is an error and is never truncated.
@@ -125,6 +127,18 @@ pub(crate) struct ServerError {
     message: String,
     details: Option<String>,
     hint: Option<String>,
+    /// A more specific cause than `code`, as a PostgreSQL condition name such as `undefined_column`.
+    kind: Option<String>,
+    /// The 1-based number of the failed statement, in a request that has several.
+    statement: Option<u64>,
+    /// The 1-based `line` and `column` of a syntax error.
+    position: Option<Json>,
+    /// The 1-based number of the rejected row.
+    row: Option<u64>,
+    /// The name or value that the error is about.
+    subject: Option<String>,
+    /// The message without its statement number and position, if it has either.
+    reason: Option<String>,
 }
 
 /// A user name and password.

@@ -18,18 +18,17 @@ use kalam_executor::{
     rounded_params,
 };
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
-use kalam_model::Caller;
+use kalam_link_core::{BytesEncoding, ErrorCode};
+use kalam_model::{Caller, ServerError};
 use kalam_serving::auth::Auth;
 use kalam_serving::auth::credentials::authorization;
 use kalam_serving::config::Scheme;
 use kalam_serving::metrics::RunningSql;
 use kalam_serving::response::{
-    RequestError, default_retry_after_s, json_response, json_text, status_of, with_headers,
+    EncodedResponse, RequestError, default_retry_after_s, json_response, json_text, status_of,
+    with_headers,
 };
-use kalam_serving::statement_runner::{
-    EncodedResponse, StatementRunner, milliseconds, rows_bytes, take_unsent,
-};
+use kalam_serving::statement_runner::{StatementRunner, milliseconds, rows_bytes, take_unsent};
 
 use super::accept_header::bytes_encoding;
 use super::middleware::RequestId;

@@ -18,14 +18,13 @@ use kalam_executor::{
     MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RoundedParams,
     rounded_params,
 };
+use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::Serialization;
-use kalam_link_core::{ErrorCode, ServerError};
-use kalam_model::UserId;
+use kalam_model::{ServerError, UserId};
 use kalam_serving::auth::credentials::authorization;
 use kalam_serving::metrics::RunningSql;
-use kalam_serving::response::RequestError;
-use kalam_serving::statement_runner::EncodedResponse;
+use kalam_serving::response::{EncodedResponse, RequestError};
 use multer::{Field, Multipart};
 use percent_encoding::percent_decode_str;
 use serde_json::json;

@@ -15,7 +15,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use kalam_executor::{RowStream, ndjson_rows};
-use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
+use kalam_link_core::{BytesEncoding, ErrorCode};
+use kalam_model::ServerError;
 use kalam_serving::metrics::{Metrics, RunningSql};
 
 use super::accept_header::media_ranges;

@@ -9,17 +9,17 @@ use kalam_engine::Presence;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
     EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, ResponseReservation,
-    RoundedParams, Session, TransactionStatus,
+    RoundedParams, Session, StatementResult, TransactionStatus,
 };
 use kalam_link_core::codec::Frame;
-use kalam_link_core::http::{QueryResult, SqlRequest, Status};
+use kalam_link_core::http::{SqlRequest, Status};
 use kalam_link_core::message::{Serialization, TransactionState};
-use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
-use kalam_model::Caller;
+use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText};
+use kalam_model::{Caller, ServerError};
 use kalam_serving::auth::SocketCredentials;
 use kalam_serving::metrics::RunningSql;
-use kalam_serving::response::RequestError;
-use kalam_serving::statement_runner::{EncodedResponse, StatementRunner, rows_bytes, take_unsent};
+use kalam_serving::response::{EncodedResponse, RequestError};
+use kalam_serving::statement_runner::{StatementRunner, rows_bytes, take_unsent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -151,7 +151,7 @@ pub(super) fn reject_query(
 struct Message<Rows, Columns> {
     id: String,
     status: Status,
-    results: Vec<QueryResult<Rows, Columns>>,
+    results: Vec<StatementResult<Rows, Columns>>,
     took: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<ServerError>,
@@ -195,14 +195,7 @@ fn message<Rows, Columns>(
     rows: impl Fn(EncodedRows) -> Rows,
     columns: impl Fn(EncodedColumns) -> Columns,
 ) -> Message<Rows, Columns> {
-    let result = |result: QueryResult<EncodedRows, EncodedColumns>| QueryResult {
-        rows: result.rows.map(&rows),
-        schema: columns(result.schema),
-        row_count: result.row_count,
-        message: result.message,
-        as_user: result.as_user,
-        truncated: result.truncated,
-    };
+    let result = |result: StatementResult| result.map(|own| own.map(&rows), &columns);
     Message {
         id,
         status: response.status,

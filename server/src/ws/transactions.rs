@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kalam_executor::{Autocommit, IsolationLevel, RequestReservation, RoundedParams, Session};
+use kalam_link_core::ErrorCode;
 use kalam_link_core::message::{Query, TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX};
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_model::ServerError;
 
 /// Maximum requests per socket that wait for an earlier request of their transaction. At the limit, the socket reads no
 /// further messages.

@@ -4,6 +4,7 @@ mod authentication;
 mod catalog;
 mod cluster;
 mod copy;
+mod error_fields;
 mod interruptions;
 mod malformed_input;
 mod sessions;

@@ -1,5 +1,7 @@
 //! The errors that the dialect raises itself, as opposed to those that come from DataFusion.
 
+use datafusion::common::DataFusionError;
+
 /// The reason why a query was rejected or stopped. `kalam-planner` converts it to its own error, which adds the error
 /// code.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -12,12 +14,22 @@ pub enum Error {
     /// The query is invalid.
     #[error("{message}")]
     Plan { message: String },
+    /// No function has this name and these argument types.
+    #[error("{message}")]
+    UndefinedFunction { message: String },
+    #[error("arithmetic overflow in sum()")]
+    SumOverflow,
     /// The query's cancellation token was cancelled.
     #[error("the query was cancelled by KILL QUERY")]
     Killed,
 }
 
 impl Error {
+    /// Wraps the error so that it passes through DataFusion.
+    pub(crate) fn external(self) -> DataFusionError {
+        DataFusionError::External(Box::new(self))
+    }
+
     pub(crate) fn unsupported(what: impl Into<String>) -> Self {
         Self::Unsupported {
             what: what.into(),

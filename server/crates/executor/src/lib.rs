@@ -39,7 +39,7 @@ pub use kalam_planner::context::server_facts::{
     LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow,
 };
 pub use kalam_planner::output::json_encoding::ndjson_rows;
-pub use kalam_planner::output::result::{EncodedColumns, EncodedRows};
+pub use kalam_planner::output::result::{EncodedColumns, EncodedRows, StatementResult};
 pub use kalam_planner::output::unsent_responses::ResponseReservation;
 pub use kalam_planner::resources::ResourceUsage;
 pub use kalam_planner::resources::fair_budget::RequestReservation;

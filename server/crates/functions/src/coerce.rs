@@ -121,23 +121,21 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
 }
 
 fn type_mismatch(value: &Value, target: DataType) -> Error {
-    match value.data_type() {
+    let (value, hint) = match value.data_type() {
         Some(DataType::Int | DataType::BigInt | DataType::Double | DataType::Decimal { .. })
             if matches!(target, DataType::Timestamp | DataType::DateTime) =>
         {
-            Error::Invalid {
-                message: format!("a number cannot be assigned to {target}"),
-                hint: Some(EPOCH_HINT),
-            }
+            ("a number".to_owned(), Some(EPOCH_HINT))
         }
         // Every numeric literal arrives as a DECIMAL of maximum precision, so naming that type would mislead.
-        Some(DataType::Decimal { .. }) => Error::Type {
-            message: format!("a number cannot be assigned to {target}"),
-        },
-        Some(own) => Error::Type {
-            message: format!("a value of type {own} cannot be assigned to {target}"),
-        },
-        None => Error::OutOfRange { data_type: target },
+        Some(DataType::Decimal { .. }) => ("a number".to_owned(), None),
+        Some(own) => (format!("a value of type {own}"), None),
+        None => return Error::OutOfRange { data_type: target },
+    };
+    Error::NotAssignable {
+        value,
+        target,
+        hint,
     }
 }
 
@@ -314,8 +312,9 @@ fn to_bytes(value: Value) -> Result<Value, Error> {
             .filter(serde_json::Value::is_array)
             .and_then(|cell| value_from_cell(&cell, DataType::Bytes).ok())
             .ok_or_else(|| invalid(&text, DataType::Bytes)),
-        Value::Text(_) => Err(Error::Invalid {
-            message: "a value of type TEXT cannot be assigned to BYTES".to_owned(),
+        Value::Text(_) => Err(Error::NotAssignable {
+            value: "a value of type TEXT".to_owned(),
+            target: DataType::Bytes,
             hint: Some("write bytes as X'00ff', or pass them as a parameter"),
         }),
         other => Err(type_mismatch(&other, DataType::Bytes)),

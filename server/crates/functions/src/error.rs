@@ -1,7 +1,8 @@
 //! Errors in statements, expressions and parameters.
 
-use kalam_link_core::{DataType, DecimalError, ErrorCode, ServerError};
-use kalam_model::NameError;
+use kalam_link_core::diagnostics::{ErrorFields, ErrorKind, Position};
+use kalam_link_core::{DataType, DecimalError, ErrorCode};
+use kalam_model::{NameError, ServerError};
 
 /// The advice for a number in the place of a timestamp.
 pub(crate) const EPOCH_HINT: &str = "convert milliseconds since 1970 with to_timestamp_millis(n) and seconds with to_timestamp(n), or write '2026-01-31 18:30:00'";
@@ -65,6 +66,8 @@ pub enum Error {
     NotRowByRow(String),
     #[error("column not found: `{column}`")]
     UnknownColumn { column: String },
+    #[error("column reference `{column}` is ambiguous: qualify it with a table name")]
+    AmbiguousColumn { column: String },
     #[error("function not found: `{function}`")]
     UnknownFunction { function: String },
     #[error("{function} does not take {given} argument(s)")]
@@ -72,6 +75,15 @@ pub enum Error {
     /// Incompatible operand or argument types.
     #[error("{message}")]
     Type { message: String },
+    #[error("{value} cannot be assigned to {target}")]
+    NotAssignable {
+        value: String,
+        target: DataType,
+        hint: Option<&'static str>,
+    },
+    /// A date or time whose month, hour or other field is out of range.
+    #[error("{shown} is not a valid {data_type}")]
+    DateTimeField { shown: String, data_type: DataType },
     #[error("value out of range for {data_type}")]
     OutOfRange { data_type: DataType },
     /// A value that a function does not accept, although it has the right type.
@@ -139,6 +151,8 @@ impl Error {
             | Self::NeedsPlanner(_)
             | Self::NotRowByRow(_)
             | Self::UnknownColumn { .. }
+            | Self::AmbiguousColumn { .. }
+            | Self::NotAssignable { .. }
             | Self::UnknownFunction { .. }
             | Self::ArgumentCount { .. }
             | Self::Type { .. } => ErrorCode::InvalidSql,
@@ -152,6 +166,7 @@ impl Error {
             },
             Self::OutOfRange { .. }
             | Self::Argument { .. }
+            | Self::DateTimeField { .. }
             | Self::ResultTooLarge { .. }
             | Self::Overflow
             | Self::DivisionByZero
@@ -168,11 +183,50 @@ impl Error {
         }
     }
 
+    /// Sets the fields that programs read instead of the message.
+    pub fn fill(&self, fields: &mut ErrorFields) {
+        use ErrorKind as K;
+        let (kind, subject) = match self {
+            Self::Batch { index, source } => {
+                (fields.statement, fields.reason) = (Some(*index), Some(source.to_string()));
+                return source.fill(fields);
+            }
+            Self::Column { source, .. } | Self::Parameter { source, .. } => {
+                return source.fill(fields);
+            }
+            Self::Syntax {
+                message,
+                line,
+                column,
+            } => {
+                let (line, column) = (*line, *column);
+                fields.position = Some(Position { line, column });
+                fields.reason = Some(message.clone());
+                (K::SyntaxError, None)
+            }
+            Self::UnknownColumn { column } => (K::UndefinedColumn, Some(column)),
+            Self::AmbiguousColumn { column } => (K::AmbiguousColumn, Some(column)),
+            Self::UnknownFunction { function } | Self::ArgumentCount { function, .. } => {
+                (K::UndefinedFunction, Some(function))
+            }
+            Self::NotAssignable { .. } => (K::DatatypeMismatch, None),
+            Self::DateTimeField { .. } => (K::DatetimeFieldOverflow, None),
+            Self::OutOfRange { .. } | Self::Overflow => (K::NumericValueOutOfRange, None),
+            Self::DivisionByZero => (K::DivisionByZero, None),
+            Self::InvalidValue { shown, .. } => (K::InvalidTextRepresentation, Some(shown)),
+            Self::TextTooLong { column, .. } => (K::StringDataRightTruncation, Some(column)),
+            _ => return,
+        };
+        (fields.kind, fields.subject) = (Some(kind), subject.cloned());
+    }
+
     /// Returns advice on how to fix the error, if there is any.
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         match self {
-            Self::UnsupportedClause { hint, .. } | Self::Invalid { hint, .. } => *hint,
+            Self::UnsupportedClause { hint, .. }
+            | Self::Invalid { hint, .. }
+            | Self::NotAssignable { hint, .. } => *hint,
             Self::Replaced { hint, .. } => Some(hint),
             Self::UnknownColumn { column } => local_time_hint(column),
             Self::Batch { source, .. }
@@ -238,10 +292,9 @@ pub fn local_time_hint(name: &str) -> Option<&'static str> {
 
 impl From<Error> for ServerError {
     fn from(error: Error) -> Self {
-        let server_error = Self::new(error.code(), error.to_string());
-        match error.hint() {
-            Some(hint) => server_error.with_hint(hint),
-            None => server_error,
-        }
+        let mut converted = Self::new(error.code(), error.to_string());
+        converted.hint = error.hint().map(str::to_owned);
+        error.fill(&mut converted.fields);
+        converted
     }
 }

@@ -15,8 +15,8 @@ use kalam_link_core::message::{
     ClientMessage, Compression, Credentials, Feature, LiveErrorCode, Protocol, Query,
     Serialization, ServerMessage,
 };
-use kalam_link_core::{BytesEncoding, ErrorCode, ServerError, SubscriptionId, UserId};
-use kalam_model::{Caller, Timestamp};
+use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId, UserId};
+use kalam_model::{Caller, ServerError, Timestamp};
 
 use crate::feed::outbound_queue::{ConnQueue, Event, Peer, QueueLimits, Slot};
 use crate::feed::row_deltas::DeltaSlots;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kalam_link_core::{DataType, SeqId, ServerError, Value};
+use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::object_name::{NameError, check_identifier};
 use kalam_model::{
-    Change, ChangeKind, ColumnDef, ColumnId, Namespace, Row, RowKey, Scope, TableDef, TableId,
-    TableKind, TableNumber, TableOptions, Timestamp,
+    Change, ChangeKind, ColumnDef, ColumnId, Namespace, Row, RowKey, Scope, ServerError, TableDef,
+    TableId, TableKind, TableNumber, TableOptions, Timestamp,
 };
 use kalam_state::Table;
 use kalam_store::worker::{Signal, Worker, Workers};

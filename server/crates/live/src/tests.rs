@@ -11,11 +11,11 @@ use kalam_link_core::codec::decode_server;
 use kalam_link_core::message::{
     ClientMessage, Credentials, Protocol, ResyncReason, Serialization, ServerMessage,
 };
-use kalam_link_core::{ErrorCode, Role, SeqId, ServerError};
+use kalam_link_core::{ErrorCode, Role, SeqId};
 use kalam_model::{
     AccessLevel, ApplyResult, Caller, ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand,
-    Mutation, Namespace, Row, Scope, TableDef, TableId, TableKind, TableNumber, TableOptions,
-    TableWrite, Timestamp, UserId, Value, WriteCommand,
+    Mutation, Namespace, Row, Scope, ServerError, TableDef, TableId, TableKind, TableNumber,
+    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_state::Applier;
 use kalam_store::system_records::GAPS;

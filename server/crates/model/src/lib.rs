@@ -27,6 +27,7 @@ pub mod saved_query;
 pub mod segment;
 pub mod seq_range;
 mod serial;
+mod server_error;
 pub mod slice_scope;
 pub mod snowflake_id;
 pub mod storage_definition;
@@ -59,7 +60,7 @@ pub use index::{
     IndexValues,
 };
 pub use kalam_link_core::file::FileInfo;
-pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
+pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, UserId, Value};
 pub use kalam_search::{Analyzer, AnalyzerVersion};
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
@@ -84,6 +85,7 @@ pub use segment::{
 };
 pub use seq_range::SeqRange;
 pub use serial::SerialCounter;
+pub use server_error::ServerError;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};

@@ -2,6 +2,7 @@
 
 pub mod constraint;
 mod datafusion_messages;
+mod fields;
 pub mod file;
 pub(crate) mod from_datafusion;
 mod missing_functions;
@@ -10,10 +11,11 @@ pub mod transaction;
 
 use kalam_backup::UserDataError;
 use kalam_dialect::Error as DialectError;
+use kalam_link_core::ErrorCode;
+use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::quote;
-use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::topic::TopicRejection;
-use kalam_model::{AllUsersJob, ConstraintKind, MemberId, NameError, TableDef};
+use kalam_model::{AllUsersJob, ConstraintKind, MemberId, NameError, ServerError, TableDef};
 
 /// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +126,7 @@ pub enum Error {
         view: String,
         cause: String,
         code: ErrorCode,
+        kind: Option<ErrorKind>,
     },
     #[error("cannot backfill column '{column}', whose default differs per row or user: {reason}")]
     Backfill {
@@ -234,13 +237,23 @@ pub enum Error {
     Unsupported { what: String, hint: Option<String> },
     /// The planner rejected the query.
     #[error("{message}")]
-    Plan { message: String },
+    Plan {
+        message: String,
+        kind: Option<ErrorKind>,
+    },
     /// Evaluation failed, for example because of an overflow, a division by zero or an invalid cast.
     #[error("{message}")]
-    Execution { message: String },
+    Execution {
+        message: String,
+        kind: Option<ErrorKind>,
+    },
     /// A copy of an error that several partitions of a query share.
     #[error("{message}")]
-    Shared { code: ErrorCode, message: String },
+    Shared {
+        code: ErrorCode,
+        message: String,
+        kind: Option<ErrorKind>,
+    },
     /// The error of a statement that ran on another node of the cluster.
     #[error("{0}")]
     Forwarded(Box<ServerError>),
@@ -309,7 +322,15 @@ impl From<DialectError> for Error {
         match error {
             DialectError::Sql(error) => Self::Sql(error),
             DialectError::Unsupported { what, hint } => Self::Unsupported { what, hint },
-            DialectError::Plan { message } => Self::Plan { message },
+            DialectError::Plan { message } => Self::plan(message),
+            DialectError::UndefinedFunction { message } => Self::Plan {
+                message: datafusion_messages::normalize_message(&message),
+                kind: Some(ErrorKind::UndefinedFunction),
+            },
+            DialectError::SumOverflow => Self::Execution {
+                message: DialectError::SumOverflow.to_string(),
+                kind: Some(ErrorKind::NumericValueOutOfRange),
+            },
             DialectError::Killed => Self::Killed,
         }
     }
@@ -328,6 +349,14 @@ fn article(kind: &str) -> &'static str {
 }
 
 impl Error {
+    /// Returns the error for an invalid query that has no specific kind.
+    pub const fn plan(message: String) -> Self {
+        Self::Plan {
+            message,
+            kind: None,
+        }
+    }
+
     pub fn unsupported(what: impl Into<String>) -> Self {
         Self::Unsupported {
             what: what.into(),
@@ -574,6 +603,7 @@ impl Error {
             message: self.to_string(),
             details: self.details(),
             hint: self.hint(),
+            fields: Box::new(self.fields()),
         }
     }
 

@@ -4,13 +4,24 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use kalam_link_core::http::{AuthError, SqlResponse, Status};
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_executor::StatementResult;
+use kalam_link_core::ErrorCode;
+use kalam_link_core::http::{AuthError, Status};
+use kalam_model::ServerError;
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 /// The number of headers in a typical response, including those that the middleware adds.
 const HEADERS: usize = 3;
+
+/// The response envelope, with the columns and rows already encoded by the executor.
+#[derive(Serialize)]
+pub struct EncodedResponse {
+    pub status: Status,
+    pub results: Vec<StatementResult>,
+    pub took: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ServerError>,
+}
 
 /// An error that rejects a request outside of statement execution. It can be rendered in the format of any route.
 #[derive(Debug)]
@@ -75,7 +86,7 @@ impl RequestError {
     /// Renders the error in the format of `/v1/api/sql`.
     pub fn into_sql_response(self, took_ms: f64) -> Response {
         let (status, retry_after_s) = (self.status(), self.retry_after_s);
-        let envelope: SqlResponse<Box<RawValue>> = SqlResponse {
+        let envelope = EncodedResponse {
             status: Status::Error,
             results: Vec::new(),
             took: took_ms,

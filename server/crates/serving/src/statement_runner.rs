@@ -3,19 +3,14 @@
 
 use std::sync::Arc;
 
-use kalam_executor::{
-    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation, Session,
-};
-use kalam_link_core::http::{SqlRequest, SqlResponse, Status};
+use kalam_executor::{Executor, Outcome, RequestMeta, ResponseReservation, Session};
+use kalam_link_core::http::{SqlRequest, Status};
 use kalam_link_core::statements;
 use kalam_model::Caller;
 
 use crate::auth::rate_limit::RateLimit;
 use crate::metrics::{Metrics, RunningSql};
-use crate::response::RequestError;
-
-/// The response envelope, with the columns and rows already encoded by the executor.
-pub type EncodedResponse = SqlResponse<EncodedRows, EncodedColumns>;
+use crate::response::{EncodedResponse, RequestError};
 
 /// The executor, wrapped with rate limiting and metrics. Cheap to clone.
 #[derive(Clone)]
@@ -74,7 +69,7 @@ impl StatementRunner {
         if let Some(error) = &error {
             self.metrics.statement_failed(error.code);
         }
-        SqlResponse {
+        EncodedResponse {
             status: if error.is_some() {
                 Status::Error
             } else {
@@ -90,7 +85,7 @@ impl StatementRunner {
     pub fn rejected(&self, failure: &RequestError, mut running: RunningSql) -> EncodedResponse {
         self.metrics.statement_failed(failure.error.code);
         running.finish();
-        SqlResponse {
+        EncodedResponse {
             status: Status::Error,
             results: Vec::new(),
             took: milliseconds(&running),

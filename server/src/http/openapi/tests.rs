@@ -1,6 +1,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kalam_executor::StatementResult;
+use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::http as wire;
 use kalam_link_core::{ErrorCode, Role, UserId};
 use serde::Serialize;
@@ -49,7 +51,10 @@ fn schemas_have_the_fields_of_the_wire_types() {
     });
     request["max_staleness_ms"] = Json::from(0);
     check::<SqlRequest>(&request);
-    let error = kalam_link_core::ServerError::new(ErrorCode::EmptySql, "").with_hint("");
+    let mut error = kalam_model::ServerError::new(ErrorCode::EmptySql, "").with_hint("");
+    let fields = r#"{"kind": "syntax_error", "statement": 1, "position": {"line": 1, "column": 1},
+        "row": 1, "subject": "", "reason": ""}"#;
+    error.fields = serde_json::from_str(fields).unwrap();
     check::<ServerError>(&error);
     let field = kalam_link_core::Field {
         name: "n".to_owned(),
@@ -58,16 +63,18 @@ fn schemas_have_the_fields_of_the_wire_types() {
         flags: vec![kalam_link_core::value::FieldFlag::PrimaryKey],
     };
     check::<Field>(&field);
-    let result = wire::QueryResult {
-        schema: vec![field],
-        rows: Some(Vec::<Vec<Json>>::new()),
+    let mut result: StatementResult = StatementResult {
+        schema: vec![field].into(),
+        rows: Some(serde_json::value::to_raw_value(&[0]).unwrap().into()),
+        notices: Vec::new(),
         row_count: 0,
         message: Some(String::new()),
         as_user: user().id,
         truncated: false,
     };
+    result.notify(Severity::Notice, String::new());
     check::<QueryResult>(&result);
-    let response = wire::SqlResponse {
+    let response = kalam_serving::response::EncodedResponse {
         status: wire::Status::Error,
         results: vec![result],
         took: 0.0,

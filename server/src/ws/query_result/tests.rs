@@ -8,11 +8,12 @@ use super::*;
 fn response_with(rows: &str) -> EncodedResponse {
     EncodedResponse {
         status: Status::Success,
-        results: vec![QueryResult {
+        results: vec![StatementResult {
             schema: EncodedColumns::default(),
             rows: Some(RawValue::from_string(rows.to_owned()).unwrap().into()),
             row_count: 1,
             message: None,
+            notices: Vec::new(),
             as_user: UserId::new("alice").unwrap(),
             truncated: false,
         }],

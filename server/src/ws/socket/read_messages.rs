@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use kalam_executor::{RequestReservation, RoundedParams, rounded_params, write_out_rounded};
 use kalam_link_core::codec::{CodecError, Frame, decode_client_with_transaction};
 use kalam_link_core::message::ClientMessage;
-use kalam_link_core::{ErrorCode, ServerError, SubscriptionId};
-use kalam_model::Timestamp;
+use kalam_link_core::{ErrorCode, SubscriptionId};
+use kalam_model::{ServerError, Timestamp};
 use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 

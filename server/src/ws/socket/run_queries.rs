@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use kalam_engine::Presence;
 use kalam_executor::{RequestReservation, RoundedParams};
-use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::{Query, TransactionState};
+use kalam_model::ServerError;
 use kalam_serving::auth::SocketCredentials;
 use tokio::runtime::Handle;
 

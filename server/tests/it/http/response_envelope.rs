@@ -228,7 +228,16 @@ async fn the_error_code_determines_the_status() {
             "{body}"
         );
         let mut error = keys(&envelope["error"]);
-        error.retain(|key| *key != "hint");
+        let optional = [
+            "hint",
+            "kind",
+            "position",
+            "reason",
+            "row",
+            "statement",
+            "subject",
+        ];
+        error.retain(|key| optional.iter().all(|name| key != name));
         assert_eq!(error, ["code", "details", "message"], "{body}");
         let message = envelope["error"]["message"].as_str().unwrap();
         assert!(!message.is_empty() && !message.ends_with('.'), "{message}");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::catalog::view::ViewTable;
 use datafusion::catalog::{TableFunctionArgs, TableProvider};
-use datafusion::common::{DFSchema, Result, ScalarValue, plan_datafusion_err};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::datasource::provider_as_source;
 use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::simplify::SimplifyContext;
@@ -20,6 +20,7 @@ use super::functions::date_time::{as_intervals, time_type};
 use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
+use crate::error::Error;
 
 /// The name of the only column of a series.
 const VALUE: &str = "value";
@@ -32,8 +33,10 @@ pub fn table_function(
 ) -> Result<Arc<dyn TableProvider>> {
     let name = name.to_ascii_lowercase();
     let function = state.table_functions().get(&name);
-    let function =
-        function.ok_or_else(|| plan_datafusion_err!("table function not found: `{name}`"))?;
+    let function = function.ok_or_else(|| {
+        let message = format!("table function not found: `{name}`");
+        Error::UndefinedFunction { message }.external()
+    })?;
     let stream = |args: &[Expr]| {
         function.create_table_provider_with_args(TableFunctionArgs::new(args, state))
     };

@@ -257,6 +257,7 @@ fn check_size(rows: usize, bytes: usize) -> Result<(), Error> {
         return Ok(());
     };
     Err(Error::Shared {
+        kind: None,
         code: ErrorCode::ResultTooLarge,
         message: format!(
             "the result of a live join or aggregate has more than {limit}: add a filter or a LIMIT"

@@ -116,7 +116,7 @@ impl Executor {
     async fn send(&self, route: Route, routed: &RoutedRequest) -> Result<Outcome, Error> {
         let cluster = self.state.engine.cluster().ok_or(Error::SingleNode)?;
         let call = || cluster.call(Target::LeaderOf(route.group), routed);
-        let (response, error) = match call().await {
+        let (response, mut error) = match call().await {
             Err(OutcomeUnknown) if route.is_read_only => call().await?,
             response => response?,
         };
@@ -124,6 +124,9 @@ impl Executor {
         results
             .iter_mut()
             .for_each(|one| result::reserve_unsent(one, &self.state.unsent));
+        if let Some(error) = &mut error {
+            error.fields.recover(error.code, &error.message);
+        }
         Ok(Outcome { results, error })
     }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use arrow::record_batch::RecordBatch;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use kalam_link_core::{ErrorCode, ServerError};
-use kalam_model::UserId;
+use kalam_link_core::ErrorCode;
+use kalam_model::{ServerError, UserId};
 use kalam_sql::redact_literals;
 use kalam_sql::statement::Statement;
 

@@ -73,6 +73,7 @@ impl RowProjection {
                     if name.0.len() != 1 || named.as_deref() != Some(alias.unwrap_or(&def.id.name))
                     {
                         return Err(Error::Plan {
+                            kind: None,
                             message: format!(
                                 "`{name}.*` does not refer to a table in the statement"
                             ),

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use kalam_engine::cluster::Call;
-use kalam_link_core::http::QueryResult;
-use kalam_link_core::{BytesEncoding, ServerError};
-use kalam_model::{Caller, IndexDef, Namespace, TableId, Timestamp};
+use kalam_link_core::diagnostics::Notice;
+use kalam_link_core::{BytesEncoding, Field};
+use kalam_model::{Caller, IndexDef, Namespace, ServerError, TableId, Timestamp};
 use kalam_planner::output::result::{EncodedRows, StatementResult};
 use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;
@@ -111,7 +111,7 @@ impl Call for ForwardedCall {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum ForwardedResponse {
     /// The results, each with its rows as JSON text.
-    Results(Vec<QueryResult<String>>),
+    Results(Vec<StatementResult<String, Vec<Field>>>),
     Failure {
         /// The 1-based position of the failed statement in a transaction. It is not part of the message, because only
         /// the sender knows the position in the client's request.
@@ -152,31 +152,25 @@ impl ForwardedResponse {
     }
 }
 
-fn encode_result(result: StatementResult) -> QueryResult<String> {
-    QueryResult {
-        schema: result.schema.to_vec(),
-        rows: result.rows.map(|rows| rows.get().to_owned()),
-        row_count: result.row_count,
-        message: result.message,
-        as_user: result.as_user,
-        truncated: result.truncated,
-    }
+fn encode_result(result: StatementResult) -> StatementResult<String, Vec<Field>> {
+    result.map(
+        |rows| Some(rows?.get().to_owned()),
+        |schema| schema.to_vec(),
+    )
 }
 
-fn decode_result(result: QueryResult<String>) -> Result<StatementResult, Error> {
-    let rows = result.rows.map(RawValue::from_string).transpose();
-    Ok(QueryResult {
-        schema: result.schema.into(),
-        rows: rows.map_err(Error::library)?.map(EncodedRows::from),
-        row_count: result.row_count,
-        message: result.message,
-        as_user: result.as_user,
-        truncated: result.truncated,
-    })
+fn decode_result(
+    mut result: StatementResult<String, Vec<Field>>,
+) -> Result<StatementResult, Error> {
+    Notice::recover(&mut result.notices, result.message.as_deref());
+    let rows = result.rows.take().map(RawValue::from_string).transpose();
+    let rows = rows.map_err(Error::library)?.map(EncodedRows::from);
+    Ok(result.map(|_| rows, Into::into))
 }
 
 #[cfg(test)]
 mod tests {
+    use kalam_link_core::diagnostics::{ErrorKind, Severity};
     use kalam_link_core::{DataType, UserId, Value};
     use kalam_model::versioned_msgpack;
 
@@ -206,6 +200,34 @@ mod tests {
             serde_json::to_string(&transfer(Ok(results())).unwrap()).unwrap(),
             serde_json::to_string(&results()).unwrap()
         );
+    }
+
+    #[test]
+    fn older_nodes_exchange_errors_and_notices_with_this_version() {
+        #[derive(Serialize, Deserialize)]
+        enum Older {
+            Results(Vec<kalam_link_core::http::QueryResult<String>>),
+            Failure {
+                statement: Option<usize>,
+                error: kalam_link_core::ServerError,
+            },
+        }
+        let through_older = |outcome| {
+            use versioned_msgpack::{decode, encode};
+            let older: Older = decode(&encode(&ForwardedResponse::encode(outcome))).unwrap();
+            let response: ForwardedResponse = decode(&encode(&older)).unwrap();
+            response.decode()
+        };
+        let syntax = || Error::from(kalam_sql::parse("SELECT 1; SELEC").unwrap_err());
+        for received in [transfer(Err(syntax())), through_older(Err(syntax()))] {
+            let error = received.unwrap_err().to_server_error();
+            assert_eq!(error.fields.kind, Some(ErrorKind::SyntaxError));
+            assert_eq!(error, syntax().to_server_error());
+        }
+        let mut result = result::message(&UserId::new("ann").unwrap(), "done");
+        result.notify(Severity::Warning, "a view is broken".to_owned());
+        let notices = result.notices.clone();
+        assert_eq!(through_older(Ok(vec![result])).unwrap()[0].notices, notices);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kalam_engine::Engine;
-use kalam_link_core::http::QueryResult;
+use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{Field, SeqId, UserId};
 use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
 use kalam_planner::Error;
@@ -188,16 +188,22 @@ impl WriteResult {
     /// Fills in the sequence numbers and returns the result for the client. `first_seq` belongs to the command's first
     /// mutation.
     pub fn finish(self, first_seq: SeqId) -> StatementResult {
+        // The stored format has no field for the notice that replaces expired rows.
+        let mut notices = Vec::new();
+        if self.rows.is_empty() && !self.schema.is_empty() {
+            Notice::recover(&mut notices, self.message.as_deref());
+        }
         let rows = if self.schema.is_empty() {
             None
         } else {
             Some(json_encoding::raw_rows(fill(self.rows, &self.holes, first_seq)).into())
         };
-        QueryResult {
+        StatementResult {
             schema: self.schema.into(),
             rows,
             row_count: self.row_count,
             message: self.message,
+            notices,
             as_user: self.as_user,
             truncated: false,
         }

@@ -3,7 +3,8 @@
 //!
 //! `tests/cases` contains statements as PostgreSQL users write them, each under a `## name` line.
 
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_link_core::ErrorCode;
+use kalam_model::ServerError;
 use regex::Regex;
 
 use crate::support::database::Db;

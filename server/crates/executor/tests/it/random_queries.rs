@@ -4,8 +4,8 @@
 mod generator;
 
 use kalam_executor::{Autocommit, IsolationLevel, RequestMeta, Session};
-use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
+use kalam_model::ServerError;
 use kalam_testkit::{by_form, is_long};
 use serde_json::Value as Json;
 

@@ -163,9 +163,10 @@ fn make_date(call: &Call<'_>) -> Result<i32, Error> {
         let (month, day) = (month.try_into().ok()?, day.try_into().ok()?);
         NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)
     };
-    date()
-        .map(days_of)
-        .ok_or_else(|| Error::argument(format!("{year}-{month:02}-{day:02} is not a valid DATE")))
+    date().map(days_of).ok_or_else(|| Error::DateTimeField {
+        shown: format!("{year}-{month:02}-{day:02}"),
+        data_type: DataType::Date,
+    })
 }
 
 /// Reads the hours, minutes and seconds that start at the argument `first`.
@@ -177,9 +178,10 @@ fn make_time(call: &Call<'_>, first: usize) -> Result<i64, Error> {
         || !(0..60).contains(&minutes)
         || !(0..60 * SECOND_MICROS).contains(&micros)
     {
-        return Err(Error::argument(format!(
-            "{hours:02}:{minutes:02}:{seconds:02} is not a valid TIME"
-        )));
+        return Err(Error::DateTimeField {
+            shown: format!("{hours:02}:{minutes:02}:{seconds:02}"),
+            data_type: DataType::Time,
+        });
     }
     Ok((hours * 60 + minutes) * 60 * SECOND_MICROS + micros)
 }

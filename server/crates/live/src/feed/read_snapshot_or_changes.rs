@@ -14,8 +14,8 @@ use std::pin::pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
-use kalam_link_core::{ServerError, Value};
-use kalam_model::{Row, SeqId, SeqRange, Timestamp};
+use kalam_link_core::Value;
+use kalam_model::{Row, SeqId, SeqRange, ServerError, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_state::Error;
 use kalam_store::{

@@ -7,6 +7,8 @@
 use std::iter::once;
 use std::sync::LazyLock;
 
+use kalam_link_core::ErrorCode;
+use kalam_link_core::diagnostics::ErrorKind;
 use regex::{Captures, Regex};
 
 use super::Error;
@@ -39,80 +41,98 @@ const TYPES: [(&str, &str); 20] = [
     (r"Null", "NULL"),
 ];
 
-/// Patterns of messages with their replacements. The first match applies.
-const REWORDINGS: [(&str, &str); 18] = [
+/// Patterns of messages with their replacements and kinds. The first match applies.
+const REWORDINGS: [(&str, &str, Option<ErrorKind>); 18] = [
     // The functions that return rows are rewritten to calls of helper functions.
     (
         r"function json_keys_to_json(\(.*)",
         "function json_object_keys$1",
+        Some(ErrorKind::UndefinedFunction),
     ),
     (
         r"function regexp_split_to_json(\(.*)",
         "function regexp_split_to_table$1",
+        Some(ErrorKind::UndefinedFunction),
     ),
     (
         r"json_array_to(_text)?_list (takes .*)",
         "json_array_elements$1 $2",
+        None,
     ),
     (
         r"(?i)^unnest should be rewritten",
         "call a function that returns rows in the select list of a subquery, and use that column here",
+        None,
     ),
     (
         r"Error parsing timestamp from '(\d{10,})'",
         "'$1' is not a valid TIMESTAMP: convert milliseconds since 1970 with to_timestamp_millis(n)",
+        Some(ErrorKind::InvalidTextRepresentation),
     ),
     (
         r"(?s)^Invalid HexStringLiteral (.*)",
         "invalid hexadecimal string $1",
+        None,
     ),
     (
         r"(?s)^Cannot cast string ('.*') to value of (.+) type$",
         "$1 is not a valid $2",
+        Some(ErrorKind::InvalidTextRepresentation),
     ),
     (
         r"^Cannot cast to FixedSizeList\((\d+)\): .* has length (\d+)",
         "a list of $2 numbers is not a valid EMBEDDING($1)",
+        Some(ErrorKind::InvalidTextRepresentation),
     ),
     (
         r"^Cannot infer common argument type for (?:\w+ )*?operation (.+)",
         "operator does not exist: $1",
+        Some(ErrorKind::UndefinedFunction),
     ),
     (
         r"^Cannot coerce arithmetic expression (.+) to valid types",
         "operator does not exist: $1",
+        Some(ErrorKind::UndefinedFunction),
     ),
     (
         r"^Cannot get result type for \w+ operation ([^:]+):",
         "operator does not exist: $1",
+        Some(ErrorKind::UndefinedFunction),
     ),
     (
         r"^Cannot create filter with non-boolean predicate .* returning (.+)",
         "a condition must be BOOLEAN, not $1",
+        Some(ErrorKind::DatatypeMismatch),
     ),
     (
         r#"column "(.+?)" must appear in the GROUP BY clause"#,
         "column `$1` must appear in GROUP BY or be used in an aggregate function",
+        Some(ErrorKind::GroupingError),
     ),
     (
         r"^Inconsistent metadata across values list",
         "the rows of VALUES have different types in one column",
+        None,
     ),
     (
         r"(?s)regex parse error:.*\nerror: ([^\n]+)",
         "invalid regular expression: $1",
+        None,
     ),
     (
         r"CompiledTooBig|Compiled regex exceeds size limit",
         "invalid regular expression: it is too large",
+        None,
     ),
     (
         r"(?s)^Regular expression did not compile: (.*)",
         "invalid regular expression: '$1'",
+        None,
     ),
     (
         r"(?s)No function matches the given name and argument types '(\w+)\((.*?)\)'\.",
         "function $1($2) does not exist: check the number and types of its arguments",
+        Some(ErrorKind::UndefinedFunction),
     ),
 ];
 
@@ -170,11 +190,25 @@ fn first_match(
 }
 
 /// Returns our wording for a known message.
-pub(super) fn reworded(message: &str) -> Option<String> {
+pub(super) fn reworded(message: &str) -> Option<(String, Option<ErrorKind>)> {
     static PATTERNS: LazyLock<[Regex; REWORDINGS.len()]> =
-        LazyLock::new(|| REWORDINGS.map(|(pattern, _)| compiled(pattern)));
-    let (_, text) = first_match(&*PATTERNS, message, |index| REWORDINGS[index].1)?;
-    Some(with_sql_types(&text))
+        LazyLock::new(|| REWORDINGS.map(|(pattern, ..)| compiled(pattern)));
+    let (index, text) = first_match(&*PATTERNS, message, |index| REWORDINGS[index].1)?;
+    Some((with_sql_types(&text), REWORDINGS[index].2))
+}
+
+/// Returns the normalized message and its kind.
+fn classify(code: ErrorCode, original: &str) -> (String, Option<ErrorKind>) {
+    let message = normalize_message(original);
+    let kind = reworded(original)
+        .map_or_else(|| ErrorKind::from_message(code, &message), |(_, kind)| kind);
+    (message, kind)
+}
+
+/// Returns the error for a message about a failed evaluation.
+pub(super) fn failed_evaluation(message: &str) -> Error {
+    let (message, kind) = classify(ErrorCode::SqlExecutionError, message);
+    Error::Execution { message, kind }
 }
 
 /// Normalizes any message to our style: lower case, without a full stop and without internals.
@@ -189,8 +223,8 @@ pub(super) fn normalize_message(message: &str) -> String {
     static INTERNALS: LazyLock<Regex> = LazyLock::new(|| {
         compiled(r"\B'[^']*'|(\b[A-Z]\w*(?:\(\w+)* \{ \w+: |\b\w+::\w+::|DataFusion)")
     });
-    let message =
-        reworded(message).unwrap_or_else(|| with_sql_types(&PREFIXES.replace(message, "")));
+    let (message, _) =
+        reworded(message).unwrap_or_else(|| (with_sql_types(&PREFIXES.replace(message, "")), None));
     let internals = INTERNALS
         .captures_iter(&message)
         .find_map(|found| found.get(1));
@@ -211,9 +245,10 @@ pub(super) fn invalid_query(message: &str) -> Error {
             name: names[1].to_owned(),
             suggestion: nearest(&names[1], once(names[2].to_owned())),
         },
-        None => Error::Plan {
-            message: normalize_message(message),
-        },
+        None => {
+            let (message, kind) = classify(ErrorCode::InvalidSql, message);
+            Error::Plan { message, kind }
+        }
     }
 }
 

@@ -5,9 +5,10 @@ use datafusion::common::error::GenericError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::execution::context::SessionState;
 use kalam_dialect::Error as DialectError;
+use kalam_link_core::diagnostics::ErrorKind;
 
 use super::Error;
-use super::datafusion_messages::{self, normalize_message};
+use super::datafusion_messages::{self, failed_evaluation, normalize_message};
 use super::name_suggestions::nearest;
 
 /// Converts an error that occurred during planning.
@@ -58,37 +59,32 @@ fn convert(error: DataFusionError, state: &SessionState, phase: Phase) -> Error 
                 convert(DataFusionError::External(inner), state, phase)
             }
             ArrowError::MemoryError(_) => out_of_memory(state),
-            other => Error::Execution {
-                message: arrow_message(&other),
-            },
+            other => arrow_error(&other),
         },
         // All columns were resolved before optimization. A missing column therefore means that the optimizer lost it
         // while rewriting a subquery as a join.
         DataFusionError::SchemaError(..) if phase == Phase::Optimizing => unsupported_subquery(),
         DataFusionError::SchemaError(error, _) => schema_error(*error),
-        DataFusionError::SQL(error, _) => Error::Plan {
-            message: error.to_string(),
-        },
+        DataFusionError::SQL(error, _) => Error::plan(error.to_string()),
         DataFusionError::Plan(message) if message.starts_with("Correlated scalar subquery") => {
             unsupported_subquery()
         }
         DataFusionError::Plan(message) | DataFusionError::Configuration(message) => {
             datafusion_messages::invalid_query(&message)
         }
-        DataFusionError::Execution(message) => Error::Execution {
-            message: normalize_message(&message),
-        },
+        DataFusionError::Execution(message) => failed_evaluation(&message),
         DataFusionError::NotImplemented(message) => unsupported(&message),
         DataFusionError::ResourcesExhausted(_) => out_of_memory(state),
         // Do not log or return the message, because it may contain literals from the query.
         DataFusionError::Internal(_) => {
             tracing::warn!("DataFusion could not handle a query");
             match phase {
-                Phase::Planning | Phase::Optimizing => Error::Plan {
-                    message: "the planner cannot handle this query".to_owned(),
-                },
+                Phase::Planning | Phase::Optimizing => {
+                    Error::plan("the planner cannot handle this query".to_owned())
+                }
                 Phase::Running => Error::Execution {
                     message: "the query could not be evaluated".to_owned(),
+                    kind: None,
                 },
             }
         }
@@ -100,12 +96,8 @@ fn convert(error: DataFusionError, state: &SessionState, phase: Phase) -> Error 
 fn convert_shared(error: &DataFusionError, state: &SessionState, phase: Phase) -> Error {
     match error.find_root() {
         DataFusionError::ResourcesExhausted(_) => out_of_memory(state),
-        DataFusionError::ArrowError(inner, _) => Error::Execution {
-            message: arrow_message(inner),
-        },
-        DataFusionError::Execution(message) => Error::Execution {
-            message: normalize_message(message),
-        },
+        DataFusionError::ArrowError(inner, _) => arrow_error(inner),
+        DataFusionError::Execution(message) => failed_evaluation(message),
         DataFusionError::Plan(message) => datafusion_messages::invalid_query(message),
         DataFusionError::NotImplemented(message) => unsupported(message),
         DataFusionError::Internal(_) => {
@@ -121,6 +113,7 @@ fn convert_shared(error: &DataFusionError, state: &SessionState, phase: Phase) -
                 Some(own) => Error::Shared {
                     code: own.code(),
                     message: own.to_string(),
+                    kind: own.fields().kind,
                 },
                 None => external(&**inner),
             }
@@ -154,7 +147,7 @@ fn unsupported(message: &str) -> Error {
 /// errors.
 fn external(error: &(dyn std::error::Error + Send + Sync)) -> Error {
     match datafusion_messages::reworded(&error.to_string()) {
-        Some(message) => Error::Execution { message },
+        Some((message, kind)) => Error::Execution { message, kind },
         None => Error::library(error),
     }
 }
@@ -172,15 +165,15 @@ fn out_of_memory(state: &SessionState) -> Error {
     Error::QueryMemory { bytes_max }
 }
 
-fn arrow_message(error: &ArrowError) -> String {
+fn arrow_error(error: &ArrowError) -> Error {
     match error {
-        ArrowError::DivideByZero => "division by zero".to_owned(),
-        ArrowError::ArithmeticOverflow(_) => "arithmetic overflow".to_owned(),
+        ArrowError::DivideByZero => kalam_sql::Error::DivisionByZero.into(),
+        ArrowError::ArithmeticOverflow(_) => kalam_sql::Error::Overflow.into(),
         ArrowError::CastError(message)
         | ArrowError::ParseError(message)
         | ArrowError::ComputeError(message)
-        | ArrowError::InvalidArgumentError(message) => normalize_message(message),
-        other => normalize_message(&other.to_string()),
+        | ArrowError::InvalidArgumentError(message) => failed_evaluation(message),
+        other => failed_evaluation(&other.to_string()),
     }
 }
 
@@ -209,6 +202,8 @@ fn schema_error(error: SchemaError) -> Error {
         }
         other => Error::Plan {
             message: normalize_message(&other.to_string()),
+            kind: matches!(other, SchemaError::AmbiguousReference { .. })
+                .then_some(ErrorKind::AmbiguousColumn),
         },
     }
 }

@@ -7,11 +7,12 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ScalarValue;
 use kalam_dialect::{scalar_of, wire_type};
+use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, Field, Value};
+use kalam_link_core::{DataType, ErrorCode, Field, Value};
 use kalam_model::ColumnDef;
 use kalam_store::arrow_types::{arrow_type, typed_field};
-use kalam_store::arrow_values::value_reader;
+use kalam_store::arrow_values::{InvalidArrowValue, value_reader};
 
 use super::json_encoding::{self, PRIMARY_KEY_METADATA};
 use crate::error::Error;
@@ -56,6 +57,7 @@ fn reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error>
         };
         let cast =
             cast_with_options(column, &expected, &exact).map_err(|error| Error::Execution {
+                kind: ErrorKind::from_message(ErrorCode::SqlExecutionError, &error.to_string()),
                 message: error.to_string(),
             })?;
         typed_reader(data_type, &cast)
@@ -94,6 +96,10 @@ fn typed_reader(data_type: DataType, column: &ArrayRef) -> ColumnReader {
     Box::new(move |row| {
         read(row).map_err(|error| Error::Execution {
             message: error.to_string(),
+            kind: Some(match error {
+                InvalidArrowValue::Decimal => ErrorKind::NumericValueOutOfRange,
+                InvalidArrowValue::Uuid(_) => ErrorKind::InvalidTextRepresentation,
+            }),
         })
     })
 }

@@ -3,17 +3,67 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use kalam_link_core::http::QueryResult;
+use kalam_link_core::diagnostics::{Notice, Severity};
 use kalam_link_core::{DataType, Field, UserId, Value};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::json_encoding;
 use super::unsent_responses::{ResponseReservation, UnsentResponses};
 use crate::error::Error;
 
-/// The result of one statement.
-pub type StatementResult = QueryResult<EncodedRows, EncodedColumns>;
+/// The result of one statement: the fields of [`kalam_link_core::http::QueryResult`], and the notices.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(
+    serialize = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>",
+    deserialize = "Rows: Deserialize<'de>, Columns: Deserialize<'de> + Default"
+))]
+pub struct StatementResult<Rows = EncodedRows, Columns = EncodedColumns> {
+    #[serde(default, skip_serializing_if = "is_empty")]
+    pub schema: Columns,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<Rows>,
+    pub row_count: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Notice>,
+    pub as_user: UserId,
+    pub truncated: bool,
+}
+
+fn is_empty(columns: &impl AsRef<[Field]>) -> bool {
+    columns.as_ref().is_empty()
+}
+
+impl<Rows, Columns> StatementResult<Rows, Columns> {
+    /// Adds a notice, and repeats it in the message for the clients that show only the message.
+    pub fn notify(&mut self, severity: Severity, message: String) {
+        let notice = Notice { severity, message };
+        self.message = Some(match &self.message {
+            Some(message) => format!("{message}. {notice}"),
+            None => notice.to_string(),
+        });
+        self.notices.push(notice);
+    }
+
+    /// Changes the encoding of the rows and the columns.
+    pub fn map<R, C>(
+        self,
+        rows: impl FnOnce(Option<Rows>) -> Option<R>,
+        columns: impl FnOnce(Columns) -> C,
+    ) -> StatementResult<R, C> {
+        StatementResult {
+            schema: columns(self.schema),
+            rows: rows(self.rows),
+            row_count: self.row_count,
+            message: self.message,
+            notices: self.notices,
+            as_user: self.as_user,
+            truncated: self.truncated,
+        }
+    }
+}
 
 /// The columns of a result, with their JSON encoding. A cached statement encodes its columns once, and all of its
 /// results share them.
@@ -128,11 +178,12 @@ pub fn reserve_unsent(result: &mut StatementResult, unsent: &UnsentResponses) {
 
 /// Returns a result that has a message and no rows.
 pub fn message(as_user: &UserId, text: impl Into<String>) -> StatementResult {
-    QueryResult {
+    StatementResult {
         schema: EncodedColumns::default(),
         rows: None,
         row_count: 0,
         message: Some(text.into()),
+        notices: Vec::new(),
         as_user: as_user.clone(),
         truncated: false,
     }
@@ -161,11 +212,12 @@ pub(crate) fn raw_rows(
     rows: Box<RawValue>,
     row_count: u64,
 ) -> StatementResult {
-    QueryResult {
+    StatementResult {
         rows: (!schema.is_empty()).then(|| rows.into()),
         schema,
         row_count,
         message: None,
+        notices: Vec::new(),
         as_user: as_user.clone(),
         truncated: false,
     }

@@ -27,6 +27,10 @@ const STATEMENT_BYTES: usize = 1 << 10;
 /// One classified statement. It holds no user or session state.
 pub(super) struct Statement {
     pub sql: String,
+    /// The client's text, if it differs from `sql`.
+    original: Option<String>,
+    /// The number of characters before the statement in the client's message. The query of a COPY has none.
+    start: Option<usize>,
     pub command: Command,
     pub catalog_query: Option<Arc<CatalogQuery>>,
     pub parameters: Vec<Parameter>,
@@ -47,6 +51,7 @@ impl Statement {
             }));
         }
         let mut statements = Vec::with_capacity(1);
+        let (mut bytes, mut characters) = (0, 0);
         for statement in split(text) {
             if statements.len() == STATEMENTS_MAX {
                 return Err(kalam_sql::Error::TooMany {
@@ -61,23 +66,27 @@ impl Statement {
                 }
                 .into());
             }
-            statements.push(Self::new(statement.text)?);
+            characters += text[bytes..statement.start].chars().count();
+            bytes = statement.start;
+            statements.push(Self::new(statement.text, Some(characters))?);
         }
         if statements.is_empty() {
-            statements.push(Self::new("")?);
+            statements.push(Self::new("", None)?);
         }
         Ok(statements)
     }
 
-    pub fn new(text: &str) -> Result<Self, Error> {
+    pub fn new(text: &str, start: Option<usize>) -> Result<Self, Error> {
         let sql = rewrite::postgres_syntax(text);
-        let command = Command::of(&sql)?;
+        let command = Command::of(&sql).map_err(|error| error.located(&sql, text, start))?;
         let catalog_query = if command.keywords == "SELECT" {
             CatalogQuery::parse(text)?.map(Arc::new)
         } else {
             None
         };
         Ok(Self {
+            original: (sql != text).then(|| text.to_owned()),
+            start,
             sql,
             command,
             catalog_query,
@@ -90,6 +99,12 @@ impl Statement {
 
     pub const fn is_for_executor(&self) -> bool {
         matches!(self.command.action, Action::Execute(_)) && self.catalog_query.is_none()
+    }
+
+    /// Adds the client's position to an error in `parsed`, which is a rewritten form of the statement.
+    pub fn locate(&self, error: Error, parsed: &str) -> Error {
+        let original = self.original.as_ref().unwrap_or(&self.sql);
+        error.located(parsed, original, self.start)
     }
 
     /// Converts the fields of one of the statement's results.
@@ -117,7 +132,8 @@ impl Statement {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let copies = 1 + usize::from(self.catalog_query.is_some());
+        let copies =
+            1 + usize::from(self.catalog_query.is_some()) + usize::from(self.original.is_some());
         STATEMENT_BYTES + copies * self.sql.len() + size_of_val(&*self.parameters)
     }
 }

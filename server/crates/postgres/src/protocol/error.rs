@@ -1,7 +1,10 @@
 //! An error as a PostgreSQL client receives it.
 
 mod from_server;
+mod position;
 pub(crate) mod sqlstate;
+
+use kalam_link_core::diagnostics::Position;
 
 /// The fields of an ErrorResponse.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -12,6 +15,10 @@ pub(crate) struct Error {
     pub message: String,
     /// The optional fields, each with the byte that identifies it in the protocol.
     pub(crate) fields: Vec<(u8, String)>,
+    /// The position in the SQL that the executor received, which can differ from the client's text.
+    pub position: Option<Position>,
+    /// The 1-based number of the rejected row.
+    pub row: Option<u64>,
 }
 
 impl Error {
@@ -20,6 +27,8 @@ impl Error {
             code,
             message: message.into(),
             fields: Vec::new(),
+            position: None,
+            row: None,
         }
     }
 

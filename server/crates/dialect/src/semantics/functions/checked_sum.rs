@@ -10,7 +10,7 @@ use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType as ArrowType, Field, FieldRef,
 };
-use datafusion::common::{Result, ScalarValue, exec_datafusion_err};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
@@ -19,6 +19,7 @@ use datafusion::logical_expr::{
 };
 
 use crate::common::udf::forward_to_inner;
+use crate::error::Error;
 
 /// Wraps `function` if it is SUM, and returns any other function unchanged.
 pub(super) fn checked(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
@@ -174,8 +175,7 @@ fn narrowed(sums: &ArrayRef, result: &ArrowType) -> Result<ArrayRef> {
         safe: false,
         ..CastOptions::default()
     };
-    cast_with_options(sums, result, &checked)
-        .map_err(|_| exec_datafusion_err!("arithmetic overflow in sum()"))
+    cast_with_options(sums, result, &checked).map_err(|_| Error::SumOverflow.external())
 }
 
 /// An accumulator that sums in the type `exact` and casts the total to `result`.

@@ -12,7 +12,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
-use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, plan_datafusion_err};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
@@ -27,6 +27,7 @@ use kalam_store::arrow_types::typed_field;
 use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
 use crate::common::udf::shaped_like;
+use crate::error::Error;
 use crate::limits::{cancellation, function_result_size, memory};
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use columns::{Column, type_of};
@@ -183,11 +184,12 @@ impl SharedFunction {
                 type_of(field).map_or_else(|| field.data_type().to_string(), |ty| ty.to_string())
             };
             let types: Vec<_> = args.arg_fields.iter().map(shown).collect();
-            plan_datafusion_err!(
+            let message = format!(
                 "function {}({}) does not exist: check the number and types of its arguments",
                 self.name(),
                 types.join(", ")
-            )
+            );
+            Error::UndefinedFunction { message }.external()
         })
     }
 

@@ -78,10 +78,8 @@ fn value<'a>(parts: &'a [FromPart], name: &str) -> Result<Option<&'a Expr>, Erro
     match resolve_name(parts, name) {
         UsingResolution::Other => Ok(None),
         UsingResolution::Merged(value) => Ok(Some(value)),
-        UsingResolution::Ambiguous => Err(Error::Plan {
-            message: format!(
-                "column reference `{name}` is ambiguous: qualify it with a table name"
-            ),
-        }),
+        UsingResolution::Ambiguous => Err(Error::Sql(kalam_sql::Error::AmbiguousColumn {
+            column: name.to_string(),
+        })),
     }
 }

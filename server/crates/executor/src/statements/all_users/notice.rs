@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, ReadView};
+use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Namespace, Scope, TableId, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
@@ -35,12 +36,7 @@ pub(crate) fn add(
     for (prepared, result) in statements.iter().zip(results).skip(first) {
         match notice(env, &prepared.parsed.statement, result.row_count) {
             Ok(None) => {}
-            Ok(Some(notice)) => {
-                result.message = Some(match result.message.take() {
-                    Some(message) => format!("{message}. {notice}"),
-                    None => notice,
-                });
-            }
+            Ok(Some(notice)) => result.notify(Severity::Notice, notice),
             // The statement may have committed, so it must not fail.
             Err(error) => tracing::warn!(%error, "could not look for the rows of other users"),
         }
@@ -72,7 +68,7 @@ fn notice(
                 _ => format!("{read}, or write for each user with EXECUTE FOR ALL USERS (…)"),
             };
             return Ok(Some(format!(
-                "Notice: `{id}` is a USER table, so the statement saw only your own rows. Other users have rows in it: {advice}"
+                "`{id}` is a USER table, so the statement saw only your own rows. Other users have rows in it: {advice}"
             )));
         }
     }

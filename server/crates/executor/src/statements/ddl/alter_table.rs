@@ -57,11 +57,11 @@ pub(crate) async fn run(
         Outcome::Unchanged(message) => Ok(env.message(message)),
         Outcome::Altered(table) => {
             let id = &table.def.id;
-            let mut message = format!("Table '{id}' altered successfully");
+            let mut result = env.message(format!("Table '{id}' altered successfully"));
             if let AlterTable::AddColumn { column, .. } = change {
-                column_definition::add_identity_notice(&mut message, std::slice::from_ref(column));
+                column_definition::add_identity_notice(&mut result, std::slice::from_ref(column));
             }
-            Ok(dependents::report(env, message, |changed| changed == id).await)
+            Ok(dependents::report(env, result, |changed| changed == id).await)
         }
     }
 }

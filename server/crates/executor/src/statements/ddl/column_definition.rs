@@ -1,8 +1,10 @@
 //! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
 use kalam_link_core::Value;
+use kalam_link_core::diagnostics::Severity;
 use kalam_model::{ColumnDef, ColumnId, DataType, TableKind};
 use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
@@ -74,13 +76,14 @@ pub(crate) fn set_default(
     Ok(())
 }
 
-/// Appends a notice to the message of a statement that has created an IDENTITY column with snowflake ids.
-pub(super) fn add_identity_notice(message: &mut String, columns: &[NewColumn]) {
+/// Adds a notice to the result of a statement that has created an IDENTITY column with snowflake ids.
+pub(super) fn add_identity_notice(result: &mut StatementResult, columns: &[NewColumn]) {
     if let Some(column) = columns.iter().find(|column| column.is_snowflake_identity) {
-        *message += &format!(
-            ". Notice: column '{}' generates ids above 2^53, which a JavaScript number rounds: read them as strings or BigInt, or use BIGSERIAL to count from 1",
+        let notice = format!(
+            "column '{}' generates ids above 2^53, which a JavaScript number rounds: read them as strings or BigInt, or use BIGSERIAL to count from 1",
             column.name
         );
+        result.notify(Severity::Notice, notice);
     }
 }
 

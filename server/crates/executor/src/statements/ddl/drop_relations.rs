@@ -179,5 +179,6 @@ async fn report(
     messages: &[String],
     dropped: &BTreeSet<TableId>,
 ) -> StatementResult {
-    dependents::report(env, messages.join(". "), |id| dropped.contains(id)).await
+    let result = env.message(messages.join(". "));
+    dependents::report(env, result, |id| dropped.contains(id)).await
 }

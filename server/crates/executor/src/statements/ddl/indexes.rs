@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::diagnostics::Severity;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
     Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
@@ -112,15 +113,15 @@ async fn exists(
     if existing.state == IndexState::Building {
         wait_for_leader(env, &table.def.id, existing).await?;
     }
-    let mut message = format!(
+    let mut result = env.message(format!(
         "Index '{}.{}' already exists",
         table.def.id.namespace, existing.name
-    );
+    ));
     if !existing.is_equivalent(wanted) {
-        message +=
-            ". Warning: it has a different definition, and the requested index was not created";
+        let warning = "it has a different definition, and the requested index was not created";
+        result.notify(Severity::Warning, warning.to_owned());
     }
-    Ok(env.message(message))
+    Ok(result)
 }
 
 /// Waits for the build of an index, which in a cluster runs on the leader.

@@ -74,8 +74,8 @@ pub(crate) async fn remove(
     let dropping = engine.drop_namespace(&namespace);
     env.audited("DROP_NAMESPACE", namespace.as_str(), dropping)
         .await?;
-    let message = format!("Namespace '{namespace}' dropped successfully");
-    Ok(dependents::report(env, message, |changed| changed.namespace == namespace).await)
+    let result = env.message(format!("Namespace '{namespace}' dropped successfully"));
+    Ok(dependents::report(env, result, |changed| changed.namespace == namespace).await)
 }
 
 async fn remove_contents(

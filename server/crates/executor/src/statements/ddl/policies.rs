@@ -6,6 +6,7 @@ mod definition;
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
@@ -234,13 +235,13 @@ async fn change(
 
 fn report(env: &StatementEnv<'_>, verb: &str, name: &str, table: &TableDef) -> StatementResult {
     let id = &table.id;
-    let mut message = format!("Policy '{name}' on '{id}' {verb} successfully");
+    let mut result = env.message(format!("Policy '{name}' on '{id}' {verb} successfully"));
     let policy = table.each_policy().find(|policy| policy.name == name);
     if let Some(notice) = policy.and_then(|policy| definition::scan_notice(&env.catalog(), policy))
     {
-        message = format!("{message}. Notice: {notice}");
+        result.notify(Severity::Notice, notice);
     }
-    env.message(message)
+    result
 }
 
 fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<StatementResult, Error> {

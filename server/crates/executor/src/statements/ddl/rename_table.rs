@@ -35,8 +35,8 @@ pub(super) async fn run(
             Err(kalam_engine::Error::Conflict) => continue,
             outcome => outcome?,
         };
-        let message = format!("Table '{from}' renamed to '{to}'");
-        return Ok(dependents::report(env, message, |changed| *changed == to).await);
+        let result = env.message(format!("Table '{from}' renamed to '{to}'"));
+        return Ok(dependents::report(env, result, |changed| *changed == to).await);
     }
     Err(Error::Conflict)
 }

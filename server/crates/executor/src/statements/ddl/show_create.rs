@@ -10,6 +10,7 @@ mod view;
 use std::collections::BTreeSet;
 
 use kalam_engine::{Catalog, Table};
+use kalam_link_core::diagnostics::{Notice, Severity};
 use kalam_link_core::quote::literal;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
@@ -29,6 +30,7 @@ use crate::request::statement_env::StatementEnv;
 struct Script {
     statements: Vec<String>,
     notes: Vec<String>,
+    warnings: Vec<Notice>,
 }
 
 pub(crate) async fn run(
@@ -46,6 +48,7 @@ pub(crate) async fn run(
     let fields = result::fields(&[("create_statement", DataType::Text)]);
     let mut result = result::rows(&env.caller.user, fields, &rows);
     result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
+    result.notices = script.warnings;
     Ok(result)
 }
 
@@ -161,10 +164,14 @@ impl Script {
             Err(error) if error.code() == ErrorCode::InvalidSql => error.to_string(),
             Err(error) => return Err(error),
         };
-        let warning = format!("Warning: view `{}` is broken: {cause}", view.id);
+        let warning = Notice {
+            severity: Severity::Warning,
+            message: format!("view `{}` is broken: {cause}", view.id),
+        };
         let comment = commented_out(&format!("{warning}\n{statement};"));
         self.statements.push(comment);
-        self.notes.push(warning);
+        self.notes.push(warning.to_string());
+        self.warnings.push(warning);
         Ok(())
     }
 

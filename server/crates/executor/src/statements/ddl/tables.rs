@@ -28,9 +28,9 @@ pub(crate) async fn create(
     let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, &statement.table)?;
     match create_unless_taken(env, &id, statement).await? {
         Some(_) => {
-            let mut message = format!("Table '{id}' created successfully");
-            column_definition::add_identity_notice(&mut message, &statement.columns);
-            Ok(env.message(message))
+            let mut result = env.message(format!("Table '{id}' created successfully"));
+            column_definition::add_identity_notice(&mut result, &statement.columns);
+            Ok(result)
         }
         None => exists(env, &id, statement.if_exists),
     }

@@ -111,8 +111,8 @@ async fn put(
         }
         Err(error) => return Err(error.into()),
     }
-    let message = format!("View '{id}' created successfully");
-    Ok(dependents::report(env, message, |changed| *changed == id).await)
+    let result = env.message(format!("View '{id}' created successfully"));
+    Ok(dependents::report(env, result, |changed| *changed == id).await)
 }
 
 fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Result<(), Error> {

@@ -147,6 +147,7 @@ fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
     let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
     let values = cells.iter().zip(fields).map(|(cell, field)| {
         value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {
+            kind: None,
             message: format!(
                 "the type of `{}` in RETURNING is not known: add a cast",
                 field.name

@@ -40,6 +40,7 @@ impl<'a> RowLimit<'a> {
             return Ok(None);
         };
         let rows = limit.rows.rows(env.params).ok_or_else(|| Error::Plan {
+            kind: None,
             message: "LIMIT must be a non-negative integer".to_owned(),
         })?;
         Ok(Some(Self {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_link_core::ErrorCode;
+use kalam_model::ServerError;
 use tokio::task::JoinSet;
 
 use crate::support::database::Db;

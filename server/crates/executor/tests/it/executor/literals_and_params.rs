@@ -2,8 +2,9 @@
 //! and UUIDs. Each filter runs both in a primary key lookup, which bypasses the planner, and through the planner.
 
 use kalam_executor::{RequestMeta, rounded_params};
+use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{ErrorCode, ServerError};
+use kalam_model::ServerError;
 use serde_json::{Value as Json, json};
 
 use crate::support::database::Db;

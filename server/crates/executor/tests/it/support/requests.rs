@@ -2,8 +2,8 @@
 
 use kalam_executor::RequestMeta;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{ErrorCode, Role, ServerError};
-use kalam_model::Caller;
+use kalam_link_core::{ErrorCode, Role};
+use kalam_model::{Caller, ServerError};
 
 use crate::support::database::{Db, caller};
 

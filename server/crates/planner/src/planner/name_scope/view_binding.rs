@@ -104,15 +104,17 @@ pub(super) fn broken_view(catalog: &Catalog, view: &ViewDef, error: Error) -> Er
                 |(table, _)| format!("column `{column}` of `{table}` was dropped"),
             ),
         Error::TableNotFound { name, .. } => format!("`{name}` was dropped"),
-        Error::Plan { .. } | Error::Sql(kalam_sql::Error::UnknownColumn { .. }) => {
-            error.to_string()
-        }
+        Error::Plan { .. }
+        | Error::Sql(
+            kalam_sql::Error::UnknownColumn { .. } | kalam_sql::Error::AmbiguousColumn { .. },
+        ) => error.to_string(),
         _ => return error,
     };
     Error::BrokenView {
         view: view.id.to_string(),
         cause,
         code: error.code(),
+        kind: error.fields().kind,
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
-use kalam_executor::{EncodedColumns, EncodedRows, Freshness, RequestMeta, RowStream};
+use kalam_executor::{Freshness, RequestMeta, RowStream, StatementResult};
 use kalam_link_core::BytesEncoding;
-use kalam_link_core::http::{QueryResult, SqlRequest};
+use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
 use kalam_link_core::statements::enclosable;
 use kalam_model::Caller;
@@ -160,7 +160,7 @@ impl Connection {
         &mut self,
         request: &SqlRequest,
         unit: Unit,
-    ) -> Result<QueryResult<EncodedRows, EncodedColumns>, Error> {
+    ) -> Result<StatementResult, Error> {
         let is_committing = AtomicBool::new(unit == Unit::Uninterrupted);
         let meta = self.meta();
         let meta = RequestMeta {

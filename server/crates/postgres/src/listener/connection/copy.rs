@@ -59,7 +59,7 @@ impl Connection {
     }
 
     async fn export(&mut self, copy: &CopyStatement) -> Result<u64, Error> {
-        let query = Statement::new(&copy.query)?;
+        let query = Statement::new(&copy.query, None)?;
         if query.command.parameters > 0 {
             return Err(Error::unsupported("a parameter in COPY"));
         }
@@ -224,7 +224,7 @@ impl Connection {
             .call(&request, Unit::Transaction)
             .await
             .map_err(|error| {
-                let place = place_of(&error.message, &batch.lines);
+                let place = place_of(error.row, &batch.lines);
                 error.with_context(format!("COPY {table}, {place}"))
             })?;
         import.inserted += result.row_count;
@@ -275,12 +275,8 @@ impl Batch {
 }
 
 /// Relates the row number in the error of an INSERT to the lines of its rows.
-fn place_of(message: &str, lines: &[u64]) -> String {
-    let number = match message.strip_prefix("row ") {
-        Some(rest) => rest.split(':').next(),
-        None => message.trim_end_matches(')').rsplit("(row ").next(),
-    };
-    let line = number.and_then(|number| lines.get(number.parse::<usize>().ok()?.checked_sub(1)?));
+fn place_of(row: Option<u64>, lines: &[u64]) -> String {
+    let line = row.and_then(|row| lines.get(usize::try_from(row).ok()?.checked_sub(1)?));
     match line {
         Some(line) if lines.windows(2).any(|pair| pair[0] + 1 != pair[1]) => format!("line {line}"),
         _ => format!("where row 1 is line {}", lines[0]),

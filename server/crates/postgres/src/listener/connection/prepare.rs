@@ -58,7 +58,8 @@ impl Connection {
         for statement in &statements {
             // A syntax error must prevent the earlier statements too, because DDL cannot be rolled back.
             if statements.len() > 1 && statement.is_for_executor() {
-                kalam_sql::parse(&statement.sql)?;
+                kalam_sql::parse(&statement.sql)
+                    .map_err(|error| statement.locate(error.into(), &statement.sql))?;
             }
         }
         Ok(statements)
@@ -86,7 +87,8 @@ impl Connection {
                 request,
                 command.parameters,
             );
-            self.client.run(inferring.map_err(query_error)).await?
+            let locate = |error| statement.locate(query_error(error), &statement.sql);
+            self.client.run(inferring.map_err(locate)).await?
         } else {
             command.literal_types(&statement.sql)
         };

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kalam_executor::IsolationLevel;
+use kalam_link_core::diagnostics;
 use kalam_link_core::http::SqlRequest;
 use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
@@ -83,7 +84,8 @@ impl Connection {
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
         if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
             // Any misspelled statement arrives here, and must not commit the transaction.
-            self.check_definition(&request, &statement.command.keywords)?;
+            self.check_definition(&request, &statement.command.keywords)
+                .map_err(|error| statement.locate(error, &request.sql))?;
         }
         self.apply_role(&mut request, effect)?;
         let unit = self.unit_for(effect, position, &statement.command.keywords)?;
@@ -94,17 +96,24 @@ impl Connection {
             let stream = Box::pin(self.stream(&request)).await?;
             return Ok(Rows::stream(statement.columns(&stream.fields), stream));
         }
-        let result = self.call(&request, unit).await?;
+        let result = self.call(&request, unit).await;
+        let result = result.map_err(|error| statement.locate(error, &request.sql))?;
         self.transaction.has_run_query |= statement.command.is_dml();
         self.transaction.has_definitions |= effect == Effect::Definition;
         // The command tag replaces the usual message of a write or of DDL.
-        let notice = result.message.as_deref().and_then(|message| match effect {
-            Effect::Read | Effect::Write => Some(message.split_once("Notice: ")?.1),
-            _ if result.rows.is_some() => Some(message),
-            _ => Some(message.split_once("Notice: ")?.1),
-        });
-        if let Some(notice) = notice {
-            self.notify(Severity::Notice, sqlstate::SUCCESS, notice);
+        if let Some(message) = &result.message
+            && result.rows.is_some()
+            && !matches!(effect, Effect::Read | Effect::Write)
+        {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, message);
+        } else {
+            for notice in &result.notices {
+                let (severity, code) = match notice.severity {
+                    diagnostics::Severity::Notice => (Severity::Notice, sqlstate::SUCCESS),
+                    diagnostics::Severity::Warning => (Severity::Warning, sqlstate::WARNING),
+                };
+                self.notify(severity, code, &notice.message);
+            }
         }
         Ok(match result.rows {
             Some(rows) => Rows::json(

@@ -1,6 +1,4 @@
 //! Maps the server's errors to SQLSTATE codes.
-//!
-//! An error may come from another node or from DataFusion, so only its code, details and message are known.
 
 use kalam_model::{ErrorCode, ServerError};
 
@@ -12,7 +10,7 @@ impl From<ServerError> for Error {
         let details = error.details.as_deref().unwrap_or_default();
         let (marker, name) = details.split_once(' ').unwrap_or((details, ""));
         let code = of_marker(marker)
-            .or_else(|| of_message(&error))
+            .or_else(|| error.fields.kind?.sqlstate())
             .unwrap_or(of_code(error.code));
         // The routine field carries KalamDB's own code.
         let mut fields = vec![(b'R', error.code.as_str().to_owned())];
@@ -37,6 +35,8 @@ impl From<ServerError> for Error {
             code,
             message: error.message,
             fields,
+            position: error.fields.position,
+            row: error.fields.row,
         }
     }
 }
@@ -57,41 +57,6 @@ fn of_marker(marker: &str) -> Option<&'static str> {
         "READ_ONLY_TRANSACTION" => READ_ONLY_SQL_TRANSACTION,
         _ => return None,
     })
-}
-
-fn of_message(error: &ServerError) -> Option<&'static str> {
-    let phrases: &[(&str, &str)] = match error.code {
-        ErrorCode::InvalidSql => &[
-            (" at line ", SYNTAX_ERROR),
-            ("column not found", UNDEFINED_COLUMN),
-            ("function not found", UNDEFINED_FUNCTION),
-            ("does not exist: ", UNDEFINED_FUNCTION),
-            ("cannot be assigned to", DATATYPE_MISMATCH),
-            ("savepoint not found", INVALID_SAVEPOINT_SPECIFICATION),
-        ],
-        ErrorCode::SqlExecutionError | ErrorCode::InvalidParameter => &[
-            ("is not a valid", INVALID_TEXT_REPRESENTATION),
-            ("division by zero", DIVISION_BY_ZERO),
-            ("overflow", NUMERIC_VALUE_OUT_OF_RANGE),
-            ("out of range", NUMERIC_VALUE_OUT_OF_RANGE),
-            ("KILL QUERY", QUERY_CANCELED),
-        ],
-        ErrorCode::ConstraintViolation => &[
-            ("is longer than", STRING_DATA_RIGHT_TRUNCATION),
-            ("a second time", CARDINALITY_VIOLATION),
-        ],
-        ErrorCode::AlreadyExists => &[
-            ("namespace '", DUPLICATE_SCHEMA),
-            ("table '", DUPLICATE_TABLE),
-            ("view '", DUPLICATE_TABLE),
-            ("index '", DUPLICATE_TABLE),
-        ],
-        _ => &[],
-    };
-    phrases
-        .iter()
-        .find(|(phrase, _)| error.message.contains(phrase))
-        .map(|(_, code)| *code)
 }
 
 const fn of_code(code: ErrorCode) -> &'static str {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
+use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::quote;
 use kalam_link_core::{ErrorCode, Field};
 use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
@@ -75,10 +76,10 @@ pub(crate) fn readers_of(catalog: &Catalog, relations: &BTreeSet<TableId>) -> Ve
         .collect()
 }
 
-/// Returns the result of a schema change: `message`, plus a warning for each dependent view that can no longer be read.
+/// Adds a warning to the result of a schema change for each dependent view that can no longer be read.
 pub(crate) async fn report(
     env: &StatementEnv<'_>,
-    mut message: String,
+    mut result: StatementResult,
     is_changed: impl Fn(&TableId) -> bool,
 ) -> StatementResult {
     let catalog = env.state.engine.catalog();
@@ -91,20 +92,15 @@ pub(crate) async fn report(
     let dependents = Vec::from_iter(catalog.views().filter(|view| is_dependent(view)).cloned());
     for view in dependents {
         // The change is committed, so an error here is a warning.
-        match fields(env, &view.id).await {
-            Ok(_) => {}
-            Err(Error::BrokenView { cause, .. }) => {
-                message += &format!(". Warning: view `{}` is broken: {cause}", view.id);
-            }
-            Err(error) if error.code() == ErrorCode::InvalidSql => {
-                message += &format!(". Warning: view `{}` is broken: {error}", view.id);
-            }
-            Err(error) => {
-                message += &format!(". Warning: view `{}` was not checked: {error}", view.id);
-            }
-        }
+        let problem = match fields(env, &view.id).await {
+            Ok(_) => continue,
+            Err(Error::BrokenView { cause, .. }) => format!("is broken: {cause}"),
+            Err(error) if error.code() == ErrorCode::InvalidSql => format!("is broken: {error}"),
+            Err(error) => format!("was not checked: {error}"),
+        };
+        result.notify(Severity::Warning, format!("view `{}` {problem}", view.id));
     }
-    env.message(message)
+    result
 }
 
 /// Plans a view without running it, and returns its result columns.
