@@ -34,7 +34,7 @@ use kalam_planner::resources::request_memory::RequestMemory;
 use kalam_planner::{Error, Limits, Planner, QueryStream};
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
-use kalam_sql::statement::{ImpersonatedUser, Statement};
+use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -446,15 +446,7 @@ impl StatementEnv<'_> {
         key: Option<&RequestKey>,
     ) -> Result<StatementResult, Error> {
         let (impersonated, pending_audit) = users::impersonate(self, user, statement).await?;
-        let is_write = matches!(
-            statement,
-            Statement::Insert(_)
-                | Statement::Update(_)
-                | Statement::Delete(_)
-                | Statement::CteWrites(_)
-                | Statement::Truncate { .. }
-        );
-        if !is_write {
+        if statement.as_write().is_none() {
             pending_audit.write(self.state).await?;
         }
         let env = StatementEnv {
@@ -476,30 +468,26 @@ impl StatementEnv<'_> {
         statement: &Statement,
         key: Option<&RequestKey>,
     ) -> Result<StatementResult, Error> {
-        match statement {
-            Statement::Select(_) | Statement::Explain { .. } => {
+        match (statement.kind(), statement) {
+            (StatementKind::Query(_), _) => {
                 prepared.check_params(self.params)?;
                 read::run(self, prepared, statement).await
             }
-            Statement::Insert(_)
-            | Statement::Update(_)
-            | Statement::Delete(_)
-            | Statement::CteWrites(_)
-            | Statement::Truncate { .. } => {
+            (StatementKind::Write(_), _) => {
                 prepared.check_params(self.params)?;
                 let write = Box::pin(dml::run_one(self, prepared, statement, key));
                 long_polls::write(self.sql.len(), write).await
             }
-            Statement::ExecuteForAllUsers(write) => {
+            (_, Statement::ExecuteForAllUsers(write)) => {
                 let running: BoxFuture<'_, _> =
                     Box::pin(all_users::execute(self, prepared, write, key));
                 running.await
             }
-            Statement::Subscribe(select) => {
+            (_, Statement::Subscribe(select)) => {
                 prepared.check_params(self.params)?;
                 Box::pin(live_queries::subscribe(self, select)).await
             }
-            other => {
+            (_, other) => {
                 if !self.params.is_empty() {
                     prepared.check_params(self.params)?;
                 }
@@ -520,6 +508,7 @@ impl StatementEnv<'_> {
     }
 
     /// Runs DDL and administrative statements.
+    #[deny(clippy::wildcard_enum_match_arm)]
     async fn run_utility(&self, statement: &Statement) -> Result<StatementResult, Error> {
         match statement {
             Statement::CreateNamespace { name, if_exists } => {

@@ -14,7 +14,7 @@ use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionControl, TransactionModes};
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, StatementKind};
 
 use crate::prepared::statement_cache::{Prepared, StatementCache};
 use crate::request::statement_env::StatementEnv;
@@ -123,7 +123,7 @@ impl Session {
             (Some(Statement::UseNamespace { .. }), Some(current)) => current.has_failed,
             (_, Some(_)) | (Some(Statement::Rollback), None) => true,
             (Some(Statement::Begin(_)), None) => {
-                !statements.any(|one| matches!(one, Statement::Commit | Statement::Rollback))
+                !statements.any(|one| matches!(one.kind(), StatementKind::End))
             }
             (_, None) => self.autocommit == Autocommit::Off,
         }

@@ -504,19 +504,10 @@ fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         ));
     }
     let inner = statement(input)?;
-    match &inner {
-        Statement::Begin(_)
-        | Statement::Commit
-        | Statement::Rollback
-        | Statement::TransactionControl(_)
-        | Statement::ExecuteForAllUsers(_)
-        | Statement::Subscribe(_)
-        | Statement::UseNamespace { .. } => {
-            return Err(Error::invalid(
-                "EXECUTE AS USER cannot contain this statement",
-            ));
-        }
-        _ => {}
+    if !inner.properties().allows_execute_as {
+        return Err(Error::invalid(
+            "EXECUTE AS USER cannot contain this statement",
+        ));
     }
     input.expect_token(&Token::RParen)?;
     Ok(Statement::ExecuteAs {

@@ -2,6 +2,8 @@
 //!
 //! Expressions remain sqlparser ASTs. The executor compiles simple ones itself and passes the others to the planner.
 
+mod properties;
+
 use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, Impersonation, Quota, TableKind, WriteLevel};
 use sqlparser::ast;
@@ -20,6 +22,7 @@ use crate::parse::topic::TopicStatement;
 use crate::parse::transaction::{TransactionControl, TransactionModes};
 use crate::parse::user_data::UserDataStatement;
 use crate::subscribe::live_select::LiveSelect;
+pub use properties::{Properties, ReadBarrier, RequiredNode, ResultColumns, StatementKind, Write};
 
 /// The name of a table, view, index or topic. Unquoted names are folded to lower case. Without a namespace, the
 /// request's default namespace applies.

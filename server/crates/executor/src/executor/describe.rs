@@ -11,7 +11,7 @@ use kalam_model::{Caller, ColumnId, DataType, Namespace, NamespaceDef, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_sql::ParameterType;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{ResultColumns, Statement};
 use serde_json::Value as Json;
 
 use super::Executor;
@@ -78,11 +78,8 @@ impl Executor {
             let (request, _) = self.normalize(request)?;
             let (script, env) = self.open(caller, &request, meta)?;
             let prepared = script.statements.first().ok_or(kalam_sql::Error::Empty)?;
-            let statement = match &prepared.parsed.statement {
-                Statement::ExecuteAs { statement, .. } => statement,
-                plain => plain,
-            };
-            if describe::is_listing(statement) {
+            let statement = prepared.parsed.statement.without_execute_as();
+            if statement.properties().columns == ResultColumns::Listing {
                 return Ok(env.run_utility_boxed(statement).await?.schema.to_vec());
             }
             describe::columns(&env, statement).await

@@ -17,7 +17,7 @@ use serde_json::Value as Json;
 
 use super::Executor;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
-use crate::statements::{dml, users};
+use crate::statements::users;
 
 /// A request to a route under `/v1/files`.
 #[derive(Clone, Copy)]
@@ -94,7 +94,8 @@ impl Executor {
         let (impersonated, statement) =
             users::unwrap_execute_as(&env, &prepared.parsed.statement).await?;
         let is_write = matches!(statement, Statement::Insert(_) | Statement::Update(_));
-        let reference = dml::table_of(statement)
+        let reference = statement
+            .written_table()
             .filter(|_| is_write)
             .ok_or(FileError::NotOneWrite)?;
         let caller = impersonated.as_ref().unwrap_or(caller);

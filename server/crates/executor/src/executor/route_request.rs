@@ -14,7 +14,7 @@ use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result;
 use kalam_planner::{Error, system};
 use kalam_sql::RoundedParams;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, Write};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -22,7 +22,7 @@ use super::{Executor, Outcome};
 use crate::prepared::statement_cache::{Prepared, Script};
 use crate::request::forwarded_call::ForwardedResponse;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
-use crate::statements::{dml, users};
+use crate::statements::users;
 
 /// A request that its first node has authenticated.
 #[derive(Serialize, Deserialize)]
@@ -152,14 +152,12 @@ impl Executor {
 fn only_user(env: &StatementEnv<'_>, script: &Script) -> Option<(UserId, bool)> {
     let (catalog, mut users, mut is_read_only) = (env.catalog(), BTreeSet::new(), true);
     for prepared in &script.statements {
-        let (user, statement) = match &prepared.parsed.statement {
-            Statement::ExecuteAs { user, statement } => (
-                UserId::new(users::impersonated_name(env, user).ok()?)?,
-                &**statement,
-            ),
-            statement => (env.caller.user.clone(), statement),
+        let user = match prepared.parsed.statement.properties().execute_as {
+            Some(user) => UserId::new(users::impersonated_name(env, user).ok()?)?,
+            None => env.caller.user.clone(),
         };
-        let writes = dml::table_of(statement).is_some();
+        let statement = prepared.parsed.statement.without_execute_as();
+        let writes = statement.as_write().is_some();
         is_read_only &= !writes;
         for id in tables_of(env, prepared, statement)? {
             let def = catalog.table(&id).map(|table| &table.def);
@@ -181,26 +179,30 @@ fn only_user(env: &StatementEnv<'_>, script: &Script) -> Option<(UserId, bool)> 
 }
 
 /// Returns the relations that a query reads, or the tables that a write changes. Returns `None` for other statements.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn tables_of(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
 ) -> Option<Vec<TableId>> {
-    match statement {
-        Statement::Begin(_) | Statement::Commit | Statement::Rollback => Some(Vec::new()),
-        Statement::Select(query) => match prepared.sources(&env.catalog(), &env.namespace, query) {
+    use kalam_sql::statement::StatementKind as K;
+    match statement.kind() {
+        K::Begin | K::End => Some(Vec::new()),
+        K::Control | K::Use | K::Utility => None,
+        K::Query(_) if matches!(statement, Statement::Explain { .. }) => None,
+        K::Query(query) => match prepared.sources(&env.catalog(), &env.namespace, query) {
             Some(cached) => Some(cached.tables.iter().map(|def| def.id.clone()).collect()),
             None => visibility::sources(&env.catalog(), query, &env.namespace).map(Vec::from_iter),
         },
-        Statement::CteWrites(writes) => writes
+        K::Write(Write::Ctes(writes)) => writes
             .parts
             .iter()
-            .filter_map(dml::table_of)
+            .filter_map(Statement::written_table)
             .map(|table| table_lookup::table_id(&env.namespace, table))
             .collect(),
-        other => Some(vec![
+        K::Write(_) => Some(vec![
             prepared
-                .table_id(&env.namespace, dml::table_of(other)?)?
+                .table_id(&env.namespace, statement.written_table()?)?
                 .clone(),
         ]),
     }

@@ -14,7 +14,7 @@ use crate::request::long_polls;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
-use crate::statements::{all_users, ddl, read_barrier, topics};
+use crate::statements::{all_users, ddl, read_barrier};
 
 impl Executor {
     #[inline]
@@ -76,7 +76,7 @@ impl Executor {
             if index > 0 {
                 env.restart();
             }
-            if topics::waits(&prepared.parsed.statement) {
+            if prepared.parsed.statement.properties().is_long_poll {
                 meta.mark_long_poll();
             }
             env.sql = prepared.parsed.text(&request.sql);

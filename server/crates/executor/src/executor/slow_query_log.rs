@@ -13,10 +13,9 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ServerError, UserId};
 use kalam_sql::redact_literals;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, StatementKind};
 
 use crate::prepared::statement_cache::{Prepared, Script};
-use crate::statements::topics;
 
 /// The length at which a logged statement is truncated.
 const SQL_BYTES_MAX: usize = 2_048;
@@ -158,7 +157,7 @@ impl<'a> StatementTimer<'a> {
             Some((script, index)) => first_unit(&script.statements[*index..]),
             None => &[],
         };
-        if matches!(statements, [only] if topics::waits(&only.parsed.statement)) {
+        if matches!(statements, [only] if only.parsed.statement.properties().is_long_poll) {
             return;
         }
         let request = &self.request;
@@ -213,11 +212,7 @@ fn first_unit(statements: &[Prepared]) -> &[Prepared] {
         .first()
         .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin(_)));
     let is_last = |one: &Prepared| {
-        !is_transaction
-            || matches!(
-                one.parsed.statement,
-                Statement::Commit | Statement::Rollback
-            )
+        !is_transaction || matches!(one.parsed.statement.kind(), StatementKind::End)
     };
     let mut units = statements.split_inclusive(is_last);
     units.next().unwrap_or_default()
@@ -248,16 +243,9 @@ fn logged_text(sql: &str, statements: &[Prepared], ending: Ending) -> String {
 
 /// Returns how many tokens of a statement may be logged.
 fn tokens_shown(statement: &Statement, ending: Ending) -> usize {
-    match (statement, ending) {
-        (Statement::ExecuteAs { statement, .. }, _) => tokens_shown(statement, ending),
-        (
-            Statement::CreateUser(_)
-            | Statement::AlterUser { .. }
-            | Statement::ApiKey(_)
-            | Statement::Storage(_),
-            _,
-        ) => 2,
-        (_, Ending::Failure(code)) if !has_resolved_names(code) => 1,
+    match ending {
+        _ if statement.properties().has_secrets => 2,
+        Ending::Failure(code) if !has_resolved_names(code) => 1,
         _ => usize::MAX,
     }
 }

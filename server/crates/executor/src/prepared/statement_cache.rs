@@ -12,7 +12,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_planner::names::{query_sources, table_lookup};
 use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
-use kalam_sql::statement::{Statement, TableRef};
+use kalam_sql::statement::{Statement, StatementKind, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
 use parking_lot::RwLock;
 use quick_cache::Equivalent;
@@ -46,12 +46,7 @@ impl Script {
         let ([first, inside @ .., last], [_, ..]) = (&self.statements[..], params) else {
             return Ok(());
         };
-        let is_end = |one: &Prepared| {
-            matches!(
-                one.parsed.statement,
-                Statement::Commit | Statement::Rollback
-            )
-        };
+        let is_end = |one: &Prepared| matches!(one.parsed.statement.kind(), StatementKind::End);
         let is_transaction = matches!(first.parsed.statement, Statement::Begin(_))
             && is_end(last)
             && !inside.iter().any(is_end);
@@ -300,20 +295,11 @@ impl StatementCache {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn is_cacheable(statement: &Statement) -> bool {
-    match statement {
-        Statement::Select(_)
-        | Statement::Explain { .. }
-        | Statement::Insert(_)
-        | Statement::Update(_)
-        | Statement::Delete(_)
-        | Statement::CteWrites(_)
-        | Statement::Truncate { .. }
-        | Statement::Begin(_)
-        | Statement::TransactionControl(_)
-        | Statement::Commit
-        | Statement::Rollback => true,
-        Statement::ExecuteAs { statement, .. } => is_cacheable(statement),
-        _ => false,
+    use StatementKind as K;
+    match statement.kind() {
+        K::Query(_) | K::Write(_) | K::Begin | K::End | K::Control => true,
+        K::Use | K::Utility => false,
     }
 }

@@ -17,7 +17,7 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast;
-use kalam_sql::statement::{Cell, InsertSource, Statement};
+use kalam_sql::statement::{Cell, InsertSource, Statement, Write};
 use kalam_store::all_users_jobs::{self, JOBS};
 use kalam_store::system_records::{EmptyKey, USERS};
 use twox_hash::XxHash64;
@@ -81,7 +81,9 @@ async fn start(
     id: &str,
     key: &RequestKey,
 ) -> Result<(), Error> {
-    let reference = dml::table_of(write).ok_or(Error::internal("expected a write statement"))?;
+    let reference = write
+        .written_table()
+        .ok_or(Error::internal("expected a write statement"))?;
     let table =
         table_lookup::per_user_table(&env.catalog(), env.caller, &env.namespace, reference)?;
     let statement = StoredStatement::of(env, table.def.number).encode()?;
@@ -201,10 +203,11 @@ fn outcome(
     write: &Statement,
     job: AllUsersJob,
 ) -> Result<StatementResult, Error> {
-    let verb = match write {
-        Statement::Insert(_) => "Inserted",
-        Statement::Update(_) => "Updated",
-        _ => "Deleted",
+    let verb = match write.as_write() {
+        Some(Write::Insert(_)) => "Inserted",
+        Some(Write::Update(_)) => "Updated",
+        Some(Write::Delete(_) | Write::Truncate(_)) => "Deleted",
+        Some(Write::Ctes(_)) | None => return Err(Error::internal("expected a single write")),
     };
     let (id, progress) = (job.id.clone(), &job.progress);
     let changes = format!(

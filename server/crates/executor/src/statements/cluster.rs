@@ -1,13 +1,13 @@
 //! The CLUSTER statements, all of which require an administrator. They run on the node that received them.
 
-mod check;
-mod group_actions;
-mod membership;
+pub(super) mod check;
+pub(super) mod group_actions;
+pub(super) mod membership;
 mod split;
 
 use kalam_engine::Engine;
 use kalam_link_core::Value;
-use kalam_model::{DataType, Member, MemberId, MemberState};
+use kalam_model::{Member, MemberId, MemberState};
 use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::output::result::{self, StatementResult};
@@ -50,23 +50,6 @@ pub(crate) async fn run(
         S::TriggerElection => group_actions::trigger_election(env).await,
         S::Split(layout) => split::run(env, *layout).await,
         S::Rebalance => group_actions::rebalance(env).await,
-    }
-}
-
-/// Returns the result columns of a statement other than STATUS and LIST.
-pub(super) const fn action_columns(
-    statement: &ClusterStatement,
-) -> &'static [(&'static str, DataType)] {
-    use ClusterStatement as S;
-    match statement {
-        S::Join { .. } | S::Leave { .. } => membership::COLUMNS,
-        S::Check => check::COLUMNS,
-        S::Snapshot
-        | S::TransferLeader { .. }
-        | S::Stepdown
-        | S::TriggerElection
-        | S::Rebalance => group_actions::COLUMNS,
-        S::Split(_) | S::Status | S::List => &[],
     }
 }
 

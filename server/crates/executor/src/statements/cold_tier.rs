@@ -1,7 +1,7 @@
 //! The statements for storages, flushes, compactions and jobs. All of them require an administrator. A statement that
 //! starts a job waits for it to finish.
 
-mod storage_check;
+pub(super) mod storage_check;
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::{all_users, users};
 use crate::read;
 use crate::request::statement_env::StatementEnv;
 
-const JOB_COLUMNS: &[(&str, DataType)] = &[
+pub(super) const JOB_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),
     ("flushed_rows", DataType::BigInt),
     ("files", DataType::BigInt),
@@ -85,19 +85,6 @@ pub(crate) async fn run(
             }
             Ok(env.message(format!("Job '{id}' cancelled")))
         }
-    }
-}
-
-/// Returns the result columns of a statement other than SHOW.
-pub(super) const fn action_columns(
-    statement: &StorageStatement,
-) -> &'static [(&'static str, DataType)] {
-    match statement {
-        StorageStatement::Check { .. } | StorageStatement::CheckExtended { .. } => {
-            storage_check::COLUMNS
-        }
-        StorageStatement::Flush(_) | StorageStatement::Compact(_) => JOB_COLUMNS,
-        _ => &[],
     }
 }
 

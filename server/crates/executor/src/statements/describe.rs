@@ -8,15 +8,7 @@ use kalam_model::DataType;
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::result;
-use kalam_sql::parse::api_key::ApiKeyStatement;
-use kalam_sql::parse::backup::BackupStatement;
-use kalam_sql::parse::cluster::ClusterStatement;
-use kalam_sql::parse::cold_tier::StorageStatement;
-use kalam_sql::parse::index::IndexStatement;
-use kalam_sql::parse::policy::PolicyStatement;
-use kalam_sql::parse::topic::TopicStatement;
-use kalam_sql::parse::user_data::UserDataStatement;
-use kalam_sql::statement::{ImpersonatedUser, Statement};
+use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, topics, user_data};
 use crate::request::statement_env::StatementEnv;
@@ -24,23 +16,22 @@ pub(crate) use parameter_types::ParameterTypes;
 use write_probe::WriteProbe;
 
 /// Adds the types that a query or write determines for its parameters.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) async fn parameters(
     env: &StatementEnv<'_>,
     statement: &Statement,
     types: &mut ParameterTypes,
 ) -> Result<(), Error> {
-    match statement {
-        Statement::Select(query) | Statement::Explain { query, .. } => {
-            types.infer(env, query).await?
-        }
-        Statement::ExecuteAs { user, statement } => {
-            if let ImpersonatedUser::Parameter(index) = user {
-                types.set(*index, DataType::Text);
-            }
-            Box::pin(parameters(env, statement, types)).await?;
-        }
-        Statement::ExecuteForAllUsers(write) => Box::pin(parameters(env, write, types)).await?,
-        Statement::CteWrites(writes) => {
+    use kalam_sql::statement::StatementKind as K;
+    if let Statement::ExecuteForAllUsers(write) = statement {
+        return Box::pin(parameters(env, write, types)).await;
+    }
+    if let Some(ImpersonatedUser::Parameter(index)) = statement.properties().execute_as {
+        types.set(*index, DataType::Text);
+    }
+    match statement.kind() {
+        K::Query(query) => types.infer(env, query).await?,
+        K::Write(Write::Ctes(writes)) => {
             let mut returned = Vec::new();
             for part in &writes.parts {
                 let env = StatementEnv {
@@ -61,16 +52,17 @@ pub(crate) async fn parameters(
                 }
             }
         }
-        other => {
-            if let Some(write) = WriteProbe::of(env, other)? {
+        K::Write(_) => {
+            if let Some(write) = WriteProbe::of(env, statement.without_execute_as())? {
                 write.infer(env, types).await?;
             }
         }
+        K::Begin | K::End | K::Control | K::Use | K::Utility => {}
     }
     Ok(())
 }
 
-/// Returns the result columns of a statement that is not a [listing](is_listing).
+/// Returns the result columns of a statement that is not a [listing](ResultColumns::Listing).
 pub(crate) async fn columns(
     env: &StatementEnv<'_>,
     statement: &Statement,
@@ -104,44 +96,24 @@ pub(crate) async fn columns(
     }
 }
 
-/// Returns whether the statement only lists objects, so that it can be run to find its columns.
-pub(crate) fn is_listing(statement: &Statement) -> bool {
-    match statement {
-        Statement::ShowNamespaces
-        | Statement::ShowTables { .. }
-        | Statement::Describe { .. }
-        | Statement::ShowStats { .. }
-        | Statement::ShowCreate(_)
-        | Statement::Index(IndexStatement::Show { .. })
-        | Statement::Policy(PolicyStatement::Show { .. })
-        | Statement::Cluster(ClusterStatement::Status | ClusterStatement::List)
-        | Statement::ApiKey(ApiKeyStatement::Show) => true,
-        Statement::Storage(storage) => matches!(
-            **storage,
-            StorageStatement::ShowStorages | StorageStatement::ShowManifest(_)
-        ),
-        Statement::Topic(topic) => **topic == TopicStatement::Show,
-        _ => false,
-    }
-}
-
+#[deny(clippy::wildcard_enum_match_arm)]
 fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
-    match statement {
-        Statement::Explain { .. } => &[("plan_type", DataType::Text), ("plan", DataType::Text)],
-        Statement::Subscribe(_) => live_queries::COLUMNS,
-        Statement::Topic(topic) if matches!(**topic, TopicStatement::Consume { .. }) => {
-            topics::MESSAGE_COLUMNS
-        }
-        Statement::ApiKey(ApiKeyStatement::Create { .. }) => api_keys::CREATED,
-        Statement::Backup(BackupStatement::Backup(_)) => &backups::JOB_COLUMNS,
-        Statement::Backup(BackupStatement::Restore(_)) => {
-            &backups::JOB_COLUMNS[..backups::RESTORE_COLUMNS]
-        }
-        Statement::Backup(BackupStatement::Show(_)) => &backups::SHOW_COLUMNS,
-        Statement::UserData(UserDataStatement::Restore { .. }) => user_data::RESTORE_COLUMNS,
-        Statement::UserData(_) => user_data::EXPORT_COLUMNS,
-        Statement::Storage(storage) => cold_tier::action_columns(storage),
-        Statement::Cluster(statement) => cluster::action_columns(statement),
-        _ => &[],
+    use ResultColumns as C;
+    match statement.properties().columns {
+        C::None | C::Selected | C::Listing => &[],
+        C::Plan => &[("plan_type", DataType::Text), ("plan", DataType::Text)],
+        C::Subscription => live_queries::COLUMNS,
+        C::Messages => topics::MESSAGE_COLUMNS,
+        C::NewApiKey => api_keys::CREATED,
+        C::BackupJob => &backups::JOB_COLUMNS,
+        C::RestoreJob => &backups::JOB_COLUMNS[..backups::RESTORE_COLUMNS],
+        C::Backups => &backups::SHOW_COLUMNS,
+        C::Exports => user_data::EXPORT_COLUMNS,
+        C::UserRestore => user_data::RESTORE_COLUMNS,
+        C::StorageCheck => cold_tier::storage_check::COLUMNS,
+        C::StorageJobs => cold_tier::JOB_COLUMNS,
+        C::Membership => cluster::membership::COLUMNS,
+        C::ClusterCheck => cluster::check::COLUMNS,
+        C::GroupActions => cluster::group_actions::COLUMNS,
     }
 }

@@ -22,7 +22,7 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_planner::output::result::StatementResult;
-use kalam_sql::statement::{Statement, TableRef, WriteLimit};
+use kalam_sql::statement::{Statement, TableRef, Write};
 use kalam_sql::{Expr, RowValues};
 
 use super::commit::{self, CommitUnit};
@@ -43,14 +43,10 @@ pub(crate) struct Step<'a> {
 impl<'a> Step<'a> {
     /// Creates a step whose EXECUTE AS USER, if it has one, was already checked and applied to the caller of `env`.
     pub fn new(env: StatementEnv<'a>, prepared: &'a Prepared) -> Self {
-        let statement = match &prepared.parsed.statement {
-            Statement::ExecuteAs { statement, .. } => statement.as_ref(),
-            plain => plain,
-        };
         Self {
             env,
             prepared,
-            statement,
+            statement: prepared.parsed.statement.without_execute_as(),
         }
     }
 }
@@ -98,7 +94,7 @@ pub(crate) async fn evaluate_step(
 async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
     let env = &step.env;
     env.result_budget.check(0, 0)?;
-    let Some(reference) = table_of(step.statement) else {
+    let Some(reference) = step.statement.written_table() else {
         return Err(Error::internal("expected a write statement"));
     };
     let (table, scope) = target(step, reference)?;
@@ -124,33 +120,15 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
-    match statement {
-        Statement::Insert(insert) => dml_plan::insert(insert, table),
-        Statement::Update(update) => dml_plan::update(update, table),
-        Statement::Delete(delete) => dml_plan::delete(delete, table),
-        _ => Err(Error::internal("expected a write statement")),
-    }
-}
-
-/// Returns the first table that a statement writes, or `None` if it is not a write.
-pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
-    match statement {
-        Statement::Insert(insert) => Some(&insert.table),
-        Statement::Update(update) => Some(&update.table),
-        Statement::Delete(delete) => Some(&delete.table),
-        Statement::CteWrites(writes) => writes.parts.first().and_then(table_of),
-        Statement::Truncate { table } => Some(table),
-        _ => None,
-    }
-}
-
-/// Returns the LIMIT of an UPDATE or DELETE, if it has one.
-pub(crate) fn limit_of(statement: &Statement) -> Option<&WriteLimit> {
-    match statement {
-        Statement::Update(update) => update.limit.as_ref(),
-        Statement::Delete(delete) => delete.limit.as_ref(),
-        _ => None,
+    match statement.as_write() {
+        Some(Write::Insert(insert)) => dml_plan::insert(insert, table),
+        Some(Write::Update(update)) => dml_plan::update(update, table),
+        Some(Write::Delete(delete)) => dml_plan::delete(delete, table),
+        Some(Write::Truncate(_) | Write::Ctes(_)) | None => {
+            Err(Error::internal("the statement has no plan"))
+        }
     }
 }
 

@@ -13,9 +13,10 @@ use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::system::SYSTEM;
 use kalam_sql::ast;
-use kalam_sql::parse::cluster::ClusterStatement;
-use kalam_sql::parse::topic::TopicStatement;
-use kalam_sql::statement::{Cell, Insert, InsertSource, Statement, TableRef};
+use kalam_sql::statement::{
+    Cell, Insert, InsertSource, ReadBarrier, ResultColumns, Statement, StatementKind, TableRef,
+    Write,
+};
 
 use super::users;
 use crate::prepared::statement_cache::Prepared;
@@ -80,10 +81,10 @@ pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error>
 
 /// Returns the per-user rows that a statement may read.
 fn user_rows(env: &StatementEnv<'_>, statement: &Statement) -> UserRows {
-    match statement {
-        // An administrator must be able to repair a cluster whose user groups are unavailable.
-        Statement::Cluster(_) => UserRows::None,
-        Statement::ExecuteAs { user, .. } if !env.caller.role.is_admin() => {
+    let properties = statement.properties();
+    match properties.execute_as {
+        None if properties.barrier == ReadBarrier::Cluster => UserRows::None,
+        Some(user) if !env.caller.role.is_admin() => {
             let user = users::impersonated_name(env, user)
                 .ok()
                 .and_then(UserId::new);
@@ -126,15 +127,15 @@ pub(crate) fn is_diagnostic(caller: &Caller, namespace: &Namespace, statement: &
             id.namespace.as_str() == SYSTEM && DIAGNOSTIC_TABLES.contains(&&*id.name)
         })
     };
-    caller.role.is_admin()
-        && match statement {
-            Statement::Select(query) => {
-                let names = visibility::relations(query.as_ref());
-                !names.is_empty() && names.into_iter().all(is_diagnostic_table)
-            }
-            Statement::Cluster(ClusterStatement::Status | ClusterStatement::List) => true,
-            _ => false,
-        }
+    if !caller.role.is_admin() {
+        return false;
+    }
+    if let Statement::Select(query) = statement {
+        let names = visibility::relations(query.as_ref());
+        return !names.is_empty() && names.into_iter().all(is_diagnostic_table);
+    }
+    matches!(statement, Statement::Cluster(_))
+        && statement.properties().columns == ResultColumns::Listing
 }
 
 /// Fails if a request that accepts stale state could change something. Its caller's permissions may be stale too.
@@ -142,9 +143,14 @@ pub(crate) fn check_read_only(
     env: &StatementEnv<'_>,
     statements: &[Prepared],
 ) -> Result<(), Error> {
-    let is_read_only = |prepared: &Prepared| match &prepared.parsed.statement {
-        Statement::Select(_) | Statement::Explain { .. } | Statement::UseNamespace { .. } => true,
-        other => is_diagnostic(env.caller, &env.namespace, other),
+    let is_read_only = |prepared: &Prepared| {
+        let statement = &prepared.parsed.statement;
+        // EXECUTE AS USER writes an audit record.
+        statement.properties().execute_as.is_none()
+            && (matches!(
+                statement.kind(),
+                StatementKind::Query(_) | StatementKind::Use
+            ) || is_diagnostic(env.caller, &env.namespace, statement))
     };
     if statements.iter().all(is_read_only) {
         Ok(())
@@ -155,34 +161,20 @@ pub(crate) fn check_read_only(
 
 /// Returns whether the statement's result depends on replicated state other than the catalog and the accounts.
 fn reads(statement: &Statement, has_policies: impl FnOnce(&TableRef) -> bool) -> bool {
-    match statement {
-        Statement::Insert(insert) => has_policies(&insert.table) || !is_plain(insert),
-        Statement::ExecuteAs { statement, .. } => reads(statement, has_policies),
-        // The engine runs these on the leader, or catches up itself.
-        Statement::Topic(topic) => !matches!(
-            **topic,
-            TopicStatement::Consume { .. } | TopicStatement::Report { .. }
-        ),
-        Statement::UseNamespace { .. } => false,
-        _ => true,
+    if let Some(Write::Insert(insert)) = statement.as_write() {
+        return has_policies(&insert.table) || !is_plain(insert);
     }
+    statement.properties().barrier != ReadBarrier::None
 }
 
 /// Returns whether this node has applied the statement's effects when the statement ends. Administrative and topic
 /// statements can have effects on other nodes first.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn ends_applied(statement: &Statement) -> bool {
-    match statement {
-        Statement::Select(_)
-        | Statement::Explain { .. }
-        | Statement::Insert(_)
-        | Statement::Update(_)
-        | Statement::Delete(_)
-        | Statement::CteWrites(_)
-        | Statement::Truncate { .. }
-        | Statement::Begin(_)
-        | Statement::UseNamespace { .. } => true,
-        Statement::ExecuteAs { statement, .. } => ends_applied(statement),
-        _ => false,
+    use StatementKind as K;
+    match statement.kind() {
+        K::Query(_) | K::Write(_) | K::Begin | K::Use => true,
+        K::End | K::Control | K::Utility => false,
     }
 }
 

@@ -5,10 +5,7 @@ use kalam_engine::cluster::Target;
 use kalam_model::AllUsersJob;
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::node_of;
-use kalam_sql::parse::backup::BackupStatement;
-use kalam_sql::parse::cold_tier::StorageStatement;
-use kalam_sql::parse::user_data::UserDataStatement;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{RequiredNode, Statement};
 use kalam_store::cluster_records::MEMBERS;
 
 use crate::request::statement_env::StatementEnv;
@@ -29,29 +26,13 @@ pub(crate) fn target(
 }
 
 /// Returns the node that must run the statement, or `None` if any node can.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn required_node(statement: &Statement) -> Option<Target> {
-    use StorageStatement as S;
-    match statement {
-        Statement::Storage(statement) => match &**statement {
-            // Jobs run only on the leader, which also coordinates the other nodes' work on a storage.
-            S::Flush(_)
-            | S::Compact(_)
-            | S::Check { .. }
-            | S::CheckExtended { .. }
-            | S::Discard { .. }
-            | S::Drop { .. } => Some(Target::Leader),
-            S::KillJob { id } if id.starts_with(AllUsersJob::ID_PREFIX) => None,
-            S::KillJob { id } => Jobs::node_of(id).map(Target::Member),
-            _ => None,
-        },
-        // A directory is then always the leader's, whichever node receives the statement.
-        Statement::Backup(BackupStatement::Backup(_) | BackupStatement::Show(_)) => {
-            Some(Target::Leader)
-        }
-        Statement::UserData(UserDataStatement::Restore { .. }) => Some(Target::Leader),
-        Statement::KillSession { id }
-        | Statement::KillLiveQuery { id }
-        | Statement::KillQuery { id } => node_of(id).map(Target::Member),
-        _ => None,
+    match statement.properties().node {
+        RequiredNode::Any => None,
+        RequiredNode::Leader => Some(Target::Leader),
+        RequiredNode::OfJob(id) if id.starts_with(AllUsersJob::ID_PREFIX) => None,
+        RequiredNode::OfJob(id) => Jobs::node_of(id).map(Target::Member),
+        RequiredNode::OfActivity(id) => node_of(id).map(Target::Member),
     }
 }

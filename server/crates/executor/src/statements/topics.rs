@@ -11,7 +11,7 @@ use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::{topics, unsigned};
 use kalam_sql::parse::topic::{AlterTopic, TopicStatement, bind_condition};
-use kalam_sql::statement::{IfExists, Statement, TableRef};
+use kalam_sql::statement::{IfExists, TableRef};
 
 use super::ddl::tables;
 use super::users::require_admin;
@@ -91,17 +91,6 @@ pub(crate) async fn run(
             target,
             report,
         } => report_messages(env, &*existing(env, topic)?, target, report).await,
-    }
-}
-
-/// Returns whether the statement is a long poll, which can take a long time on an idle server.
-pub(crate) fn waits(statement: &Statement) -> bool {
-    match statement {
-        Statement::Topic(topic) => {
-            matches!(&**topic, TopicStatement::Consume { consume, .. } if !consume.wait.is_zero())
-        }
-        Statement::ExecuteAs { statement, .. } => waits(statement),
-        _ => false,
     }
 }
 

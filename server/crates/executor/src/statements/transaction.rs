@@ -135,7 +135,7 @@ impl Transaction {
             }
             _ => {}
         }
-        let is_write = dml::table_of(step.statement).is_some();
+        let is_write = step.statement.as_write().is_some();
         let is_locking = step.prepared.parsed.has_locking_clause;
         if self.access == AccessMode::ReadOnly && (is_write || is_locking) {
             return Err(TransactionError::ReadOnly.into());
@@ -337,20 +337,13 @@ fn may_reveal_by_cascade(catalog: &Catalog, writes: &[TableWrite]) -> bool {
 }
 
 /// Rejects a statement that cannot be part of a transaction, because its effects cannot be rolled back or replayed.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn check_kind(statement: &Statement) -> Result<(), Error> {
-    match statement {
-        Statement::Select(_)
-        | Statement::Explain { .. }
-        | Statement::Insert(_)
-        | Statement::Update(_)
-        | Statement::Delete(_)
-        | Statement::CteWrites(_)
-        | Statement::Truncate { .. }
-        | Statement::TransactionControl(_)
-        | Statement::UseNamespace { .. } => Ok(()),
-        Statement::ExecuteAs { statement, .. } => check_kind(statement),
-        Statement::Begin(_) => Err(Error::NestedTransaction),
-        _ => Err(Error::Unsupported {
+    use kalam_sql::statement::StatementKind as K;
+    match statement.kind() {
+        K::Query(_) | K::Write(_) | K::Control | K::Use => Ok(()),
+        K::Begin => Err(Error::NestedTransaction),
+        K::End | K::Utility => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
             hint: Some(
                 "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE, DELETE and TRUNCATE"

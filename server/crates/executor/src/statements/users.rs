@@ -11,11 +11,10 @@ use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{
-    AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement,
+    AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement, Write,
 };
 
 use super::ddl::storages;
-use super::dml;
 use crate::request::impersonation_audit::PendingAudit;
 use crate::request::statement_env::StatementEnv;
 
@@ -189,17 +188,21 @@ pub(crate) async fn impersonate_for_tables(
 }
 
 /// Returns the existing tables and views that a query names, or the tables that a write changes.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> {
-    let ids = match statement {
-        Statement::CteWrites(writes) => {
+    use kalam_sql::statement::StatementKind as K;
+    let ids = match statement.kind() {
+        K::Begin | K::End | K::Control | K::Use | K::Utility => return Vec::new(),
+        K::Write(Write::Ctes(writes)) => {
             return writes
                 .parts
                 .iter()
                 .flat_map(|part| audited_tables(env, part))
                 .collect();
         }
-        Statement::Select(query) => visibility::named_relations(query, &env.namespace),
-        other => dml::table_of(other)
+        K::Query(query) => visibility::named_relations(query, &env.namespace),
+        K::Write(_) => statement
+            .written_table()
             .and_then(|table| table_lookup::table_id(&env.namespace, table))
             .into_iter()
             .collect(),

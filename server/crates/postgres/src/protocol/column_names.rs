@@ -54,14 +54,10 @@ impl ColumnNames {
 }
 
 fn items_of(statement: &Statement) -> &[SelectItem] {
-    match statement {
+    match statement.without_execute_as() {
         Statement::Select(query) => select_list(&query.body),
-        Statement::Insert(write) => &write.returning,
-        Statement::Update(write) => &write.returning,
-        Statement::Delete(write) => &write.returning,
         Statement::CteWrites(writes) => writes.parts.last().map_or(&[], items_of),
-        Statement::ExecuteAs { statement, .. } => items_of(statement),
-        _ => &[],
+        other => other.returning(),
     }
 }
 

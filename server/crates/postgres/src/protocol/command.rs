@@ -4,7 +4,7 @@ use kalam_link_core::statements::parameter_number;
 use kalam_model::DataType;
 use kalam_sql::parse::session::{self, SessionStatement};
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{ResultColumns, Statement};
 use kalam_sql::{PARAMETERS_MAX, ParameterType, code_pieces};
 
 use crate::protocol::error::Error;
@@ -83,11 +83,15 @@ impl Command {
                     }
                     Some(statement) => Action::Session(statement),
                     None if effect == Effect::Independent => Action::Execute(effect),
-                    None => control(sql)?,
+                    None => parse_action(sql)?,
                 }
             }
             "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT"
-            | "RELEASE" | "USE" => control(sql)?,
+            | "RELEASE" | "USE" => parse_action(sql)?,
+            // The keywords are not enough. A syntax error is reported later, when the parameters are known.
+            _ if effect == Effect::Definition => {
+                parse_action(sql).unwrap_or(Action::Execute(effect))
+            }
             _ => Action::Execute(effect),
         };
         Ok(Self {
@@ -149,17 +153,29 @@ impl Command {
     }
 }
 
-fn control(sql: &str) -> Result<Action, Error> {
-    Ok(
-        match kalam_sql::parse(sql)?.pop().map(|parsed| parsed.statement) {
-            Some(Statement::Begin(modes)) => Action::Begin(modes),
-            Some(Statement::Commit) => Action::Commit,
-            Some(Statement::Rollback) => Action::Rollback,
-            Some(Statement::TransactionControl(control)) => Action::Control(control),
-            Some(Statement::UseNamespace { name }) => Action::Use(name),
-            _ => Action::Execute(Effect::Definition),
-        },
-    )
+fn parse_action(sql: &str) -> Result<Action, Error> {
+    let parsed = kalam_sql::parse(sql)?.pop();
+    Ok(match parsed.ok_or(kalam_sql::Error::Empty)?.statement {
+        Statement::Begin(modes) => Action::Begin(modes),
+        Statement::Commit => Action::Commit,
+        Statement::Rollback => Action::Rollback,
+        Statement::TransactionControl(control) => Action::Control(control),
+        Statement::UseNamespace { name } => Action::Use(name),
+        other => Action::Execute(effect_of(&other)),
+    })
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn effect_of(statement: &Statement) -> Effect {
+    use kalam_sql::statement::StatementKind as K;
+    match statement.kind() {
+        K::Query(_) => Effect::Read,
+        K::Write(_) => Effect::Write,
+        K::Utility if statement.properties().columns == ResultColumns::Listing => {
+            Effect::Independent
+        }
+        K::Utility | K::Begin | K::End | K::Control | K::Use => Effect::Definition,
+    }
 }
 
 fn classify(code: &[&str]) -> (Effect, String) {
@@ -172,7 +188,6 @@ fn classify(code: &[&str]) -> (Effect, String) {
         "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE" | "KILL" => {
             (Effect::Independent, first)
         }
-        "CLUSTER" if is_any(&word(code, 1), &["STATUS", "LIST"]) => (Effect::Independent, first),
         "ACK" => (Effect::OutsideBlock, first),
         "EXECUTE" if word(code, 4) == "(" => (Effect::OutsideBlock, classify_query(&code[5..]).1),
         "CREATE" | "ALTER" | "DROP" => {

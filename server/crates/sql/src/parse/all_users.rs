@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parser_dialect::KalamDialect;
-use crate::statement::{Statement, TableRef};
+use crate::statement::{Statement, TableRef, Write};
 use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
 
@@ -64,22 +64,18 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
     input.expect_token(&Token::LParen)?;
     // The keyword is checked first, so that nesting cannot exhaust the stack.
     let inner = match input.word(0).as_deref() {
-        Some("INSERT" | "UPDATE" | "DELETE" | "WITH") => Some(super::statement(input)?),
-        _ => None,
-    };
-    let returning = match &inner {
-        Some(Statement::Insert(insert)) => &insert.returning,
-        Some(Statement::Update(update)) => &update.returning,
-        Some(Statement::Delete(delete)) => &delete.returning,
+        Some("INSERT" | "UPDATE" | "DELETE" | "WITH") => super::statement(input)?,
         _ => return Err(not_a_write()),
     };
-    if !returning.is_empty() {
+    if matches!(inner.as_write(), None | Some(Write::Ctes(_))) {
+        return Err(not_a_write());
+    }
+    if !inner.returning().is_empty() {
         return Err(Error::UnsupportedClause {
             clause: "RETURNING in EXECUTE FOR ALL USERS".to_owned(),
             hint: Some("read the rows afterwards with SELECT … FROM all_users('namespace.table')"),
         });
     }
-    let inner = inner.ok_or_else(not_a_write)?;
     input.expect_token(&Token::RParen)?;
     Ok(Statement::ExecuteForAllUsers(Box::new(inner)))
 }

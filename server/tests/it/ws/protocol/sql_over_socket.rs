@@ -200,11 +200,21 @@ async fn large_results_arrive_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_presence_insert_that_is_retried_on_a_new_socket_belongs_to_that_socket() {
+    retry_presence_insert("INSERT INTO app.online VALUES ('home') RETURNING _seq").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_presence_insert_after_another_write_in_with_belongs_to_the_new_socket() {
+    let sql = "WITH away AS (INSERT INTO app.away VALUES ('shop'))
+        INSERT INTO app.online VALUES ('home') RETURNING _seq";
+    retry_presence_insert(sql).await;
+}
+
+async fn retry_presence_insert(sql: &str) {
     let table =
         "CREATE STREAM TABLE app.online (page TEXT) WITH (TTL_SECONDS=600, ON_DISCONNECT='DELETE')";
-    let node = prepared(&[table]).await;
+    let node = prepared(&[table, &table.replace("online", "away")]).await;
     let insert = async |client: &mut Client| {
-        let sql = "INSERT INTO app.online VALUES ('home') RETURNING _seq";
         let response = client.query_with(sql, json!({"request_id": "enter"})).await;
         assert_eq!(response["status"], "success", "{response}");
         response["results"][0]["rows"].clone()

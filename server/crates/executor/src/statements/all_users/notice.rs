@@ -12,7 +12,9 @@ use kalam_model::{Namespace, Scope, TableId, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
-use kalam_sql::statement::{Cell, ColumnSource, InsertSource, Statement, TableRef, WriteSources};
+use kalam_sql::statement::{
+    Cell, ColumnSource, InsertSource, Statement, TableRef, Write, WriteSources,
+};
 use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
@@ -97,29 +99,33 @@ impl<'a> AccessedTables<'a> {
         tables
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn add(&mut self, statement: &Statement) {
-        match statement {
-            Statement::Select(query)
-                if self.row_count == 0 || (self.row_count == 1 && calls_function(query)) =>
-            {
-                self.add_reads(query)
-            }
-            Statement::Insert(insert) => {
+        if let Statement::Select(query) = statement
+            && (self.row_count == 0 || (self.row_count == 1 && calls_function(query)))
+        {
+            self.add_reads(query);
+        }
+        if let Statement::CreateTableFrom(create) = statement
+            && let ColumnSource::Query {
+                query,
+                with_data: true,
+                ..
+            } = &create.source
+        {
+            self.add_reads(query);
+        }
+        // EXECUTE AS USER has chosen whose rows to change.
+        let (Some(write), None) = (statement.as_write(), statement.properties().execute_as) else {
+            return;
+        };
+        match write {
+            Write::Insert(insert) => {
                 if let InsertSource::Query(query) = &insert.source {
                     self.add_reads(query);
                 }
             }
-            Statement::CreateTableFrom(create) => {
-                if let ColumnSource::Query {
-                    query,
-                    with_data: true,
-                    ..
-                } = &create.source
-                {
-                    self.add_reads(query);
-                }
-            }
-            Statement::Update(update) => {
+            Write::Update(update) => {
                 self.add_write(
                     &update.table,
                     update.alias.as_deref(),
@@ -132,17 +138,16 @@ impl<'a> AccessedTables<'a> {
                     }
                 }
             }
-            Statement::Delete(delete) => self.add_write(
+            Write::Delete(delete) => self.add_write(
                 &delete.table,
                 delete.alias.as_deref(),
                 &delete.sources,
                 delete.filter.as_ref(),
             ),
-            Statement::Truncate { table } => self
+            Write::Truncate(table) => self
                 .changed
                 .extend(table_lookup::table_id(self.namespace, table)),
-            Statement::CteWrites(writes) => writes.parts.iter().for_each(|part| self.add(part)),
-            _ => {}
+            Write::Ctes(writes) => writes.parts.iter().for_each(|part| self.add(part)),
         }
     }
 

@@ -13,7 +13,7 @@ use kalam_store::raft_groups;
 use super::membership::propose;
 use crate::request::statement_env::StatementEnv;
 
-pub(super) const COLUMNS: &[(&str, DataType)] = &[
+pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("group_id", DataType::BigInt),
     ("node_id", DataType::BigInt),
     ("log_index", DataType::BigInt),

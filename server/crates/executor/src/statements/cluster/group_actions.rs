@@ -24,7 +24,7 @@ const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// It is above the interval at which the leader plans moves, so placements that stay the same for this long are final.
 const REBALANCE_POLL_INTERVAL: Duration = Duration::from_millis(1_200);
 
-pub(super) const COLUMNS: &[(&str, DataType)] = &[
+pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("action", DataType::Text),
     ("group_id", DataType::BigInt),
     ("success", DataType::Boolean),

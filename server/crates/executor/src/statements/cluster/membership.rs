@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) const COLUMNS: &[(&str, DataType)] = &[
+pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("action", DataType::Text),
     ("node_id", DataType::BigInt),
     ("status", DataType::Text),

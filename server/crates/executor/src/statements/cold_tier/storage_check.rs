@@ -13,7 +13,7 @@ use super::run_job;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::storages;
 
-pub(super) const COLUMNS: &[(&str, DataType)] = &[
+pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("storage_id", DataType::Text),
     ("status", DataType::Text),
     ("file", DataType::Text),

@@ -8,7 +8,7 @@ use kalam_planner::Error;
 use kalam_store::Slice;
 
 use crate::request::statement_env::StatementEnv;
-use crate::statements::dml::{Step, limit_of, table_of, target};
+use crate::statements::dml::{Step, target};
 use crate::write_set::KeyDependency;
 
 /// The key locks that a statement or transaction holds.
@@ -80,8 +80,8 @@ pub(super) async fn wait_for_turn(
     let mut turns = Vec::new();
     for step in steps {
         // Evaluating the step reports a missing table.
-        if limit_of(step.statement).is_some()
-            && let Some(reference) = table_of(step.statement)
+        if step.statement.write_limit().is_some()
+            && let Some(reference) = step.statement.written_table()
             && let Ok((table, scope)) = target(step, reference)
         {
             let user = RowKey(step.env.caller.user.as_str().as_bytes().to_vec());

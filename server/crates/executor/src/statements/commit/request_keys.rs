@@ -6,7 +6,7 @@ use kalam_sql::statement::Statement;
 use super::CommitUnit;
 use crate::request::idempotency::{RequestKey, RequestSlots};
 use crate::request::statement_env::StatementEnv;
-use crate::statements::dml::{Step, table_of, target};
+use crate::statements::dml::{Step, target};
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.
 pub(super) fn request_slots(
@@ -15,7 +15,7 @@ pub(super) fn request_slots(
 ) -> Result<RequestSlots, Error> {
     let engine = &env.state.engine;
     for (index, step) in unit.steps().iter().enumerate() {
-        if let Some(reference) = table_of(step.statement) {
+        if let Some(reference) = step.statement.written_table() {
             let (table, scope) =
                 target(step, reference).map_err(|error| unit.with_step_number(error, index))?;
             return Ok(RequestSlots::new(engine, Some((table.def.number, &scope))));
@@ -31,16 +31,20 @@ pub(super) fn request_slots(
 /// other tables must not be repeated, so they keep the ordinary key.
 pub(super) fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Option<RequestKey> {
     let (key, presence) = (key?, steps.first()?.env.meta.presence?);
-    let is_presence = |step, reference| {
-        target(step, reference).is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
+    let is_insert = |part: &Step<'_>| matches!(part.statement, Statement::Insert(_));
+    let writes_other_table = |part: &Step<'_>| {
+        part.statement.written_table().is_some_and(|reference| {
+            !target(part, reference).is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
+        })
     };
-    let inserts = steps
-        .iter()
-        .any(|step| matches!(step.statement, Statement::Insert(_)));
-    let writes_only_presence = || {
-        steps
-            .iter()
-            .all(|step| table_of(step.statement).is_none_or(|table| is_presence(step, table)))
-    };
-    (inserts && writes_only_presence()).then(|| key.for_socket(presence.id()))
+    (any_part(steps, is_insert) && !any_part(steps, writes_other_table))
+        .then(|| key.for_socket(presence.id()))
+}
+
+/// Returns whether a step, or a statement in or after its WITH clause, satisfies `test`.
+fn any_part(steps: &[Step<'_>], test: impl Fn(&Step<'_>) -> bool) -> bool {
+    steps.iter().any(|step| {
+        let mut parts = step.prepared.cte_parts(step.statement).iter();
+        test(step) || parts.any(|part| test(&Step::new(step.env.clone(), part)))
+    })
 }

@@ -10,7 +10,7 @@ use kalam_store::LastSeqs;
 
 use super::CommitUnit;
 use crate::request::statement_env::StatementEnv;
-use crate::statements::dml::{table_of, target};
+use crate::statements::dml::target;
 
 /// Counts a unit that writes to several scopes, and rejects it if the cluster is split. A statement counts even if it
 /// changes no row, because its table can determine the slot of the request's record.
@@ -26,7 +26,7 @@ pub(super) fn check(
     let named = unit
         .steps()
         .iter()
-        .filter_map(|step| Some(target(step, table_of(step.statement)?).ok()?.1));
+        .filter_map(|step| Some(target(step, step.statement.written_table()?).ok()?.1));
     let mut scopes = named.chain(writes.iter().map(|write| write.scope.clone()));
     let first = scopes.next();
     if scopes.all(|scope| Some(scope) == first) {

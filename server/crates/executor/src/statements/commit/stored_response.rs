@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, Write};
 
 use super::CommitUnit;
 use crate::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use crate::request::statement_env::StatementEnv;
-use crate::statements::dml::{Step, table_of};
+use crate::statements::dml::Step;
 
 const NOTICE: &str =
     "Notice: the request was applied earlier, and the STREAM rows of its result have expired";
@@ -63,17 +63,18 @@ fn shortest_ttl_seconds(step: &Step<'_>, result: &WriteResult) -> Option<u32> {
 }
 
 /// Returns the tables and views from which a statement can return values.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn sources(env: &StatementEnv<'_>, statement: &Statement) -> Vec<TableId> {
-    let joined = match statement {
-        Statement::CteWrites(writes) => {
+    if let Statement::Select(query) = statement {
+        return Vec::from_iter(visibility::named_relations(query, &env.namespace));
+    }
+    let joined = match statement.as_write() {
+        Some(Write::Ctes(writes)) => {
             return Vec::from_iter(writes.parts.iter().flat_map(|part| sources(env, part)));
         }
-        Statement::Select(query) => {
-            return Vec::from_iter(visibility::named_relations(query, &env.namespace));
-        }
-        Statement::Update(update) => Some(&update.sources),
-        Statement::Delete(delete) => Some(&delete.sources),
-        _ => None,
+        Some(Write::Update(update)) => Some(&update.sources),
+        Some(Write::Delete(delete)) => Some(&delete.sources),
+        Some(Write::Insert(_) | Write::Truncate(_)) | None => None,
     };
     let names = joined.into_iter().flat_map(|joined| {
         [
@@ -84,7 +85,11 @@ fn sources(env: &StatementEnv<'_>, statement: &Statement) -> Vec<TableId> {
     });
     names
         .filter_map(|name| visibility::relation_id(&name, &env.namespace))
-        .chain(table_of(statement).and_then(|table| table_lookup::table_id(&env.namespace, table)))
+        .chain(
+            statement
+                .written_table()
+                .and_then(|table| table_lookup::table_id(&env.namespace, table)),
+        )
         .collect()
 }
 

@@ -10,14 +10,13 @@ use kalam_model::DataType;
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_sql::ast::{self, Expr, SelectItem};
-use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement};
+use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
 use kalam_sql::{Limit, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::generated_query::{numbered, quoted, select_of};
-use crate::statements::dml::limit_of;
 
 /// A write with its table, and the clauses that all writes have.
 pub(super) struct WriteProbe<'a> {
@@ -31,30 +30,23 @@ pub(super) struct WriteProbe<'a> {
 
 impl<'a> WriteProbe<'a> {
     /// Returns `None` for any other statement.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn of(env: &StatementEnv<'_>, statement: &'a Statement) -> Result<Option<Self>, Error> {
-        let (name, alias, with, joined, returning): (_, _, _, &[_], _) = match statement {
-            Statement::Insert(write) => (
-                &write.table,
-                &write.alias,
-                &write.with,
-                &[],
-                &write.returning,
-            ),
-            Statement::Update(write) => (
+        let (name, alias, with, joined): (_, _, _, &[_]) = match statement.as_write() {
+            Some(Write::Insert(write)) => (&write.table, &write.alias, &write.with, &[]),
+            Some(Write::Update(write)) => (
                 &write.table,
                 &write.alias,
                 &write.sources.with,
                 &write.sources.from,
-                &write.returning,
             ),
-            Statement::Delete(write) => (
+            Some(Write::Delete(write)) => (
                 &write.table,
                 &write.alias,
                 &write.sources.with,
                 &write.sources.from,
-                &write.returning,
             ),
-            _ => return Ok(None),
+            Some(Write::Truncate(_) | Write::Ctes(_)) | None => return Ok(None),
         };
         let catalog = env.catalog();
         let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, name)
@@ -67,7 +59,7 @@ impl<'a> WriteProbe<'a> {
             alias: alias.as_deref(),
             with: with.as_ref(),
             joined,
-            returning,
+            returning: statement.returning(),
         }))
     }
 
@@ -87,24 +79,25 @@ impl<'a> WriteProbe<'a> {
             .await
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub async fn infer(
         &self,
         env: &StatementEnv<'_>,
         types: &mut ParameterTypes,
     ) -> Result<(), Error> {
-        let (assignments, filter): (&[Assignment], _) = match self.statement {
-            Statement::Insert(insert) => {
+        let (assignments, filter): (&[Assignment], _) = match self.statement.as_write() {
+            Some(Write::Insert(insert)) => {
                 match insert.conflict.as_ref().map(|conflict| &conflict.action) {
                     Some(ConflictAction::Update {
                         assignments,
                         filter,
                     }) => (assignments, filter.as_ref()),
-                    _ => (&[], None),
+                    Some(ConflictAction::Nothing) | None => (&[], None),
                 }
             }
-            Statement::Update(update) => (&update.assignments, update.filter.as_ref()),
-            Statement::Delete(delete) => (&[], delete.filter.as_ref()),
-            _ => (&[], None),
+            Some(Write::Update(update)) => (&update.assignments, update.filter.as_ref()),
+            Some(Write::Delete(delete)) => (&[], delete.filter.as_ref()),
+            Some(Write::Truncate(_) | Write::Ctes(_)) | None => (&[], None),
         };
         let mut cells = self.inserted_cells(env, types).await?;
         for assignment in assignments {
@@ -113,7 +106,8 @@ impl<'a> WriteProbe<'a> {
                 dml_plan::column(&assignment.column, &self.table)?,
             ));
         }
-        if let Some(Limit::Parameter(index)) = limit_of(self.statement).map(|limit| limit.rows) {
+        if let Some(Limit::Parameter(index)) = self.statement.write_limit().map(|limit| limit.rows)
+        {
             types.set(index, DataType::BigInt);
         }
         let mut unresolved = vec![Expr::value(ast::Value::Null)];

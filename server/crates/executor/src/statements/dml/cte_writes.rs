@@ -17,7 +17,7 @@ use kalam_planner::{Error, OutputMemory};
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
-use super::{PendingResult, Step, cascade, evaluate_write, table_of, target};
+use super::{PendingResult, Step, cascade, evaluate_write, target};
 use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::WriteSet;
@@ -75,7 +75,7 @@ pub(super) async fn evaluate(
 }
 
 fn written_table(part: &Step<'_>) -> Result<Option<WrittenTable>, Error> {
-    let Some(reference) = table_of(part.statement) else {
+    let Some(reference) = part.statement.written_table() else {
         return Ok(None);
     };
     let (table, scope) = target(part, reference)?;

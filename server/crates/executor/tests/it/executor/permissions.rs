@@ -527,6 +527,17 @@ async fn repeated_impersonation_is_audited_once_per_actor_user_table_and_minute(
 }
 
 #[tokio::test]
+async fn the_audit_log_names_the_tables_of_an_impersonated_explain() {
+    let db = setup().await;
+    db.run(&root(), "CREATE TABLE drafts (id INT PRIMARY KEY)")
+        .await;
+    let explain = "EXECUTE AS USER 'alice' (EXPLAIN ANALYZE SELECT * FROM drafts)";
+    db.run(&root(), explain).await;
+    let log = "SELECT details FROM system.audit_log WHERE action = 'EXECUTE_AS'";
+    assert_eq!(db.rows(&root(), log).await, r#"[["default.drafts"]]"#);
+}
+
+#[tokio::test]
 async fn the_audit_log_records_the_client_ip() {
     let db = setup().await;
     let request = kalam_link_core::http::SqlRequest {

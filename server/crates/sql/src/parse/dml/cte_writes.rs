@@ -51,7 +51,7 @@ pub(super) fn convert_cte_writes(mut with: With, mut main: Box<Query>) -> Result
         let returned = format!("SELECT * FROM {}._{}", CteWrites::NAMESPACE, parts.len());
         let query = std::mem::replace(&mut cte.query, parse_query(&returned)?);
         let write = convert_write(scope(&with), *query)?;
-        if has_returning(&write) {
+        if !write.returning().is_empty() {
             with.cte_tables.push(cte);
         } else {
             let name = fold(&cte.alias.name);
@@ -77,15 +77,6 @@ fn convert_write(with: Option<With>, query: Query) -> Result<Statement, Error> {
             clause: "a second WITH before a write inside WITH".to_owned(),
             hint: Some("move its queries into the outer WITH clause"),
         }),
-    }
-}
-
-fn has_returning(write: &Statement) -> bool {
-    match write {
-        Statement::Insert(insert) => !insert.returning.is_empty(),
-        Statement::Update(update) => !update.returning.is_empty(),
-        Statement::Delete(delete) => !delete.returning.is_empty(),
-        _ => false,
     }
 }
 
