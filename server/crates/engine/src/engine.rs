@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kalam_jobs::{ColdTier, Indexer, JobProposer, Retention};
+use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
 use kalam_live::{Live, seq_gaps};
 use kalam_model::{
@@ -120,12 +120,11 @@ impl Engine {
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
         let proposer = start_proposer(applier, Arc::clone(&live))?;
-        let for_job = || JobProposer::new(Arc::clone(&proposer));
-        let retention = Retention::start(store.clone(), for_job(), Arc::clone(&state), options)?;
+        let retention = Retention::start(store.clone(), &proposer, Arc::clone(&state), options)?;
         let cold = ColdTier::start(store.clone(), &proposer, Arc::clone(&state), options)?;
         let indexer = Indexer::start(
             store.clone(),
-            for_job(),
+            &proposer,
             Arc::clone(&state),
             Arc::clone(cold.jobs()),
         )?;

@@ -16,7 +16,7 @@ use kalam_model::{
     AnalyzerVersion, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber,
     IndexState, MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
-use kalam_state::{Error, NodeState};
+use kalam_state::{Error, NodeState, Proposer};
 use kalam_store::Store;
 use kalam_store::index::supported_analyzer;
 use kalam_store::worker::Worker;
@@ -60,13 +60,13 @@ struct IndexWorker {
 impl Indexer {
     pub fn start(
         store: Store,
-        proposer: JobProposer,
+        proposer: &Arc<dyn Proposer>,
         state: Arc<NodeState>,
         jobs: Arc<Jobs>,
     ) -> Result<Self, Error> {
         let worker = Arc::new(IndexWorker {
             store,
-            proposer,
+            proposer: JobProposer::new(Arc::clone(proposer)),
             state,
             jobs,
         });

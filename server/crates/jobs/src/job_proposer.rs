@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 /// A blocking proposer for one background job. Jobs run only on the leaders of Raft groups. A job plans its commands from what it has
 /// read, so the commands are valid only in the term in which it began reading.
-pub struct JobProposer {
+pub(crate) struct JobProposer {
     proposer: Arc<dyn Proposer>,
     terms: Mutex<Terms>,
 }
@@ -22,7 +22,7 @@ pub struct JobProposer {
 pub(crate) type Terms = BTreeMap<RaftGroup, Term>;
 
 impl JobProposer {
-    pub fn new(proposer: Arc<dyn Proposer>) -> Self {
+    pub(crate) fn new(proposer: Arc<dyn Proposer>) -> Self {
         let terms = Mutex::new(leading_terms(&*proposer));
         Self { proposer, terms }
     }

@@ -20,7 +20,6 @@ mod retention;
 
 pub use cold_tier::{ColdTier, JobRequest};
 pub use indexer::Indexer;
-pub use job_proposer::JobProposer;
 pub use registry::{
     Job, JobInfo, JobKind, JobStatus, JobSummary, Jobs, NodeProgress, table_job_parameters,
 };

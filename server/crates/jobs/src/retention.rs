@@ -20,7 +20,7 @@ use kalam_model::{
     UploadCommand,
 };
 use kalam_state::clock_jumps::JumpFilter;
-use kalam_state::{EngineOptions, Error, NodeState};
+use kalam_state::{EngineOptions, Error, NodeState, Proposer};
 use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::worker::{Signal, Worker};
 use kalam_store::{Store, hot_tier, idempotent_requests, stream_table, uploads};
@@ -57,7 +57,7 @@ pub struct Retention {
 impl Retention {
     pub fn start(
         store: Store,
-        proposer: JobProposer,
+        proposer: &Arc<dyn Proposer>,
         state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
@@ -78,7 +78,7 @@ impl Retention {
         }
         let job = Arc::new(Mutex::new(RetentionWorker {
             store,
-            proposer,
+            proposer: JobProposer::new(Arc::clone(proposer)),
             state,
             signal: signal.clone(),
             schedule,

@@ -4,7 +4,7 @@ use kalam_model::{
     UserId, UserRecord,
 };
 use kalam_state::cluster::{BoxFuture, Cluster, JobResult, Term};
-use kalam_state::{Applier, PinSnapshots, Proposer, Proposing};
+use kalam_state::{Applier, PinSnapshots, Proposing};
 use kalam_store::{Slice, Sync};
 
 const NOW_MS: u64 = 1_767_225_600_000;
