@@ -30,6 +30,13 @@ impl Error {
         DataFusionError::External(Box::new(self))
     }
 
+    pub(crate) fn unsupported_with_hint(what: impl Into<String>, hint: &str) -> Self {
+        Self::Unsupported {
+            what: what.into(),
+            hint: Some(hint.to_owned()),
+        }
+    }
+
     pub(crate) fn unsupported(what: impl Into<String>) -> Self {
         Self::Unsupported {
             what: what.into(),

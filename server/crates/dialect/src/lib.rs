@@ -21,9 +21,9 @@ mod optimizer_rules;
 mod semantics;
 mod workarounds;
 
-pub use common::identifiers::folded_name;
+pub use common::identifiers::{folded_name, unqualified_name};
 pub use common::physical_rule::physical_rule;
-pub use common::plan_inspection::is_comparison;
+pub use common::plan_inspection::{contains_expr, is_comparison};
 pub use common::scalar_values::{decimal_scalar, scalar_of, unnamed_column};
 pub use common::wire_types::{wire_type, wire_type_of};
 pub use error::Error;

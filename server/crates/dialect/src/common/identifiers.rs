@@ -10,3 +10,8 @@ pub fn folded_name(ident: &ast::Ident) -> String {
         ident.value.to_ascii_lowercase()
     }
 }
+
+/// Returns the folded last part of a name that may be qualified.
+pub fn unqualified_name(name: &ast::ObjectName) -> Option<String> {
+    name.0.last()?.as_ident().map(folded_name)
+}

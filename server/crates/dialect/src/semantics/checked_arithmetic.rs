@@ -15,7 +15,7 @@ use arrow::compute::cast;
 use arrow::compute::kernels::numeric;
 use arrow::datatypes::{DataType as ArrowType, Float32Type, Float64Type};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, exec_err};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
@@ -30,6 +30,7 @@ use super::functions::scalar_function::Kernel as _;
 use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
+use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::udf::{all_scalars, shaped_like};
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
@@ -50,25 +51,17 @@ impl AnalyzerRule for CheckedArithmetic {
 }
 
 fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let mut needs_rewrite = false;
-    plan.apply_expressions(|expr| {
-        expr.apply(|part| {
-            if matches!(
-                part,
-                Expr::Negative(_)
-                    | Expr::Cast(_)
-                    | Expr::TryCast(_)
-                    | Expr::ScalarFunction(_)
-                    | Expr::WindowFunction(_)
-            ) || matches!(part, Expr::BinaryExpr(b) if CheckedOperator::of(b.op).is_some())
-                || matches!(part, Expr::Literal(value, types)
-                    if types.is_some() || is_minus_zero(value) || is_interval(value))
-            {
-                needs_rewrite = true;
-                return Ok(TreeNodeRecursion::Stop);
-            }
-            Ok(TreeNodeRecursion::Continue)
-        })
+    let needs_rewrite = any_expr(&plan, |part| match part {
+        Expr::Negative(_)
+        | Expr::Cast(_)
+        | Expr::TryCast(_)
+        | Expr::ScalarFunction(_)
+        | Expr::WindowFunction(_) => true,
+        Expr::BinaryExpr(binary) => CheckedOperator::of(binary.op).is_some(),
+        Expr::Literal(value, types) => {
+            types.is_some() || is_minus_zero(value) || is_interval(value)
+        }
+        _ => false,
     })?;
     if !needs_rewrite {
         return Ok(Transformed::no(plan));

@@ -11,7 +11,7 @@ use arrow::compute::{and_kleene, or_kleene};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Schema};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
@@ -23,19 +23,14 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
+use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
 
 /// Applies [`short_circuit`] to an optimized plan. Table scans do so themselves, after they have chosen an index.
 pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|node| {
-        let search = node.apply_expressions(|expr| {
-            Ok(match expr.exists(|part| Ok(needs_protection(part)))? {
-                true => TreeNodeRecursion::Stop,
-                false => TreeNodeRecursion::Continue,
-            })
-        })?;
-        if search != TreeNodeRecursion::Stop || matches!(node, LogicalPlan::TableScan(_)) {
+        if !any_expr(&node, needs_protection)? || matches!(node, LogicalPlan::TableScan(_)) {
             return Ok(Transformed::no(node));
         }
         let schema = merge_schema(&node.inputs());

@@ -40,6 +40,7 @@ use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 use crate::common::identifiers::folded_name;
+use crate::common::plan_inspection::contains_expr;
 use crate::error::Error;
 use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
@@ -126,10 +127,7 @@ impl<R: RelationLookup> VisitorMut for SelectRewriter<'_, R> {
             .rewrite_all(&mut query.body, &mut query.order_by)
             .and_then(|()| Ok(order_by_names::prefer_input_columns(query, self.relations)?));
         self.scopes.leave();
-        match rewritten {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => ControlFlow::Break(error),
-        }
+        rewritten.map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }
 
@@ -204,23 +202,11 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
 }
 
 fn mentions_seq(query: &Query) -> bool {
-    struct Mentions;
-    impl Visitor for Mentions {
-        type Break = ();
-        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-            let last = match expr {
-                Expr::Identifier(ident) => Some(ident),
-                Expr::CompoundIdentifier(parts) => parts.last(),
-                _ => None,
-            };
-            if last.is_some_and(is_seq) {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        }
-    }
-    walk::visit(query, &mut Mentions).is_break()
+    contains_expr(query, |expr| match expr {
+        Expr::Identifier(ident) => is_seq(ident),
+        Expr::CompoundIdentifier(parts) => parts.last().is_some_and(is_seq),
+        _ => false,
+    })
 }
 
 fn is_seq(ident: &Ident) -> bool {
@@ -229,30 +215,22 @@ fn is_seq(ident: &Ident) -> bool {
 
 /// Returns the number of parameters of a query, which is the highest `$n` in it.
 pub fn parameter_count(query: &Query) -> Result<usize, Error> {
-    struct Parameters(Result<usize, Error>);
-    impl Visitor for Parameters {
-        type Break = ();
-        fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<()> {
-            let ast::Value::Placeholder(name) = &value.value else {
-                return ControlFlow::Continue(());
-            };
-            match (
-                name.strip_prefix('$')
-                    .and_then(|digits| digits.parse::<usize>().ok()),
-                &mut self.0,
-            ) {
-                (Some(position), Ok(largest)) if position > 0 => *largest = position.max(*largest),
-                _ => {
-                    self.0 = Err(Error::Plan {
-                        message: format!("invalid parameter `{name}`: parameters are $1, $2, …"),
-                    });
-                    return ControlFlow::Break(());
-                }
+    struct Highest(usize);
+    impl Visitor for Highest {
+        type Break = Error;
+        fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<Error> {
+            if let ast::Value::Placeholder(name) = &value.value {
+                let Some(Ok(position @ 1..)) = name.strip_prefix('$').map(str::parse::<usize>)
+                else {
+                    let message = format!("invalid parameter `{name}`: parameters are $1, $2, …");
+                    return ControlFlow::Break(Error::Plan { message });
+                };
+                self.0 = self.0.max(position);
             }
             ControlFlow::Continue(())
         }
     }
-    let mut parameters = Parameters(Ok(0));
-    let _ = walk::visit(query, &mut parameters);
-    parameters.0
+    let mut highest = Highest(0);
+    let flow = walk::visit(query, &mut highest);
+    flow.break_value().map_or(Ok(highest.0), Err)
 }

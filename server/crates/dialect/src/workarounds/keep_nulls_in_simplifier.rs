@@ -14,7 +14,7 @@ use std::mem::{swap, take};
 
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
@@ -23,7 +23,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-use crate::common::plan_inspection::is_comparison;
+use crate::common::plan_inspection::{any_expr, is_comparison};
 use crate::common::preserve_column_names::rewrite_expressions;
 
 /// Runs DataFusion's rule on one plan node, with barriers in its conditions.
@@ -32,7 +32,7 @@ pub(crate) fn simplify(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    let simplified = if needs_barriers(&plan)? {
+    let simplified = if any_expr(&plan, combines_conditions)? {
         rewrite_expressions(plan, |expr| expr.transform_down(add_barriers))?
             .transform_data(|plan| rule.rewrite(plan, config))?
             .transform_data(remove_barriers)?
@@ -40,17 +40,6 @@ pub(crate) fn simplify(
         rule.rewrite(plan, config)?
     };
     simplified.transform_data(put_literals_last)
-}
-
-fn needs_barriers(plan: &LogicalPlan) -> Result<bool> {
-    let visited = plan.apply_expressions(|expr| {
-        Ok(if expr.exists(|part| Ok(combines_conditions(part)))? {
-            TreeNodeRecursion::Stop
-        } else {
-            TreeNodeRecursion::Continue
-        })
-    })?;
-    Ok(visited == TreeNodeRecursion::Stop)
 }
 
 /// Returns whether `expr` is AND, OR or CASE. The simplifier rewrites a boolean CASE to AND and OR.

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::walk;
 
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 
 /// Returns the name and the arguments of a function call.
@@ -16,7 +16,7 @@ pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
     let Expr::Function(function) = expr else {
         return None;
     };
-    let name = folded_name(function.name.0.last()?.as_ident()?);
+    let name = unqualified_name(&function.name)?;
     let FunctionArguments::List(list) = &mut function.args else {
         return Some((name, Vec::new()));
     };
@@ -45,10 +45,14 @@ pub(super) fn take(expr: &mut Expr) -> Expr {
 }
 
 pub(super) fn as_json(expr: Expr) -> Expr {
+    cast(expr, DataType::JSON)
+}
+
+pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast {
         kind: CastKind::Cast,
         expr: Box::new(expr),
-        data_type: DataType::JSON,
+        data_type,
         array: false,
         format: None,
     }

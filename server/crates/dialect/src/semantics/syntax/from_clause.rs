@@ -8,8 +8,9 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::cte_scopes::CteScopes;
 use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
+use super::wildcard_expansion::exposes_seq;
 use super::{RelationLookup, using_columns};
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::error::Error;
 
 /// Returns whether the clause contains a USING or NATURAL join.
@@ -72,7 +73,7 @@ pub(super) fn qualifier(factor: &TableFactor) -> Option<String> {
     match factor {
         TableFactor::Table {
             name, alias: None, ..
-        } => name.0.last()?.as_ident().map(folded_name),
+        } => unqualified_name(name),
         TableFactor::Table { alias, .. }
         | TableFactor::Derived { alias, .. }
         | TableFactor::UNNEST { alias, .. } => Some(folded_name(&alias.as_ref()?.name)),
@@ -116,8 +117,7 @@ impl<R: RelationLookup> FromReader<'_, R> {
             *constraint = natural(&left, &right)?;
         }
         if let Some(JoinConstraint::Using(columns)) = &constraint {
-            let names = columns.iter().filter_map(|name| name.0.last()?.as_ident());
-            let names = names.map(folded_name).collect::<Vec<_>>();
+            let names: Vec<_> = columns.iter().filter_map(unqualified_name).collect();
             return Ok(match sides {
                 OutputSides::Left => left,
                 OutputSides::Right => right,
@@ -125,13 +125,10 @@ impl<R: RelationLookup> FromReader<'_, R> {
                     self.has_outer |= join_kind != JoinKind::Inner;
                     let (parts, equalities) = from_sources::merge(left, right, &names, join_kind);
                     if let Some(constraint) = constraint.filter(|_| self.has_right_outer) {
-                        let equalities = equalities.ok_or_else(|| Error::Unsupported {
-                            what: "this USING after a RIGHT or FULL JOIN of subqueries with `*`"
-                                .to_owned(),
-                            hint: Some(
-                                "list the columns of the subqueries, or join with ON".to_owned(),
-                            ),
-                        })?;
+                        let what = "this USING after a RIGHT or FULL JOIN of subqueries with `*`";
+                        let hint = "list the columns of the subqueries, or join with ON";
+                        let equalities =
+                            equalities.ok_or_else(|| Error::unsupported_with_hint(what, hint))?;
                         *constraint = JoinConstraint::On(kalam_sql::balanced(
                             equalities,
                             &BinaryOperator::And,
@@ -167,21 +164,17 @@ impl<R: RelationLookup> FromReader<'_, R> {
             TableFactor::Derived {
                 subquery, alias, ..
             } => FromSource {
-                qualifier: alias.as_ref().map(named),
                 columns: columns_of(subquery, alias.as_ref()),
-                has_seq: false,
-                merged: Vec::new(),
+                ..unknown(alias.as_ref().map(named))
             },
             TableFactor::NestedJoin {
                 table_with_joins,
                 alias,
             } => {
                 let parts = self.read(table_with_joins)?;
-                let has_seq =
-                    |part: &FromPart| matches!(part, FromPart::Source(source) if source.has_seq);
                 match alias {
                     None => return Ok(parts),
-                    Some(_) if parts.iter().any(has_seq) => {
+                    Some(_) if parts.iter().any(exposes_seq) => {
                         return Err(Error::unsupported(
                             "an alias for a whole JOIN in a statement that mentions _seq",
                         )
@@ -249,10 +242,9 @@ fn unknown(qualifier: Option<ObjectName>) -> FromSource {
 /// Returns the USING constraint that is equivalent to a NATURAL join of the two sides.
 fn natural(left: &[FromPart], right: &[FromPart]) -> Result<JoinConstraint, Error> {
     let Some(names) = from_sources::common(left, right) else {
-        return Err(Error::Unsupported {
-            what: "NATURAL JOIN of a subquery with `*`".to_owned(),
-            hint: Some("list the join columns with USING".to_owned()),
-        });
+        let what = "NATURAL JOIN of a subquery with `*`";
+        let hint = "list the join columns with USING";
+        return Err(Error::unsupported_with_hint(what, hint));
     };
     if names.is_empty() {
         return Ok(JoinConstraint::On(Expr::value(Value::Boolean(true))));

@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, ObjectName, PipeOperator, Query, SelectItem, SetExpr, TableAlias,
 };
 
-use super::expression_builders::binary;
+use super::expression_builders::{binary, call};
 use crate::common::identifiers::folded_name;
 
 /// One element of the expansion of `*`.
@@ -77,7 +77,7 @@ pub(super) fn merge(
             JoinKind::Right => right,
             JoinKind::Full => left
                 .zip(right)
-                .map(|(left, right)| coalesce(vec![left, right])),
+                .map(|(left, right)| call("coalesce", vec![left, right])),
         };
         FromPart::Merged(MergedColumn {
             name: name.clone(),
@@ -226,8 +226,4 @@ pub(super) fn quoted(name: &str) -> Ident {
 fn idents(name: &ObjectName) -> Option<Vec<Ident>> {
     let parts = name.0.iter().map(|part| part.as_ident().cloned());
     parts.collect()
-}
-
-fn coalesce(values: Vec<Expr>) -> Expr {
-    Expr::Function(kalam_sql::call(Ident::new("coalesce").into(), values))
 }

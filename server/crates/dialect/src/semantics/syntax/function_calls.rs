@@ -62,12 +62,9 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
         }
         ("mod" | "mode", _) => return Err(argument_count(&name, arguments.len())),
         _ if is_row_function(&name) => {
-            return Err(Error::Unsupported {
-                what: format!("`{name}` in this position"),
-                hint: Some(
-                    "call it in the select list of a subquery, and use that column here".to_owned(),
-                ),
-            });
+            let what = format!("`{name}` in this position");
+            let hint = "call it in the select list of a subquery, and use that column here";
+            return Err(Error::unsupported_with_hint(what, hint));
         }
         _ if JSON_AGGREGATES.contains(&name.as_str()) => {
             return Err(argument_count(&name, arguments.len()));

@@ -15,7 +15,8 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 use super::from_clause::{factors, joins_by_name, qualifier};
 use super::group_by_key::reference;
 use super::order_by_names::resolve_unnamed_columns;
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::plan_inspection::contains_expr;
 
 /// Gives an alias to every subquery in FROM that has none.
 ///
@@ -102,15 +103,7 @@ fn wildcard_columns(select: &mut Select) -> impl Fn(&Expr) -> bool + use<> {
             SelectItem::QualifiedWildcard(
                 SelectItemQualifiedWildcardKind::ObjectName(name),
                 options,
-            ) => (
-                vec![
-                    name.0
-                        .last()
-                        .and_then(|part| part.as_ident())
-                        .map(folded_name),
-                ],
-                options,
-            ),
+            ) => (vec![unqualified_name(name)], options),
             _ => continue,
         };
         if options.opt_exclude.is_none() {
@@ -196,19 +189,8 @@ pub(super) fn contains_subquery(expr: &impl Visit) -> bool {
 
 /// Returns whether `expr` calls `unnest`. Unnesting a struct produces several columns, which cannot share one name.
 fn mentions_unnest(expr: &Expr) -> bool {
-    struct Unnest;
-    impl Visitor for Unnest {
-        type Break = ();
-        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-            match expr {
-                Expr::Function(function)
-                    if function.name.to_string().eq_ignore_ascii_case("unnest") =>
-                {
-                    ControlFlow::Break(())
-                }
-                _ => ControlFlow::Continue(()),
-            }
-        }
-    }
-    walk::visit(expr, &mut Unnest).is_break()
+    contains_expr(expr, |part| match part {
+        Expr::Function(function) => function.name.to_string().eq_ignore_ascii_case("unnest"),
+        _ => false,
+    })
 }

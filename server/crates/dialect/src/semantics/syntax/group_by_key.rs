@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, GroupByExpr, Ident, ObjectName, OrderBy, Query, Select, SelectItem,
+    Expr, GroupByExpr, ObjectName, OrderBy, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableFactor, Value, Visitor,
 };
 use kalam_sql::walk;
@@ -14,7 +14,7 @@ use super::RelationLookup;
 use super::cte_scopes::CteScopes;
 use super::from_sources::quoted;
 use super::ignored_clauses::FunctionKind;
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::{folded_name, unqualified_name};
 
 /// A column as a query names it: an optional table, and the column's name.
 pub(super) type Reference = (Option<String>, String);
@@ -114,10 +114,6 @@ pub(super) fn reference(expr: &Expr) -> Option<Reference> {
     }
 }
 
-fn last_part(name: &ObjectName) -> Option<&Ident> {
-    name.0.last()?.as_ident()
-}
-
 /// Returns the named relations of the FROM clause, each with the qualifier of its columns.
 fn tables(select: &Select) -> impl Iterator<Item = (&ObjectName, String)> {
     let factors = select.from.iter().flat_map(|from| {
@@ -130,7 +126,7 @@ fn tables(select: &Select) -> impl Iterator<Item = (&ObjectName, String)> {
             args: None,
             ..
         } => match alias {
-            None => Some((name, folded_name(last_part(name)?))),
+            None => Some((name, unqualified_name(name)?)),
             Some(alias) if alias.columns.is_empty() => Some((name, folded_name(&alias.name))),
             Some(_) => None,
         },
@@ -155,7 +151,7 @@ impl<'a, R: RelationLookup> UsedColumns<'a, R> {
         let wildcards = select.projection.iter().filter_map(|item| match item {
             SelectItem::Wildcard(_) => Some(None),
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                Some(Some(folded_name(last_part(name)?)))
+                Some(Some(unqualified_name(name)?))
             }
             _ => None,
         });
@@ -181,8 +177,8 @@ pub(super) fn is_aggregate(expr: &Expr, relations: &impl RelationLookup) -> bool
         return false;
     };
     function.over.is_none()
-        && last_part(&function.name)
-            .is_some_and(|name| relations.function_kind(&folded_name(name)) != FunctionKind::Scalar)
+        && unqualified_name(&function.name)
+            .is_some_and(|name| relations.function_kind(&name) != FunctionKind::Scalar)
 }
 
 impl<R: RelationLookup> Visitor for UsedColumns<'_, R> {

@@ -17,7 +17,7 @@ use kalam_sql::functions::syntax::{
 use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
 
-use super::expression_builders::{binary, call, call_parts, take};
+use super::expression_builders::{binary, call, call_parts, cast, take};
 use super::row_comparisons::RowComparisons;
 use super::{function_calls, series_in_select};
 use crate::error::Error;
@@ -305,13 +305,7 @@ fn now_as_datetime(time: &mut Expr) {
             .for_each(|side| now_as_datetime(side)),
         _ => match call_parts(time) {
             Some((name, _)) if matches!(&*name, "now" | "current_timestamp" | "to_timestamp") => {
-                *time = Expr::Cast {
-                    kind: CastKind::Cast,
-                    expr: Box::new(take(time)),
-                    data_type: DataType::Datetime(None),
-                    array: false,
-                    format: None,
-                };
+                *time = cast(take(time), DataType::Datetime(None));
             }
             Some((name, args)) if matches!(&*name, "date_trunc" | "date_bin") => {
                 args.into_iter().for_each(now_as_datetime)

@@ -15,7 +15,7 @@ use super::RelationLookup;
 use super::expression_builders::{scope_operator, visit_own_expressions};
 use super::from_sources::{name_of, quoted};
 use super::group_by_key::{expression_of, is_aggregate, reference};
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::error::Error;
 use crate::semantics::scope_operators::INPUT_OR_RESULT;
 
@@ -35,7 +35,7 @@ pub(super) fn resolve_unnamed_columns(query: &mut Query) {
         };
         let is_call = |item: &SelectItem| {
             matches!(item, SelectItem::UnnamedExpr(Expr::Function(call))
-                if call.name.0.last().and_then(|part| part.as_ident()).is_some_and(|own| folded_name(own) == name))
+                if unqualified_name(&call.name).as_ref() == Some(&name))
         };
         if let [at] = Vec::from_iter((0..items.len()).filter(|at| is_call(&items[*at])))[..]
             && items.iter().filter_map(name_of).all(|own| own != name)

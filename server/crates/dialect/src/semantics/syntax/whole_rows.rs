@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, OrderBy,
-    Select, Value,
+    DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, OrderBy, Select,
+    Value,
 };
 use kalam_sql::functions;
 use kalam_sql::walk;
@@ -14,7 +14,7 @@ use kalam_sql::walk;
 use super::expression_builders::scope_operator;
 use super::from_clause::{factors, qualifier};
 use super::json_aggregates::JSON_AGGREGATES;
-use crate::common::identifiers::folded_name;
+use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::semantics::scope_operators::{COUNTED_ROW, WHOLE_ROW};
 
 /// Marks the table names that are arguments, as in `row_to_json(t)`, `json_agg(t.*)` and `count(t.*)`.
@@ -24,16 +24,9 @@ pub(super) fn mark_whole_rows(select: &mut Select, order_by: &mut Option<OrderBy
         tables.filter_map(|(factor, is_optional)| Some((qualifier(factor)?, is_optional))),
     );
     let mark = |expr: &mut Expr| {
-        if let Expr::Function(Function {
-            name,
-            args: FunctionArguments::List(list),
-            ..
-        }) = expr
-            && let Some(name) = name
-                .0
-                .last()
-                .and_then(|name| name.as_ident())
-                .map(folded_name)
+        if let Expr::Function(function) = expr
+            && let FunctionArguments::List(list) = &mut function.args
+            && let Some(name) = unqualified_name(&function.name)
             && (name == "count" || takes_rows(&name))
         {
             let needs_values =

@@ -29,10 +29,9 @@ pub(super) fn expand_wildcards(
                 _ => match items_per_part(&options, parts) {
                     Some(items) => select.projection.extend(items),
                     None if has_outer || parts.iter().any(exposes_seq) => {
-                        return Err(Error::Unsupported {
-                            what: "this wildcard over several tables".to_owned(),
-                            hint: Some("list the columns explicitly".to_owned()),
-                        });
+                        let what = "this wildcard over several tables";
+                        let hint = "list the columns explicitly";
+                        return Err(Error::unsupported_with_hint(what, hint));
                     }
                     None => select.projection.push(SelectItem::Wildcard(options)),
                 },
@@ -84,7 +83,7 @@ fn hidden(source: &FromSource) -> Vec<&str> {
     merged.chain(source.has_seq.then_some(SEQ_COLUMN)).collect()
 }
 
-fn exposes_seq(part: &FromPart) -> bool {
+pub(super) fn exposes_seq(part: &FromPart) -> bool {
     matches!(part, FromPart::Source(source) if source.has_seq)
 }
 

@@ -11,13 +11,14 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan, lit};
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::null_aware_predicates::IS_MEMBER;
+use crate::common::plan_inspection::any_expr;
 
 /// Runs DataFusion's rule that turns predicate subqueries into joins, extended to predicates that are used as values.
 pub(crate) fn join_predicate_subqueries(
@@ -85,16 +86,6 @@ pub(super) fn needs_join(plan: &LogicalPlan) -> Result<bool> {
         Expr::ScalarSubquery(value) => !value.outer_ref_columns.is_empty(),
         part => is_predicate_subquery(part),
     })
-}
-
-/// Returns whether any subexpression of the node satisfies the given test.
-pub(super) fn any_expr(plan: &LogicalPlan, matches: impl Fn(&Expr) -> bool) -> Result<bool> {
-    let mut found = false;
-    plan.apply_expressions(|expr| {
-        found |= expr.exists(|part| Ok(matches(part)))?;
-        Ok(TreeNodeRecursion::Continue)
-    })?;
-    Ok(found)
 }
 
 /// Returns whether the expression is a subquery or a comparison with one.

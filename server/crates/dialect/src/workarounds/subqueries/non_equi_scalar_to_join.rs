@@ -14,14 +14,15 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{
-    Aggregate, BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit,
+    Aggregate, BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, ident, lit,
 };
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::correlated_scalar_to_aggregate::through_projection;
-use super::exists_and_in_as_values::{any_expr, is_subquery, with_joins};
+use super::exists_and_in_as_values::{is_subquery, with_joins};
 use super::pull_up_correlated_filters::is_correlated;
+use crate::common::plan_inspection::any_expr;
 use crate::workarounds::except_intersect_all::with_row_number;
 
 /// Runs DataFusion's rule that turns scalar subqueries into joins, extended to any correlation condition.
@@ -154,7 +155,7 @@ impl<'a> NonEquiAggregate<'a> {
         *input = LogicalPlanBuilder::from(LogicalPlan::Aggregate(group))
             .project(columns)?
             .build()?;
-        Ok(Expr::Column(Column::new_unqualified(value_name)))
+        Ok(ident(value_name))
     }
 }
 
@@ -186,13 +187,11 @@ impl JoinedColumns<'_> {
         let rewritten = expr.transform_up(|part| match part {
             Expr::Column(column) => {
                 let name = self.column(self.schema.index_of_column(&column)?);
-                Ok(Transformed::yes(Expr::Column(Column::new_unqualified(
-                    name,
-                ))))
+                Ok(Transformed::yes(ident(name)))
             }
             Expr::OuterReferenceColumn(_, column) => Ok(Transformed::yes(Expr::Column(column))),
             Expr::AggregateFunction(mut call) => {
-                let is_found = Expr::Column(Column::new_unqualified(self.is_found()));
+                let is_found = ident(self.is_found());
                 call.params.filter = Some(Box::new(match call.params.filter.take() {
                     Some(filter) => is_found.and(*filter),
                     None => is_found,

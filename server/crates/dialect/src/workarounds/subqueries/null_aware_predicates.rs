@@ -31,9 +31,10 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use kalam_sql::RELATIONS_MAX;
 
-use super::exists_and_in_as_values::{any_expr, is_subquery, needs_join};
-use super::pull_up_correlated_filters::{exists, is_correlated, joinable, rejected, scalar};
+use super::exists_and_in_as_values::{is_subquery, needs_join};
+use super::pull_up_correlated_filters::{exists, is_correlated, joinable, scalar};
 use super::single_row_to_scalar::{OneRow, rewrite_scalar_subquery};
+use crate::common::plan_inspection::any_expr;
 use crate::error::Error;
 
 /// The analyzer rule that rewrites every subquery expression of a plan.
@@ -113,10 +114,8 @@ fn rewrite_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<Log
     );
     if is_ordering && needs_join(&rewritten.data)? {
         let what = "an EXISTS, IN, ANY, ALL or correlated subquery in ORDER BY or OVER";
-        return Err(rejected(Error::Unsupported {
-            what: what.to_owned(),
-            hint: Some("select it with an alias, and order by the alias".to_owned()),
-        }));
+        let hint = "select it with an alias, and order by the alias";
+        return Err(Error::unsupported_with_hint(what, hint).external());
     }
     rewritten.map_data(LogicalPlan::recompute_schema)
 }
@@ -370,7 +369,7 @@ pub(super) fn count_copy(plan: &LogicalPlan, copied: &mut usize) -> Result<()> {
             what: "tables in IN subqueries, counting repeated reads",
             max: RELATIONS_MAX,
         };
-        return Err(rejected(error.into()));
+        return Err(Error::Sql(error).external());
     }
     Ok(())
 }

@@ -69,10 +69,6 @@ pub(super) fn joinable(plan: LogicalPlan) -> Result<LogicalPlan> {
     with_keys(plan)
 }
 
-pub(super) fn rejected(error: Error) -> DataFusionError {
-    DataFusionError::External(Box::new(error))
-}
-
 fn subquery(plan: LogicalPlan) -> Subquery {
     let outer_ref_columns = if is_correlated(&plan) {
         plan.all_out_ref_exprs()
@@ -163,7 +159,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
         }
         if !matches!(node, LogicalPlan::Filter(_)) && node.contains_outer_reference() {
             let what = "a reference to an outer column outside the WHERE clause of a subquery";
-            return Err(rejected(Error::unsupported(what)));
+            return Err(Error::unsupported(what).external());
         }
         match blocking_operation(node) {
             None => Ok(TreeNodeRecursion::Continue),
@@ -175,7 +171,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
 
 fn unsupported_step(step: &str) -> DataFusionError {
     let what = format!("{step} in a correlated subquery");
-    rejected(Error::unsupported(what))
+    Error::unsupported(what).external()
 }
 
 /// Returns the SQL name of the node's operation if conditions cannot be pulled up through it.
