@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, Visitor};
+use datafusion::sql::sqlparser::ast;
 use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
 use kalam_model::{Action, Caller, Namespace, TableId, TableKind, ViewDef};
@@ -133,17 +133,12 @@ pub fn named_relations(query: &impl ast::Visit, namespace: &Namespace) -> BTreeS
 
 /// Returns every relation name in a FROM clause at any depth, including subqueries in expressions.
 pub fn relations(query: &impl ast::Visit) -> Vec<ast::ObjectName> {
-    struct Relations(Vec<ast::ObjectName>);
-    impl Visitor for Relations {
-        type Break = ();
-        fn pre_visit_relation(&mut self, relation: &ast::ObjectName) -> ControlFlow<()> {
-            self.0.push(relation.clone());
-            ControlFlow::Continue(())
-        }
-    }
-    let mut relations = Relations(searched_tables(query));
-    let _ = walk::visit(query, &mut relations);
-    relations.0
+    let mut names = searched_tables(query);
+    let _ = walk::relations(query, |name| {
+        names.push(name.clone());
+        ControlFlow::<()>::Continue(())
+    });
+    names
 }
 
 /// Resolves a relation name to a table id, or returns `None` if it is not a valid table name.

@@ -328,23 +328,6 @@ fn with_literals(
     context: &StatementContext,
     kept: &HashSet<String>,
 ) -> ast::Query {
-    /// The value of each parameter by name, with the original digits if parsing the JSON rounded the number.
-    struct Literals<'a>(HashMap<String, (&'a Json, Option<&'a str>)>);
-    impl VisitorMut for Literals<'_> {
-        type Break = ();
-        fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-            if let Expr::Value(value) = expr
-                && let ast::Value::Placeholder(name) = &value.value
-                && let Some((json, written)) = self.0.get(name)
-            {
-                *expr = Expr::value(match written {
-                    Some(digits) => ast::Value::Number((*digits).to_owned(), false),
-                    None => literal(json),
-                });
-            }
-            ControlFlow::Continue(())
-        }
-    }
     let mut query = query.clone();
     let written = |index| context.rounded.as_ref()?.written(index);
     let named = context
@@ -353,7 +336,20 @@ fn with_literals(
         .enumerate()
         .map(|(index, json)| (format!("${}", index + 1), (json, written(index))))
         .filter(|(name, _)| !kept.contains(name));
-    let _ = walk::visit_mut(&mut query, &mut Literals(named.collect()));
+    // The value of each parameter by name, with the original digits if parsing the JSON rounded the number.
+    let values: HashMap<String, (&Json, Option<&str>)> = named.collect();
+    let _ = walk::expressions_mut(&mut query, |expr| {
+        if let Expr::Value(value) = expr
+            && let ast::Value::Placeholder(name) = &value.value
+            && let Some((json, written)) = values.get(name)
+        {
+            *expr = Expr::value(match written {
+                Some(digits) => ast::Value::Number((*digits).to_owned(), false),
+                None => literal(json),
+            });
+        }
+        ControlFlow::<()>::Continue(())
+    });
     query
 }
 

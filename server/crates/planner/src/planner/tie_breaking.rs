@@ -3,15 +3,12 @@
 //! Live queries use the same order. A page therefore has the same rows each time, and with OFFSET no row is repeated or
 //! skipped between pages.
 
-use std::ops::ControlFlow;
-
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, ObjectName, OrderByExpr, OrderByKind, OrderByOptions, Query, Select,
     SelectItem, SetExpr, TableFactor,
 };
-use kalam_dialect::{FunctionKind, folded_name};
+use kalam_dialect::{FunctionKind, contains_expr, folded_name, unqualified_name};
 use kalam_sql::plain_query::QueryShape;
-use kalam_sql::walk;
 
 use super::filter_pushdown::SEQ_COLUMN;
 
@@ -76,19 +73,13 @@ fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
 
 /// Returns whether the expressions contain an aggregate function.
 fn has_aggregate(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
-    let found = walk::expressions(expressions, |expr| {
+    contains_expr(expressions, |expr| {
         let Expr::Function(function) = expr else {
-            return ControlFlow::Continue(());
+            return false;
         };
-        let name = function.name.0.last().and_then(|part| part.as_ident());
-        let kind = name.map(|name| kind_of(&folded_name(name)));
-        if function.over.is_none() && kind != Some(FunctionKind::Scalar) {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    });
-    found.is_break()
+        let kind = unqualified_name(&function.name).map(|name| kind_of(&name));
+        function.over.is_none() && kind != Some(FunctionKind::Scalar)
+    })
 }
 
 /// Returns the table column that an ORDER BY term refers to, if it is one.

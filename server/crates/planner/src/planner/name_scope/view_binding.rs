@@ -11,7 +11,7 @@ use datafusion::common::{Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
 use datafusion::sql::sqlparser::ast::{self, Visitor};
-use kalam_dialect::{SeqColumn, folded_name, has_join};
+use kalam_dialect::{SeqColumn, contains_expr, folded_name, has_join};
 use kalam_engine::{Catalog, Table};
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
 use kalam_sql::walk;
@@ -133,11 +133,10 @@ fn dropped_columns<'a>(
 }
 
 fn is_unqualified(query: &ast::Query, column: &str) -> bool {
-    let found = walk::expressions(query, |expr| match expr {
-        ast::Expr::Identifier(name) if folded_name(name) == column => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    found.is_break()
+    contains_expr(query, |expr| match expr {
+        ast::Expr::Identifier(name) => folded_name(name) == column,
+        _ => false,
+    })
 }
 
 fn is_outer_reference(plan: &LogicalPlan, name: &str) -> bool {
