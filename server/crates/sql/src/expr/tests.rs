@@ -592,23 +592,32 @@ fn numbers_are_assigned_as_written() {
     ));
 }
 
+/// Returns whether an expression has no columns or parameters.
+fn is_constant(expr: &Expr) -> bool {
+    let mut has_parameter = false;
+    expr.root.visit(&mut |node| {
+        has_parameter |= matches!(node, Node::Parameter { .. } | Node::NumberParameter(_));
+    });
+    !expr.root.reads_row() && !has_parameter
+}
+
 #[test]
-fn only_id_functions_are_volatile() {
+fn expressions_are_classified_as_constant_and_volatile() {
     let table = table();
-    let is_volatile = |expression: &str| {
+    let flags = |expression: &str| {
         let scope = ColumnScope::Table {
             table: &table,
             alias: None,
         };
         let compiled = compile(&crate::parse_expr(expression).unwrap(), &scope).unwrap();
-        compiled.is_volatile()
+        (is_constant(&compiled), compiled.is_volatile())
     };
-    assert!(!is_volatile("1 + 1"));
-    assert!(!is_volatile("NOW()"));
-    assert!(is_volatile("SNOWFLAKE_ID() + 1"));
-    assert!(!is_volatile("small + 1"));
-    assert!(!is_volatile("$1"));
-    assert!(!is_volatile("_seq"));
+    assert_eq!(flags("1 + 1"), (true, false));
+    assert_eq!(flags("NOW()"), (true, false));
+    assert_eq!(flags("SNOWFLAKE_ID() + 1"), (true, true));
+    assert_eq!(flags("small + 1"), (false, false));
+    assert_eq!(flags("$1"), (false, false));
+    assert_eq!(flags("_seq"), (false, false));
 }
 
 #[test]
