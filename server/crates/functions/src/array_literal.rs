@@ -9,9 +9,11 @@ use crate::error::Error;
 
 /// Returns the elements, each a string or NULL.
 pub fn parse_array_literal(text: &str, elements_max: usize) -> Result<Vec<Value>, Error> {
-    let malformed = || Error::Invalid {
-        message: "malformed array literal".to_owned(),
-        hint: Some("write an array with one dimension as '{1,2}' or ARRAY[1, 2]"),
+    let malformed = || {
+        Error::invalid_with_hint(
+            "malformed array literal",
+            "write an array with one dimension as '{1,2}' or ARRAY[1, 2]",
+        )
     };
     let inside = text.trim_ascii().strip_prefix('{');
     let inside = inside.and_then(|rest| rest.strip_suffix('}'));

@@ -6,21 +6,30 @@ use crate::cast::invalid;
 use crate::error::Error;
 
 pub fn format(bytes: &[u8]) -> String {
+    "\\x".chars().chain(hex_digits(bytes)).collect()
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    hex_digits(bytes).collect()
+}
+
+fn hex_digits(bytes: &[u8]) -> impl Iterator<Item = char> {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    "\\x"
-        .chars()
-        .chain(digits.filter_map(|digit| char::from_digit(digit.into(), 16)))
-        .collect()
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16))
+}
+
+/// Parses pairs of hexadecimal digits.
+pub fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
+    let (pairs, []) = digits.as_chunks::<2>() else {
+        return None;
+    };
+    pairs.iter().map(|pair| byte_of(pair, 16)).collect()
 }
 
 /// Parses the hex format, or the older format with octal escapes.
 pub fn parse(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("\\x") {
-        return digits
-            .as_bytes()
-            .chunks(2)
-            .map(|pair| byte_of(pair.get(..2)?, 16))
-            .collect();
+        return from_hex(digits.as_bytes());
     }
     let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
     loop {

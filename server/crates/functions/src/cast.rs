@@ -273,9 +273,7 @@ fn to_micros(value: &Value, target: DataType) -> Result<i64, Error> {
 }
 
 fn to_date(value: &Value) -> Result<i32, Error> {
-    let out_of_range = Error::OutOfRange {
-        data_type: DataType::Date,
-    };
+    let out_of_range = Error::out_of_range(DataType::Date);
     match value {
         Value::Timestamp(micros) | Value::DateTime(micros) => {
             i32::try_from(micros.div_euclid(DAY_MICROS)).map_err(|_| out_of_range)
@@ -317,9 +315,7 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
         Value::Date(days) => {
             format!(
                 "{:?}",
-                date_of(*days).ok_or(Error::OutOfRange {
-                    data_type: DataType::Date
-                })?
+                date_of(*days).ok_or(Error::out_of_range(DataType::Date))?
             )
         }
         Value::Time(micros) => time_text(*micros)?,
@@ -373,9 +369,7 @@ pub fn date_of(days: i32) -> Option<NaiveDate> {
 }
 
 fn time_text(micros: i64) -> Result<String, Error> {
-    let out_of_range = Error::OutOfRange {
-        data_type: DataType::Time,
-    };
+    let out_of_range = Error::out_of_range(DataType::Time);
     let seconds =
         u32::try_from(micros.div_euclid(SECOND_MICROS)).map_err(|_| out_of_range.clone())?;
     let nanos = u32::try_from(micros.rem_euclid(SECOND_MICROS) * 1_000)

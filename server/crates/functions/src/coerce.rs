@@ -200,9 +200,7 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
     reason = "FLOAT is the nearest 32-bit float"
 )]
 fn to_float(value: &Value) -> Result<f32, Error> {
-    let out_of_range = Error::OutOfRange {
-        data_type: DataType::Float,
-    };
+    let out_of_range = Error::out_of_range(DataType::Float);
     let wide = to_double(value, DataType::Float)?;
     let narrowed = wide as f32;
     let integer = matches!(value, Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_));
@@ -259,11 +257,7 @@ fn to_time(value: &Value, target: DataType) -> Result<Value, Error> {
             let micros = i64::from(*days)
                 .checked_mul(DAY_MICROS)
                 .ok_or(Error::OutOfRange { data_type: target })?;
-            return Ok(if target == DataType::Timestamp {
-                Value::Timestamp(micros)
-            } else {
-                Value::DateTime(micros)
-            });
+            return to_time(&Value::Timestamp(micros), target);
         }
         // `day + INTERVAL '1 month'` returns a TIMESTAMP at midnight, which must be assignable to a DATE.
         (Value::Timestamp(micros), DataType::Date) if micros % DAY_MICROS == 0 => {

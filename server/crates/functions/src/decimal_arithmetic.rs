@@ -237,9 +237,7 @@ pub fn round(number: Decimal, target: PrecisionScale) -> Result<Decimal, Error> 
         target.scale,
     );
     let fitting = unscaled.filter(|unscaled| unscaled.abs() < power_of_ten(target.precision));
-    narrowed(fitting, target.scale).map_err(|_| Error::OutOfRange {
-        data_type: target.data_type(),
-    })
+    narrowed(fitting, target.scale).map_err(|_| Error::out_of_range(target.data_type()))
 }
 
 /// Converts a float using its shortest decimal representation: 0.285 rounds to 0.29, although the DOUBLE is slightly
@@ -253,9 +251,7 @@ pub fn from_float(
         .parse()
         .or_else(|_| format!("{number:.38}").parse());
     round(
-        shown.map_err(|_| Error::OutOfRange {
-            data_type: target.data_type(),
-        })?,
+        shown.map_err(|_| Error::out_of_range(target.data_type()))?,
         target,
     )
 }

@@ -266,6 +266,35 @@ impl Error {
         }
     }
 
+    pub fn unsupported_with_hint(clause: impl Into<String>, hint: &'static str) -> Self {
+        Self::UnsupportedClause {
+            clause: clause.into(),
+            hint: Some(hint),
+        }
+    }
+
+    pub fn invalid_with_hint(message: impl Into<String>, hint: &'static str) -> Self {
+        Self::Invalid {
+            message: message.into(),
+            hint: Some(hint),
+        }
+    }
+
+    /// Fails with [`Self::TooMany`] if `count` exceeds `max`.
+    #[inline]
+    pub fn check_count(count: usize, max: usize, what: &'static str) -> Result<(), Self> {
+        if count > max {
+            return Err(Self::TooMany { what, max });
+        }
+        Ok(())
+    }
+
+    #[inline]
+    #[must_use]
+    pub const fn out_of_range(data_type: DataType) -> Self {
+        Self::OutOfRange { data_type }
+    }
+
     pub fn argument(message: impl Into<String>) -> Self {
         Self::Argument {
             message: message.into(),

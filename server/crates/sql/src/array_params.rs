@@ -138,12 +138,11 @@ impl ExpandedSql {
             });
             first..self.params.len() + 1
         });
-        if self.params.len() > PARAMETERS_MAX {
-            return Err(Error::TooMany {
-                what: "parameters and array elements",
-                max: PARAMETERS_MAX,
-            });
-        }
+        Error::check_count(
+            self.params.len(),
+            PARAMETERS_MAX,
+            "parameters and array elements",
+        )?;
         // SQL has no empty list, so an empty array becomes `IN (NULL) IS TRUE`. That is false for every operand, even
         // NULL.
         let (before, after) = match (array.is_empty(), comparison.is_negated) {

@@ -66,12 +66,10 @@ impl CheckCondition {
 /// Replaces the error about the planner, which a CHECK constraint cannot fall back to.
 fn explain(error: Error) -> Error {
     match error {
-        Error::NeedsPlanner(what) => Error::UnsupportedClause {
-            clause: format!("`{what}` in a CHECK constraint"),
-            hint: Some(
-                "write a boolean condition on the columns of the row, without subqueries, parameters, the time or the user",
-            ),
-        },
+        Error::NeedsPlanner(what) => Error::unsupported_with_hint(
+            format!("`{what}` in a CHECK constraint"),
+            "write a boolean condition on the columns of the row, without subqueries, parameters, the time or the user",
+        ),
         other => other,
     }
 }

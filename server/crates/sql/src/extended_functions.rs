@@ -2,8 +2,6 @@
 //! gained with cluster level 3 and storage format 8. An older server cannot evaluate such an expression.
 //! The text search functions likewise need level 5 and format 10.
 
-use std::ops::ControlFlow;
-
 use kalam_model::{ConstraintRule, Policy, TableDef};
 use sqlparser::ast;
 
@@ -45,14 +43,12 @@ pub fn table_is_extended(table: &TableDef) -> bool {
 #[must_use]
 pub fn calls_text_search(sql: &str) -> bool {
     let find = |expr: &ast::Expr| match expr {
-        ast::Expr::Function(function)
-            if simple_call(function).is_some_and(|(name, _)| text_search::is_function(&name)) =>
-        {
-            ControlFlow::Break(())
+        ast::Expr::Function(function) => {
+            simple_call(function).is_some_and(|(name, _)| text_search::is_function(&name))
         }
-        _ => ControlFlow::Continue(()),
+        _ => false,
     };
-    parse_expr(sql).is_ok_and(|expr| walk::expressions(&expr, find).is_break())
+    parse_expr(sql).is_ok_and(|expr| walk::any_expression(&expr, find))
 }
 
 /// Returns whether a default, a CHECK constraint or a policy of the table calls a text search function.

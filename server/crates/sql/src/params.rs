@@ -159,7 +159,7 @@ pub(crate) fn check_unit(params: &[Json], index: usize, target: DataType) -> Res
     time_units::check(at(params, index)?, target).map_err(|error| in_parameter(error, index))
 }
 
-fn in_parameter(error: Error, index: usize) -> Error {
+pub(crate) fn in_parameter(error: Error, index: usize) -> Error {
     Error::Parameter {
         index: index + 1,
         source: Box::new(error),
@@ -202,7 +202,7 @@ fn numeric_operand(json: &Json, number: DataType) -> Result<Value, Error> {
     }
 }
 
-fn at(params: &[Json], index: usize) -> Result<&Json, Error> {
+pub(crate) fn at(params: &[Json], index: usize) -> Result<&Json, Error> {
     params
         .get(index)
         .ok_or(Error::MissingParameter { index: index + 1 })

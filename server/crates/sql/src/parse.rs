@@ -33,6 +33,7 @@ use kalam_model::topic::ExpressionRules;
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::keywords::Keyword;
+use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
@@ -95,36 +96,23 @@ pub fn parse_with(
     if pieces.is_empty() {
         return Err(Error::Empty);
     }
-    if pieces.len() > STATEMENTS_MAX {
-        return Err(Error::TooMany {
-            what: "statements in one request",
-            max: STATEMENTS_MAX,
-        });
-    }
+    Error::check_count(pieces.len(), STATEMENTS_MAX, "statements in one request")?;
     let mut parsed = Vec::with_capacity(pieces.len());
     for (index, piece) in pieces.iter().enumerate() {
-        if piece.code_bytes > CODE_BYTES_MAX {
-            return Err(in_batch(
-                Error::TooLong {
-                    max: CODE_BYTES_MAX,
-                },
-                index,
-                pieces.len(),
-            ));
-        }
-        match parse_piece(piece.text, params, public) {
-            Ok(one) => {
-                public = public.after(&one.statement);
-                parsed.push(Parsed {
-                    range: piece.start..piece.start + piece.text.len(),
-                    ..one
-                });
-            }
-            Err(error) => {
-                let start = line_and_column(text, piece.start);
-                return Err(in_batch(offset_position(error, start), index, pieces.len()));
-            }
-        }
+        let one = if piece.code_bytes > CODE_BYTES_MAX {
+            Err(Error::TooLong {
+                max: CODE_BYTES_MAX,
+            })
+        } else {
+            parse_piece(piece.text, params, public)
+        };
+        let mut one = one.map_err(|error| {
+            let start = line_and_column(text, piece.start);
+            in_batch(offset_position(error, start), index, pieces.len())
+        })?;
+        public = public.after(&one.statement);
+        one.range = piece.start..piece.start + piece.text.len();
+        parsed.push(one);
     }
     Ok(parsed)
 }
@@ -141,26 +129,14 @@ fn in_batch(error: Error, index: usize, statements: usize) -> Error {
 }
 
 /// Makes the position of a syntax error relative to the start of the request instead of the statement.
-pub(crate) fn offset_position(error: Error, (start_line, start_column): (u64, u64)) -> Error {
-    match error {
-        Error::Syntax {
-            message,
-            line,
-            column,
-        } => {
-            let column = if line == 1 {
-                column + start_column - 1
-            } else {
-                column
-            };
-            Error::Syntax {
-                message,
-                line: line + start_line - 1,
-                column,
-            }
+pub(crate) fn offset_position(mut error: Error, (start_line, start_column): (u64, u64)) -> Error {
+    if let Error::Syntax { line, column, .. } = &mut error {
+        if *line == 1 {
+            *column += start_column - 1;
         }
-        other => other,
+        *line += start_line - 1;
     }
+    error
 }
 
 fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Parsed, Error> {
@@ -283,7 +259,7 @@ impl VisitorMut for RoundTripFixer {
     }
 }
 
-fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, Error> {
+pub(crate) fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, Error> {
     let mut query = input.query()?;
     check_query(&mut query)?;
     Ok(query)
@@ -308,9 +284,9 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     match first.as_str() {
         "SELECT" | "VALUES" => select(input),
         "WITH" => dml::with(input),
-        "INSERT" => dml::insert(input),
-        "UPDATE" => dml::update(input),
-        "DELETE" => dml::delete(input),
+        "INSERT" => dml::write(input, Parser::parse_insert),
+        "UPDATE" => dml::write(input, Parser::parse_update),
+        "DELETE" => dml::write(input, Parser::parse_delete),
         "TRUNCATE" => truncate::statement(input),
         "EXPLAIN" => explain(input),
         "CREATE" => create(input),
@@ -325,7 +301,9 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             let subscription = subscribe::subscribe(input)?;
             Ok(Statement::Subscribe(Box::new(subscription)))
         }
-        "KILL" if input.eat("KILL LIVE QUERY") => kill_live_query(input),
+        "KILL" if input.eat("KILL LIVE QUERY") => Ok(Statement::KillLiveQuery {
+            id: input.string("the id of a live query")?,
+        }),
         "KILL" if input.eat("KILL QUERY") => Ok(Statement::KillQuery {
             id: input.string("the id of a query")?,
         }),
@@ -353,22 +331,15 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         }),
         "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
         "EXECUTE" if input.eat("EXECUTE FOR") => all_users::execute_for(input),
-        "REPLACE" => Err(Error::UnsupportedClause {
-            clause: "REPLACE".to_owned(),
-            hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
-        }),
+        "REPLACE" => Err(Error::unsupported_with_hint(
+            "REPLACE",
+            "use INSERT … ON CONFLICT (key) DO UPDATE SET …",
+        )),
         keyword if unsupported::UNSUPPORTED_KEYWORDS.contains(&keyword) => {
             Err(unsupported::unsupported_statement(keyword))
         }
         _ => Err(input.expected("a statement")),
     }
-}
-
-/// Parses the rest of `KILL LIVE QUERY`.
-fn kill_live_query(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    Ok(Statement::KillLiveQuery {
-        id: input.string("the id of a live query")?,
-    })
 }
 
 /// Tries the modules that recognize their own statements.

@@ -9,6 +9,7 @@ use kalam_model::TableDef;
 use sqlparser::ast::{self, BinaryOperator};
 
 use crate::error::Error;
+use crate::eval::compare;
 use crate::expr::columns::qualifies;
 use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
@@ -270,16 +271,13 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
 
 fn integer(constant: &Value) -> Option<i64> {
     match constant {
-        Value::SmallInt(number) => Some(i64::from(*number)),
-        Value::Int(number) => Some(i64::from(*number)),
-        Value::BigInt(number) => Some(*number),
         Value::Text(text) => {
             let plain = text
                 .bytes()
                 .all(|byte| byte.is_ascii_digit() || byte == b'-');
             plain.then(|| text.parse().ok()).flatten()
         }
-        _ => None,
+        other => compare::integer(other),
     }
 }
 
@@ -294,11 +292,8 @@ fn integer_key(number: i64, data_type: DataType) -> Option<Value> {
 fn decimal(constant: &Value) -> Option<Decimal> {
     match constant {
         Value::Decimal(number) => Some(*number),
-        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => {
-            integer(constant).map(Decimal::from)
-        }
         Value::Text(text) => text.parse().ok(),
-        _ => None,
+        other => compare::integer(other).map(Decimal::from),
     }
 }
 

@@ -110,18 +110,12 @@ pub(crate) fn check_stored(query: &Query) -> Result<(), Error> {
     finish(walk::visit(query, &mut Stored))
 }
 
-fn finish(flow: ControlFlow<Error>) -> Result<(), Error> {
-    match flow {
-        ControlFlow::Continue(()) => Ok(()),
-        ControlFlow::Break(error) => Err(error),
-    }
+pub(crate) fn finish(flow: ControlFlow<Error>) -> Result<(), Error> {
+    flow.break_value().map_or(Ok(()), Err)
 }
 
-fn flow(result: Result<(), Error>) -> ControlFlow<Error> {
-    match result {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => ControlFlow::Break(error),
-    }
+pub(crate) fn flow(result: Result<(), Error>) -> ControlFlow<Error> {
+    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
 }
 
 /// Rejects `clause` if it is present.
@@ -137,10 +131,7 @@ fn reject_with_hint(present: bool, clause: &str, hint: &'static str) -> Result<(
     if !present {
         return Ok(());
     }
-    Err(Error::UnsupportedClause {
-        clause: clause.to_owned(),
-        hint: Some(hint),
-    })
+    Err(Error::unsupported_with_hint(clause, hint))
 }
 
 /// A visitor that rejects everything that a column default cannot contain.
@@ -236,9 +227,7 @@ impl Visitor for AllowlistCheck {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Error> {
-        if let Err(error) = check_table_factor(factor) {
-            return ControlFlow::Break(error);
-        }
+        flow(check_table_factor(factor))?;
         let relations = match factor {
             TableFactor::Table { name, .. } => self.add_reference(name)?,
             TableFactor::Function { .. } | TableFactor::UNNEST { .. } => 1,
@@ -282,14 +271,10 @@ impl AllowlistCheck {
         };
         let (relations, volatile) = (cte.relations.max(1), cte.volatile);
         if let (Some(function), true) = (volatile, cte.is_referenced) {
-            return ControlFlow::Break(Error::UnsupportedClause {
-                clause: format!(
-                    "a second reference to the CTE `{name}`, which calls `{function}`,"
-                ),
-                hint: Some(
-                    "pass the value as a parameter, or generate it in an INSERT and read it from RETURNING",
-                ),
-            });
+            return ControlFlow::Break(Error::unsupported_with_hint(
+                format!("a second reference to the CTE `{name}`, which calls `{function}`,"),
+                "pass the value as a parameter, or generate it in an INSERT and read it from RETURNING",
+            ));
         }
         cte.is_referenced = true;
         if let Some(frame) = self.frames.last_mut() {
@@ -300,13 +285,8 @@ impl AllowlistCheck {
 }
 
 fn check_relations(relations: usize) -> Result<(), Error> {
-    if relations > RELATIONS_MAX {
-        return Err(Error::TooMany {
-            what: "tables in one query, counting each reference to a CTE",
-            max: RELATIONS_MAX,
-        });
-    }
-    Ok(())
+    let what = "tables in one query, counting each reference to a CTE";
+    Error::check_count(relations, RELATIONS_MAX, what)
 }
 
 fn check_query_clauses(query: &Query) -> Result<(), Error> {
@@ -337,24 +317,21 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
             limit_by,
         }) => reject_if(!limit_by.is_empty(), "LIMIT … BY")?,
         Some(LimitClause::OffsetCommaLimit { .. }) => {
-            return Err(Error::UnsupportedClause {
-                clause: "LIMIT offset, count".to_owned(),
-                hint: Some("use LIMIT count OFFSET offset"),
-            });
+            return Err(Error::unsupported_with_hint(
+                "LIMIT offset, count",
+                "use LIMIT count OFFSET offset",
+            ));
         }
     }
     if let Some(Fetch { .. }) = fetch {
-        return Err(Error::UnsupportedClause {
-            clause: "this form of FETCH".to_owned(),
-            hint: Some("use FETCH FIRST n ROWS ONLY, or filter on rank() to include ties"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "this form of FETCH",
+            "use FETCH FIRST n ROWS ONLY, or filter on rank() to include ties",
+        ));
     }
     if let Some(lock) = locks.first() {
         let hint = "the clause only affects a SELECT statement; to protect the reads of a write, use BEGIN ISOLATION LEVEL SERIALIZABLE";
-        return Err(Error::UnsupportedClause {
-            clause: lock.to_string(),
-            hint: Some(hint),
-        });
+        return Err(Error::unsupported_with_hint(lock.to_string(), hint));
     }
     reject_if(for_clause.is_some(), "FOR XML or FOR JSON")?;
     reject_if(settings.is_some(), "SETTINGS")?;
@@ -463,12 +440,7 @@ fn check_select(select: &Select) -> Result<(), Error> {
     } = select;
     reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
     reject_if(select_modifiers.is_some(), "a modifier after SELECT")?;
-    if top.is_some() {
-        return Err(Error::UnsupportedClause {
-            clause: "TOP".to_owned(),
-            hint: Some("use LIMIT"),
-        });
-    }
+    reject_with_hint(top.is_some(), "TOP", "use LIMIT")?;
     reject_if(exclude.is_some(), "EXCLUDE after the list of columns")?;
     reject_if(into.is_some(), "SELECT INTO")?;
     reject_if(!lateral_views.is_empty(), "LATERAL VIEW")?;

@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::error::Error;
 use crate::expr::literal::is_silently_rounded;
+use crate::params::in_parameter;
 
 /// The original text of the silently rounded parameters, keyed by 0-based index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,10 +38,7 @@ impl RoundedParams {
     /// be.
     pub fn check(&self, index: usize, data_type: DataType) -> Result<(), Error> {
         if matches!(data_type, DataType::Decimal { .. }) && self.0.contains_key(&index) {
-            return Err(Error::Parameter {
-                index: index + 1,
-                source: Box::new(DecimalError::Rounded.into()),
-            });
+            return Err(in_parameter(DecimalError::Rounded.into(), index));
         }
         Ok(())
     }

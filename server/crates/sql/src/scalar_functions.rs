@@ -82,7 +82,7 @@ pub(crate) fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast:
     Some((name.value.to_ascii_lowercase(), arguments))
 }
 
-fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
+pub(crate) fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
     match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
         _ => None,
@@ -146,8 +146,7 @@ impl Function {
     /// Returns the rule that finds the arguments' common type, if the function returns one of its arguments.
     pub(crate) fn common_type(self) -> Option<fn(DataType, DataType) -> Option<DataType>> {
         match self {
-            Self::Coalesce => Some(coalesce_type),
-            Self::NullIf | Self::Greatest | Self::Least => Some(choice_type),
+            Self::Coalesce | Self::NullIf | Self::Greatest | Self::Least => Some(choice_type),
             _ => None,
         }
     }
@@ -232,9 +231,7 @@ impl Function {
 pub(crate) fn date_of(now: Timestamp) -> Result<Value, Error> {
     i32::try_from(now.0.div_euclid(DAY_MICROS))
         .map(Value::Date)
-        .map_err(|_| Error::OutOfRange {
-            data_type: DataType::Date,
-        })
+        .map_err(|_| Error::out_of_range(DataType::Date))
 }
 
 /// Converts to upper case character by character, as PostgreSQL does. `ß` is unchanged, because its upper-case form is
@@ -264,25 +261,16 @@ fn is_json_access(arguments: &[Ty]) -> bool {
     matches!(arguments, [Ty::Known(DataType::Json), key] if key.known().is_none_or(is_key))
 }
 
-/// Returns the common type for COALESCE. Mixing text with other types is left to the planner, which has special rules
-/// for it.
-fn coalesce_type(left: DataType, right: DataType) -> Option<DataType> {
+/// Returns the common type for COALESCE and similar functions. Mixing text with other types is left to the planner,
+/// which has special rules for it.
+fn choice_type(left: DataType, right: DataType) -> Option<DataType> {
     match (left, right) {
         (DataType::Embedding(_), _) | (_, DataType::Embedding(_)) => None,
         _ if is_text(left) != is_text(right) => None,
         (DataType::Date, _) | (_, DataType::Date) if left != right => None,
-        _ => {
-            if is_text(left) {
-                Some(DataType::Text)
-            } else {
-                comparison_type(left, right)
-            }
-        }
+        _ if is_text(left) => Some(DataType::Text),
+        _ => comparison_type(left, right),
     }
-}
-
-fn choice_type(left: DataType, right: DataType) -> Option<DataType> {
-    coalesce_type(left, right)
 }
 
 fn map_text(value: Cow<'_, Value>, map: impl FnOnce(&str) -> Value) -> Result<Value, Error> {

@@ -132,10 +132,10 @@ pub(crate) fn query_text(value: &Value) -> Result<&str, Error> {
 }
 
 fn invalid_arguments() -> Error {
-    Error::Invalid {
-        message: "`text_search` takes the names of a table and a column as string constants, and a string that does not depend on a row".to_owned(),
-        hint: Some("write text_search('namespace.table', 'column', $1)"),
-    }
+    Error::invalid_with_hint(
+        "`text_search` takes the names of a table and a column as string constants, and a string that does not depend on a row",
+        "write text_search('namespace.table', 'column', $1)",
+    )
 }
 
 /// The visitor of [`bind_queries`].

@@ -254,6 +254,37 @@ impl<'a> TokenReader<'a> {
         Ok(items)
     }
 
+    /// Parses `(item, …)`.
+    pub fn parenthesized_list<T>(
+        &mut self,
+        read: impl FnMut(&mut Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
+        self.expect_token(&Token::LParen)?;
+        let items = self.comma_separated(read)?;
+        self.expect_token(&Token::RParen)?;
+        Ok(items)
+    }
+
+    pub fn column_list(&mut self) -> Result<Vec<String>, Error> {
+        self.parenthesized_list(|input| input.name("the name of a column"))
+    }
+
+    pub fn optional_column_list(&mut self) -> Result<Vec<String>, Error> {
+        match self.token() {
+            Token::LParen => self.column_list(),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Parses an optional clause that starts with the keywords in `words`.
+    pub fn after<T>(
+        &mut self,
+        words: &str,
+        read: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        self.eat(words).then(|| read(self)).transpose()
+    }
+
     pub fn string(&mut self, what: &str) -> Result<String, Error> {
         match self.token() {
             Token::SingleQuotedString(text) => {
@@ -278,12 +309,10 @@ impl<'a> TokenReader<'a> {
         };
         match UserId::new(&name) {
             Some(_) => Ok(name),
-            None => Err(Error::Invalid {
-                message: "invalid user name".to_owned(),
-                hint: Some(
-                    "use 1 to 128 bytes without control characters, slashes, or leading or trailing whitespace",
-                ),
-            }),
+            None => Err(Error::invalid_with_hint(
+                "invalid user name",
+                "use 1 to 128 bytes without control characters, slashes, or leading or trailing whitespace",
+            )),
         }
     }
 
@@ -361,7 +390,8 @@ impl<'a> TokenReader<'a> {
     }
 }
 
-fn shorten(text: &str) -> String {
+/// Truncates a long string for an error message.
+pub(crate) fn shorten(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 80;
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((at, _)) => format!("{}…", &text[..at]),

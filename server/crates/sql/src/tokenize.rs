@@ -95,10 +95,10 @@ fn normalize(token: &mut TokenWithSpan) -> Result<usize, Error> {
                 .column
                 .saturating_sub(token.span.start.column);
             if width != digits.chars().count() as u64 + 3 {
-                return Err(Error::UnsupportedClause {
-                    clause: "a hexadecimal number".to_owned(),
-                    hint: Some("use X'…' for bytes and decimal digits for numbers"),
-                });
+                return Err(Error::unsupported_with_hint(
+                    "a hexadecimal number",
+                    "use X'…' for bytes and decimal digits for numbers",
+                ));
             }
         }
         // Such a name would not survive being formatted and parsed again.
@@ -115,10 +115,10 @@ fn normalize(token: &mut TokenWithSpan) -> Result<usize, Error> {
                 .and_then(|digits| digits.parse::<usize>().ok());
             return match number.filter(|number| (1..=PARAMETERS_MAX).contains(number)) {
                 Some(number) => Ok(number),
-                None => Err(Error::Invalid {
-                    message: format!("invalid parameter `{name}`"),
-                    hint: Some("parameters are $1, $2, … $65535"),
-                }),
+                None => Err(Error::invalid_with_hint(
+                    format!("invalid parameter `{name}`"),
+                    "parameters are $1, $2, … $65535",
+                )),
             };
         }
         _ => {}
@@ -196,13 +196,7 @@ fn check_complexity(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let mut whole = check.levels.pop().unwrap_or_default();
     whole.end_element();
     check_depth(whole.element_max)?;
-    if check.set_operations > SET_OPERATIONS_MAX {
-        return Err(Error::TooMany {
-            what: "set operations",
-            max: SET_OPERATIONS_MAX,
-        });
-    }
-    Ok(())
+    Error::check_count(check.set_operations, SET_OPERATIONS_MAX, "set operations")
 }
 
 fn check_depth(depth: usize) -> Result<(), Error> {
@@ -218,13 +212,6 @@ fn check_depth(depth: usize) -> Result<(), Error> {
 impl ComplexityCheck<'_> {
     fn token(&self, index: usize) -> Option<&Token> {
         self.tokens.get(index).map(|token| &token.token)
-    }
-
-    fn keyword(&self, index: usize) -> Keyword {
-        match self.token(index) {
-            Some(Token::Word(word)) => word.keyword,
-            _ => Keyword::NoKeyword,
-        }
     }
 
     fn top(&mut self) -> &mut Level {
@@ -289,12 +276,7 @@ impl ComplexityCheck<'_> {
             Keyword::ARRAY if self.token(index + 1) == Some(&Token::Lt) => {
                 const ARRAY_TYPES_MAX: usize = 16;
                 self.array_types += 1;
-                if self.array_types > ARRAY_TYPES_MAX {
-                    return Err(Error::TooMany {
-                        what: "array types",
-                        max: ARRAY_TYPES_MAX,
-                    });
-                }
+                Error::check_count(self.array_types, ARRAY_TYPES_MAX, "array types")?;
             }
             // A prefix NOT is covered by the nesting limit. An infix NOT is followed by an operator that is counted.
             Keyword::NOT => {}
@@ -313,7 +295,7 @@ impl ComplexityCheck<'_> {
                 .take_while(|token| token.token == Token::LParen)
                 .count();
             let is_query = matches!(
-                self.keyword(index + run),
+                standard_syntax::keyword(self.tokens, index + run),
                 Keyword::SELECT | Keyword::WITH | Keyword::VALUES | Keyword::TABLE | Keyword::FROM
             );
             if run > 1 && is_query {

@@ -66,17 +66,10 @@ pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
             embedding(&name.to_string().to_ascii_uppercase(), arguments)?
         }
         Written::Timestamp(Some(_), _) => {
-            return Err(Error::UnsupportedClause {
-                clause: format!("the type {written}"),
-                hint: Some("omit the precision: times are stored in microseconds"),
-            });
+            let hint = "omit the precision: times are stored in microseconds";
+            return Err(unsupported_type(written, hint));
         }
-        other => {
-            return Err(Error::UnsupportedClause {
-                clause: format!("the type {other}"),
-                hint: Some(HINT),
-            });
-        }
+        other => return Err(unsupported_type(other, HINT)),
     };
     Ok(data_type.into())
 }
@@ -140,17 +133,16 @@ fn text(
                     Error::invalid(format!("{written} needs a length of at least 1"))
                 })?)
             }
-            Some(_) => {
-                return Err(Error::UnsupportedClause {
-                    clause: format!("the type {written}"),
-                    hint: Some(HINT),
-                });
-            }
+            Some(_) => return Err(unsupported_type(written, HINT)),
         };
     Ok(ColumnType {
         data_type: DataType::Text,
         max_chars,
     })
+}
+
+fn unsupported_type(written: &Written, hint: &'static str) -> Error {
+    Error::unsupported_with_hint(format!("the type {written}"), hint)
 }
 
 fn is_vector_name(name: &str) -> bool {

@@ -44,6 +44,15 @@ pub fn expressions<B>(
     visit(tree, &mut Expressions(each))
 }
 
+/// Returns whether any expression in a tree satisfies `test`.
+pub(crate) fn any_expression(tree: &impl Visit, test: impl Fn(&Expr) -> bool) -> bool {
+    let stop = |expr: &Expr| match test(expr) {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    };
+    expressions(tree, stop).is_break()
+}
+
 /// Visits each expression after its operands.
 pub fn expressions_mut<B>(
     tree: &mut impl VisitMut,

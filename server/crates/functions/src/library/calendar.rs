@@ -15,9 +15,7 @@ pub fn to_date_time(micros: i64) -> Result<NaiveDateTime, Error> {
 }
 
 pub(super) const fn out_of_range() -> Error {
-    Error::OutOfRange {
-        data_type: DataType::Timestamp,
-    }
+    Error::out_of_range(DataType::Timestamp)
 }
 
 /// Adds months to a timestamp. A day that the target month does not have becomes its last day.

@@ -9,6 +9,7 @@ use sha2::Digest;
 use super::Kind::{Bytes, Integer, Text};
 use super::signature::{BYTES, TEXT};
 use super::{Call, Datum, Function};
+use crate::bytea::{from_hex, hex};
 use crate::error::Error;
 
 /// The time that hashing takes per byte, relative to scanning the byte.
@@ -39,22 +40,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Datum::text(format!("{:x}", call.integer(0)?)))
     }),
 ];
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
-}
-
-fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
-    let (pairs, []) = text.as_chunks::<2>() else {
-        return None;
-    };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |[high, low]: &[u8; 2]| Some((digit(*high)? * 16 + digit(*low)?) as u8);
-    pairs.iter().map(byte).collect()
-}
 
 fn hashed<'a>(call: &Call<'a>) -> Result<&'a [u8], Error> {
     let bytes = call.bytes(0)?;
@@ -97,18 +82,18 @@ fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 }
 
 fn unknown_encoding(name: &str) -> Error {
-    Error::Invalid {
-        message: format!("unknown encoding '{name:.60}'"),
-        hint: Some("the encodings are 'hex', 'base64' and 'base64pad'"),
-    }
+    Error::invalid_with_hint(
+        format!("unknown encoding '{name:.60}'"),
+        "the encodings are 'hex', 'base64' and 'base64pad'",
+    )
 }
 
 fn check_utf8_name(name: &str) -> Result<(), Error> {
     if name.eq_ignore_ascii_case("utf8") || name.eq_ignore_ascii_case("utf-8") {
         return Ok(());
     }
-    Err(Error::UnsupportedClause {
-        clause: format!("the encoding '{name:.60}'"),
-        hint: Some("use 'UTF8'"),
-    })
+    Err(Error::unsupported_with_hint(
+        format!("the encoding '{name:.60}'"),
+        "use 'UTF8'",
+    ))
 }

@@ -6,7 +6,6 @@ use std::fmt::{Display, LowerExp};
 use kalam_link_core::quote;
 
 use super::Kind::{Any, Printable, Text};
-use super::encoding::hex;
 use super::signature::TEXT;
 use super::{Call, Datum, Function, Type};
 use crate::cast::{join, timestamp_in_text, to_text};
@@ -58,7 +57,7 @@ pub(super) fn output_text<'a>(datum: &'a Datum<'a>) -> Result<Option<Cow<'a, str
         Datum::Boolean(flag) => (if *flag { "t" } else { "f" }).to_owned(),
         Datum::Float(number) => float_text(*number, 6),
         Datum::Double(number) => float_text(*number, 15),
-        Datum::Bytes(bytes) => format!("\\x{}", hex(bytes)),
+        Datum::Bytes(bytes) => crate::bytea::format(bytes),
         Datum::Timestamp(micros) => timestamp_in_text(*micros)?,
         Datum::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
         Datum::Time(micros) => timestamp_in_text(*micros)?.split_off("1970-01-01 ".len()),

@@ -144,12 +144,10 @@ fn read_fields(mut text: &str, mut pattern: &str) -> Result<Option<Parsed>, Erro
             }
             'T' | 'Z' => text = text.strip_prefix(next).unwrap_or(text),
             _ if next.is_alphanumeric() => {
-                return Err(Error::UnsupportedClause {
-                    clause: format!("the pattern at `{next}{pattern:.8}`"),
-                    hint: Some(
-                        "the fields are YYYY, YY, MM, Month, Mon, DD, DDD, Day, Dy, HH24, HH12, MI, SS, MS, US, AM and TZH:TZM; put other text in double quotes",
-                    ),
-                });
+                return Err(Error::unsupported_with_hint(
+                    format!("the pattern at `{next}{pattern:.8}`"),
+                    "the fields are YYYY, YY, MM, Month, Mon, DD, DDD, Day, Dy, HH24, HH12, MI, SS, MS, US, AM and TZH:TZM; put other text in double quotes",
+                ));
             }
             // A separator matches any one separator, but not the sign of an offset.
             _ if pattern.starts_with("TZH") && text.starts_with(['+', '-']) => {}

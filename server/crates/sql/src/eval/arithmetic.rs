@@ -6,6 +6,7 @@ use kalam_functions::coerce::{normalize_f32, normalize_f64};
 use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 
+use super::compare;
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 use crate::functions::Interval;
@@ -154,31 +155,17 @@ fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Err
     days.and_then(|days| i32::try_from(days).ok())
         .filter(|days| date_of(*days).is_some())
         .map(Value::Date)
-        .ok_or(Error::OutOfRange {
-            data_type: DataType::Date,
-        })
+        .ok_or(Error::out_of_range(DataType::Date))
 }
 
 fn integer(value: &Value) -> Result<i64, Error> {
-    match value {
-        Value::SmallInt(number) => Ok((*number).into()),
-        Value::Int(number) => Ok((*number).into()),
-        Value::BigInt(number) => Ok(*number),
-        other => Err(wrong_type("an integer", other)),
-    }
+    compare::integer(value).ok_or_else(|| wrong_type("an integer", value))
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "DataFusion computes BIGINT with DOUBLE as DOUBLE"
-)]
 fn double(value: &Value) -> Result<f64, Error> {
     match value {
-        Value::Double(number) => Ok(*number),
-        Value::Float(number) => Ok(f64::from(*number)),
         Value::Decimal(number) => Ok(decimal_arithmetic::to_double(*number)),
-        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f64),
-        other => Err(wrong_type("a number", other)),
+        other => compare::double(other).ok_or_else(|| wrong_type("a number", other)),
     }
 }
 

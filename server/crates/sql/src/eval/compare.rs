@@ -66,7 +66,8 @@ fn compare_directly(left: &Value, right: &Value) -> Option<Ordering> {
     }
 }
 
-fn integer(value: &Value) -> Option<i64> {
+#[inline]
+pub(crate) fn integer(value: &Value) -> Option<i64> {
     match value {
         Value::SmallInt(number) => Some(i64::from(*number)),
         Value::Int(number) => Some(i64::from(*number)),
@@ -78,9 +79,10 @@ fn integer(value: &Value) -> Option<i64> {
 /// Converts an integer or a float to DOUBLE.
 #[expect(
     clippy::cast_precision_loss,
-    reason = "DataFusion compares a BIGINT with a DOUBLE as DOUBLE"
+    reason = "DataFusion combines a BIGINT with a DOUBLE as DOUBLE"
 )]
-fn double(value: &Value) -> Option<f64> {
+#[inline]
+pub(super) fn double(value: &Value) -> Option<f64> {
     match value {
         Value::Double(number) => Some(*number),
         Value::Float(number) => Some(f64::from(*number)),

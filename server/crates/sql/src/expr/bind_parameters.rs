@@ -10,9 +10,10 @@ use kalam_model::Timestamp;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
-use super::compile::{cast_to, constant, fold, is_foldable, needs_planner};
+use super::compile::{cast_to, constant, fold, is_foldable, needs_planner, require};
 use super::concat::concatenation;
-use super::operand_types::{to_comparable, unify_branches, unify_compared};
+use super::conditions::{between, in_list};
+use super::operand_types::{comparable_pair, unify_branches, unify_compared};
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
@@ -58,7 +59,7 @@ impl Binder<'_> {
             }
             Node::Negate(input) => {
                 let input = self.expr(*input)?;
-                self.check(input.ty.known().is_none_or(is_numeric))?;
+                require(input.ty.known().is_none_or(is_numeric), self.ast)?;
                 let ty = input.ty;
                 (Node::Negate(Box::new(input)), ty)
             }
@@ -120,19 +121,13 @@ impl Binder<'_> {
                 truth,
             },
             Node::InList { input, list } => {
-                let (list, input) = unify_compared(self.all(list)?, self.expr(*input)?, self.ast)?;
-                Node::InList {
-                    input: Box::new(input),
-                    list,
-                }
+                let list = self.all(list)?;
+                in_list(self.expr(*input)?, list, self.ast)?
             }
             Node::Between(operands) => {
                 let [input, low, high] = *operands;
                 let bounds = vec![self.expr(low)?, self.expr(high)?];
-                let (bounds, input) = unify_compared(bounds, self.expr(input)?, self.ast)?;
-                let [low, high] =
-                    <[TypedNode; 2]>::try_from(bounds).map_err(|_| needs_planner(self.ast))?;
-                Node::Between(Box::new([input, low, high]))
+                between(self.expr(input)?, bounds, self.ast)?
             }
             Node::Like {
                 operands,
@@ -140,7 +135,10 @@ impl Binder<'_> {
                 sensitivity,
             } => {
                 let operands = self.pair(*operands)?;
-                self.check(operands.iter().all(|operand| operand.ty.may_be_text()))?;
+                require(
+                    operands.iter().all(|operand| operand.ty.may_be_text()),
+                    self.ast,
+                )?;
                 Node::Like {
                     operands,
                     escape,
@@ -166,7 +164,7 @@ impl Binder<'_> {
         results.push(self.expr(otherwise)?);
         let operand = match operand {
             None => {
-                self.check(whens.iter().all(|when| when.ty.may_be_boolean()))?;
+                require(whens.iter().all(|when| when.ty.may_be_boolean()), self.ast)?;
                 None
             }
             Some(operand) => {
@@ -226,12 +224,7 @@ impl Binder<'_> {
     }
 
     fn comparable(&self, operands: [TypedNode; 2]) -> Result<Box<[TypedNode; 2]>, Error> {
-        let [left, right] = *self.pair(operands)?;
-        let (left_type, right_type) = (left.ty.known(), right.ty.known());
-        Ok(Box::new([
-            to_comparable(left, right_type, self.ast)?,
-            to_comparable(right, left_type, self.ast)?,
-        ]))
+        comparable_pair(*self.pair(operands)?, self.ast)
     }
 
     /// Binds a filter. An error that does not depend on the row is reported now instead of on the first row.
@@ -250,7 +243,7 @@ impl Binder<'_> {
 
     fn condition(&self, input: TypedNode) -> Result<TypedNode, Error> {
         let input = self.expr(input)?;
-        self.check(input.ty.may_be_boolean())?;
+        require(input.ty.may_be_boolean(), self.ast)?;
         Ok(input)
     }
 
@@ -259,14 +252,6 @@ impl Binder<'_> {
             .into_iter()
             .map(|operand| self.condition(operand))
             .collect()
-    }
-
-    fn check(&self, fits: bool) -> Result<(), Error> {
-        if fits {
-            Ok(())
-        } else {
-            Err(needs_planner(self.ast))
-        }
     }
 }
 

@@ -57,21 +57,19 @@ pub(crate) fn compile_with(
 pub(super) fn numeric_literal(ast: &ast::Expr) -> Option<(&str, Sign)> {
     match ast {
         ast::Expr::Nested(inner) => numeric_literal(inner),
-        ast::Expr::Value(ast::ValueWithSpan {
-            value: ast::Value::Number(digits, _),
-            ..
-        }) => Some((digits, Sign::Plus)),
-        ast::Expr::UnaryOp { op, expr } => match (op, &**expr) {
-            (
-                UnaryOperator::Minus,
-                ast::Expr::Value(ast::ValueWithSpan {
-                    value: ast::Value::Number(digits, _),
-                    ..
-                }),
-            ) => Some((digits, Sign::Minus)),
-            (UnaryOperator::Plus, inner) => numeric_literal(inner),
+        ast::Expr::UnaryOp { op, expr } => match op {
+            UnaryOperator::Minus => Some((unsigned_number(expr)?, Sign::Minus)),
+            UnaryOperator::Plus => numeric_literal(expr),
             _ => None,
         },
+        _ => Some((unsigned_number(ast)?, Sign::Plus)),
+    }
+}
+
+/// Returns the digits of a numeric literal that has no sign or parentheses.
+pub(super) fn unsigned_number(ast: &ast::Expr) -> Option<&str> {
+    match ast {
+        ast::Expr::Value(value) if let ast::Value::Number(digits, _) = &value.value => Some(digits),
         _ => None,
     }
 }
@@ -80,14 +78,14 @@ pub(crate) fn needs_planner(ast: &ast::Expr) -> Error {
     Error::NeedsPlanner(shorten(ast))
 }
 
+/// Leaves `ast` to the planner unless the row evaluator supports it.
+pub(super) fn require(is_supported: bool, ast: &ast::Expr) -> Result<(), Error> {
+    is_supported.then_some(()).ok_or_else(|| needs_planner(ast))
+}
+
 /// Formats an expression for an error message, truncating it if it is long.
 pub(crate) fn shorten(ast: &ast::Expr) -> String {
-    const SHOWN_CHARS_MAX: usize = 80;
-    let text = ast.to_string();
-    match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((at, _)) => format!("{}…", &text[..at]),
-        None => text,
-    }
+    crate::token_reader::shorten(&ast.to_string())
 }
 
 pub(crate) fn constant(value: Value) -> TypedNode {

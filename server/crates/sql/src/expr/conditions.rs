@@ -3,9 +3,9 @@
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::compile::{Compiler, constant, fold, needs_planner};
+use super::compile::{Compiler, constant, fold, needs_planner, require};
 use super::literal;
-use super::operand_types::{Purpose, to_comparable, unify_compared};
+use super::operand_types::{Purpose, comparable_pair, unify_compared};
 use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::named;
@@ -16,65 +16,63 @@ impl Compiler<'_> {
     /// Compiles the conditions that are written with keywords.
     pub(super) fn keyword_condition(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
-        match ast {
+        let (negated, condition) = match ast {
             E::InList {
                 expr,
                 list,
                 negated,
-            } => self
-                .in_list(expr, list, ast)
-                .map(|found| negate_if(*negated, found)),
+            } => {
+                let written: Vec<_> = std::iter::once(&**expr).chain(list).collect();
+                let mut list = self.operands(&written, Purpose::Comparison)?;
+                let input = list.remove(0);
+                list.shrink_to_fit();
+                (negated, boolean(in_list(input, list, ast)?))
+            }
             E::Between {
                 expr,
                 negated,
                 low,
                 high,
-            } => self
-                .between([expr, low, high], ast)
-                .map(|found| negate_if(*negated, found)),
+            } => {
+                let mut operands = self.operands(&[expr, low, high], Purpose::Comparison)?;
+                let input = operands.remove(0);
+                (negated, boolean(between(input, operands, ast)?))
+            }
             E::Like {
                 negated,
                 any: false,
                 expr,
                 pattern,
-                escape_char,
-            } => self
-                .like(
-                    expr,
-                    pattern,
-                    escape_char.as_ref(),
-                    CaseSensitivity::Sensitive,
-                    ast,
-                )
-                .map(|found| negate_if(*negated, found)),
-            E::ILike {
+                escape_char: escape,
+            }
+            | E::ILike {
                 negated,
                 any: false,
                 expr,
                 pattern,
-                escape_char,
-            } => self
-                .like(
-                    expr,
-                    pattern,
-                    escape_char.as_ref(),
-                    CaseSensitivity::Insensitive,
-                    ast,
-                )
-                .map(|found| negate_if(*negated, found)),
+                escape_char: escape,
+            } => (negated, self.like(expr, pattern, escape.as_ref(), ast)?),
             E::SimilarTo {
                 negated,
                 expr,
                 pattern,
                 escape_char,
-            } => self
-                .similar_to(expr, pattern, escape_char.as_ref(), ast)
-                .map(|found| negate_if(*negated, found)),
-            _ => match array_comparison_as_list(ast) {
-                Some(list) if self.use_revised_rules() => self.keyword_condition(&list),
-                _ => self.is_test(ast),
-            },
-        }
+            } => {
+                let escape = escape_char.as_ref();
+                (negated, self.similar_to(expr, pattern, escape, ast)?)
+            }
+            _ => {
+                return match array_comparison_as_list(ast) {
+                    Some(list) if self.use_revised_rules() => self.keyword_condition(&list),
+                    _ => self.is_test(ast),
+                };
+            }
+        };
+        Ok(if *negated {
+            negate(condition)
+        } else {
+            condition
+        })
     }
 
     /// Compiles the `IS …` tests, which never return NULL.
@@ -89,8 +87,8 @@ impl Compiler<'_> {
             E::IsNotFalse(inner) => self.is(inner, Some(false), ast).map(negate),
             E::IsUnknown(inner) => self.is(inner, None, ast),
             E::IsNotUnknown(inner) => self.is(inner, None, ast).map(negate),
-            E::IsDistinctFrom(left, right) => self.distinct(left, right, ast),
-            E::IsNotDistinctFrom(left, right) => self.distinct(left, right, ast).map(negate),
+            E::IsDistinctFrom(left, right) => self.distinct([left, right], ast),
+            E::IsNotDistinctFrom(left, right) => self.distinct([left, right], ast).map(negate),
             _ => Err(needs_planner(ast)),
         }
     }
@@ -114,9 +112,7 @@ impl Compiler<'_> {
                 }
                 operand => {
                     let operand = self.expr(operand)?;
-                    if !operand.ty.may_be_boolean() {
-                        return Err(needs_planner(ast));
-                    }
+                    require(operand.ty.may_be_boolean(), ast)?;
                     operands.push(operand);
                 }
             }
@@ -136,21 +132,11 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         let operands = self.comparable(left, right, ast)?;
-        Ok(boolean(Node::Compare {
-            operator,
-            operands: Box::new(operands),
-        }))
+        Ok(boolean(Node::Compare { operator, operands }))
     }
 
-    fn distinct(
-        &mut self,
-        left: &ast::Expr,
-        right: &ast::Expr,
-        ast: &ast::Expr,
-    ) -> Result<TypedNode, Error> {
-        Ok(boolean(Node::IsDistinct(Box::new(
-            self.comparable(left, right, ast)?,
-        ))))
+    fn distinct(&mut self, [a, b]: [&ast::Expr; 2], ast: &ast::Expr) -> Result<TypedNode, Error> {
+        Ok(boolean(Node::IsDistinct(self.comparable(a, b, ast)?)))
     }
 
     fn comparable(
@@ -158,7 +144,7 @@ impl Compiler<'_> {
         left: &ast::Expr,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<[TypedNode; 2], Error> {
+    ) -> Result<Box<[TypedNode; 2]>, Error> {
         let declared_before = self.uses.declared_decimals;
         let first = self.operand(left)?;
         let first_holds_json = self.holds_json(&first, left);
@@ -167,10 +153,10 @@ impl Compiler<'_> {
         self.compare_json_by_value(&mut operands, &holds_json, &[left, right])?;
         if operands.iter().any(TypedNode::is_interval) {
             let [left, right] = operands;
-            return Ok([
+            return Ok(Box::new([
                 self.shared(&INTERVAL_LENGTH, vec![left], ast)?,
                 self.shared(&INTERVAL_LENGTH, vec![right], ast)?,
-            ]);
+            ]));
         }
         self.align_constants(
             &mut operands,
@@ -178,12 +164,7 @@ impl Compiler<'_> {
             Purpose::Comparison,
             declared_before,
         )?;
-        let [left, right] = operands;
-        let (left_type, right_type) = (left.ty.known(), right.ty.known());
-        Ok([
-            to_comparable(left, right_type, ast)?,
-            to_comparable(right, left_type, ast)?,
-        ])
+        comparable_pair(operands, ast)
     }
 
     fn is_null(&mut self, inner: &ast::Expr) -> Result<TypedNode, Error> {
@@ -197,37 +178,11 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         let input = self.expr(inner)?;
-        if !input.ty.may_be_boolean() {
-            return Err(needs_planner(ast));
-        }
+        require(input.ty.may_be_boolean(), ast)?;
         Ok(boolean(Node::Is {
             input: Box::new(input),
             truth,
         }))
-    }
-
-    fn in_list(
-        &mut self,
-        input: &ast::Expr,
-        list: &[ast::Expr],
-        ast: &ast::Expr,
-    ) -> Result<TypedNode, Error> {
-        let written: Vec<_> = std::iter::once(input).chain(list).collect();
-        let mut list = self.operands(&written, Purpose::Comparison)?;
-        let input = list.remove(0);
-        let (mut list, input) = unify_compared(list, input, ast)?;
-        list.shrink_to_fit();
-        Ok(boolean(Node::InList {
-            input: Box::new(input),
-            list,
-        }))
-    }
-
-    fn between(&mut self, operands: [&ast::Expr; 3], ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let [input, low, high] = self.operand_array(operands, Purpose::Comparison)?;
-        let (bounds, input) = unify_compared(vec![low, high], input, ast)?;
-        let [low, high] = <[TypedNode; 2]>::try_from(bounds).map_err(|_| needs_planner(ast))?;
-        Ok(boolean(Node::Between(Box::new([input, low, high]))))
     }
 
     fn like(
@@ -235,7 +190,6 @@ impl Compiler<'_> {
         input: &ast::Expr,
         pattern: &ast::Expr,
         escape: Option<&ast::ValueWithSpan>,
-        sensitivity: CaseSensitivity,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         const ESCAPE_DEFAULT: char = '\\';
@@ -251,13 +205,14 @@ impl Compiler<'_> {
             Some(_) => return Err(needs_planner(ast)),
         };
         let operands = [self.expr(input)?, self.expr(pattern)?];
-        if !operands.iter().all(|operand| operand.ty.may_be_text()) {
-            return Err(needs_planner(ast));
-        }
+        require(operands.iter().all(|operand| operand.ty.may_be_text()), ast)?;
         Ok(boolean(Node::Like {
             operands: Box::new(operands),
             escape,
-            sensitivity,
+            sensitivity: match ast {
+                ast::Expr::ILike { .. } => CaseSensitivity::Insensitive,
+                _ => CaseSensitivity::Sensitive,
+            },
         }))
     }
 
@@ -282,6 +237,26 @@ impl Compiler<'_> {
     }
 }
 
+pub(super) fn in_list(
+    input: TypedNode,
+    list: Vec<TypedNode>,
+    ast: &ast::Expr,
+) -> Result<Node, Error> {
+    let (list, input) = unify_compared(list, input, ast)?;
+    let input = Box::new(input);
+    Ok(Node::InList { input, list })
+}
+
+pub(super) fn between(
+    input: TypedNode,
+    bounds: Vec<TypedNode>,
+    ast: &ast::Expr,
+) -> Result<Node, Error> {
+    let (bounds, input) = unify_compared(bounds, input, ast)?;
+    let [low, high] = <[TypedNode; 2]>::try_from(bounds).map_err(|_| needs_planner(ast))?;
+    Ok(Node::Between(Box::new([input, low, high])))
+}
+
 fn boolean(node: Node) -> TypedNode {
     TypedNode {
         node,
@@ -291,8 +266,4 @@ fn boolean(node: Node) -> TypedNode {
 
 pub(super) fn negate(input: TypedNode) -> TypedNode {
     fold(boolean(Node::Not(Box::new(input))))
-}
-
-fn negate_if(negated: bool, input: TypedNode) -> TypedNode {
-    if negated { negate(input) } else { input }
 }

@@ -1,5 +1,6 @@
 //! Converts AST literals to values.
 
+use kalam_functions::bytea::from_hex;
 use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
@@ -31,9 +32,7 @@ pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     }
     match signed.parse::<f64>() {
         Ok(float) if float.is_finite() => Ok(Some(Value::Double(float))),
-        Ok(_) => Err(Error::OutOfRange {
-            data_type: DataType::Double,
-        }),
+        Ok(_) => Err(Error::out_of_range(DataType::Double)),
         Err(_) => Err(Error::InvalidValue {
             shown: signed,
             data_type: DataType::Double,
@@ -118,24 +117,10 @@ pub(super) fn other(value: &ast::Value) -> Result<Value, Error> {
 }
 
 fn hex(digits: &str) -> Result<Vec<u8>, Error> {
-    let malformed = || Error::InvalidValue {
+    from_hex(digits.as_bytes()).ok_or_else(|| Error::InvalidValue {
         shown: digits.to_owned(),
         data_type: DataType::Bytes,
-    };
-    let nibbles: Vec<u8> = digits
-        .chars()
-        .map(|digit| {
-            digit
-                .to_digit(16)
-                .and_then(|nibble| u8::try_from(nibble).ok())
-        })
-        .collect::<Option<_>>()
-        .ok_or_else(malformed)?;
-    let (pairs, rest) = nibbles.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(malformed());
-    }
-    Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
+    })
 }
 
 /// Returns the 0-based index of the placeholder `$n`.

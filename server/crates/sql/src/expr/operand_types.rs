@@ -107,67 +107,37 @@ impl Compiler<'_> {
         }
         Ok(())
     }
-
-    /// Like [`operands`](Self::operands), for a fixed number of operands.
-    pub(super) fn operand_array<const N: usize>(
-        &mut self,
-        written: [&ast::Expr; N],
-        purpose: Purpose,
-    ) -> Result<[TypedNode; N], Error> {
-        let operands = self.operands(&written, purpose)?;
-        Ok(operands
-            .try_into()
-            .expect("each expression compiles to one operand"))
-    }
 }
 
 /// Gives an arithmetic parameter the other operand's numeric type, so that it accepts every wire format of that type.
-pub(super) fn infer_numeric_parameter(side: TypedNode, other_type: Ty) -> TypedNode {
-    match (side.node, other_type) {
-        (
-            Node::Parameter {
-                index,
-                data_type: None,
-            },
-            Ty::Known(number),
-        ) if is_numeric(number) => TypedNode {
-            node: Node::Parameter {
-                index,
-                data_type: Some(number),
-            },
-            ty: side.ty,
-        },
-        (node, _) => TypedNode { node, ty: side.ty },
+pub(super) fn infer_numeric_parameter(mut side: TypedNode, other_type: Ty) -> TypedNode {
+    if let Node::Parameter { data_type, .. } = &mut side.node
+        && data_type.is_none()
+    {
+        *data_type = other_type.known().filter(|other| is_numeric(*other));
     }
+    side
 }
 
 /// Prepares one operand for comparison with an operand of type `other`. A constant is cast to the common type once, and
 /// a parameter is decoded as `other`. Any remaining coercion happens per row.
 pub(super) fn to_comparable(
-    side: TypedNode,
+    mut side: TypedNode,
     other: Option<DataType>,
     ast: &ast::Expr,
 ) -> Result<TypedNode, Error> {
     let Some(other) = other else { return Ok(side) };
-    if let Node::Parameter {
-        index,
-        data_type: None,
-    } = side.node
+    if let Node::Parameter { data_type, .. } = &mut side.node
+        && data_type.is_none()
     {
         // The parameter may be a number that this type cannot represent, so its own type stays unknown.
         if matches!(other, DataType::Float | DataType::Decimal { .. }) {
-            let data_type = Some(other);
-            return Ok(TypedNode {
-                node: Node::Parameter { index, data_type },
-                ty: Ty::Unknown,
-            });
+            (*data_type, side.ty) = (Some(other), Ty::Unknown);
+        } else {
+            *data_type = determines_parameter_type(other).then_some(other);
+            side.ty = data_type.map_or(Ty::Unknown, Ty::Known);
         }
-        let data_type = determines_parameter_type(other).then_some(other);
-        let ty = data_type.map_or(Ty::Unknown, Ty::Known);
-        return Ok(TypedNode {
-            node: Node::Parameter { index, data_type },
-            ty,
-        });
+        return Ok(side);
     }
     let side = uuid_constant(side, other)?;
     let Some(own) = side.ty.known() else {
@@ -184,6 +154,16 @@ pub(super) fn to_comparable(
     } else {
         cast_to(side, common, OnFailure::Error, ast)
     }
+}
+
+/// Prepares two operands for comparison with each other.
+pub(super) fn comparable_pair(
+    [left, right]: [TypedNode; 2],
+    ast: &ast::Expr,
+) -> Result<Box<[TypedNode; 2]>, Error> {
+    let (left_type, right_type) = (left.ty.known(), right.ty.known());
+    let left = to_comparable(left, right_type, ast)?;
+    Ok(Box::new([left, to_comparable(right, left_type, ast)?]))
 }
 
 /// Normalizes a string constant that is compared with a UUID. A string that is not a valid UUID is an error instead of

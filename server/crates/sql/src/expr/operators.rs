@@ -5,7 +5,7 @@ use kalam_functions::result_types::{arithmetic_type, is_integer, is_numeric};
 use kalam_link_core::DataType;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
-use super::compile::{Compiler, cast_to, needs_planner};
+use super::compile::{Compiler, cast_to, needs_planner, require, unsigned_number};
 use super::conditions::negate;
 use super::literal::{self, Sign};
 use super::operand_types::{Purpose, infer_numeric_parameter};
@@ -26,9 +26,7 @@ impl Compiler<'_> {
         match op {
             UnaryOperator::Not => {
                 let input = self.expr(inner)?;
-                if !input.ty.may_be_boolean() {
-                    return Err(needs_planner(ast));
-                }
+                require(input.ty.may_be_boolean(), ast)?;
                 Ok(negate(input))
             }
             UnaryOperator::Minus | UnaryOperator::Plus => {
@@ -37,11 +35,7 @@ impl Compiler<'_> {
                 } else {
                     Sign::Plus
                 };
-                if let ast::Expr::Value(ast::ValueWithSpan {
-                    value: ast::Value::Number(digits, _),
-                    ..
-                }) = inner
-                {
+                if let Some(digits) = unsigned_number(inner) {
                     return literal::number(digits, sign)?
                         .map(|number| self.number(number))
                         .ok_or_else(|| needs_planner(ast));

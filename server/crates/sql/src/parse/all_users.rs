@@ -36,10 +36,11 @@ pub fn called_table(factor: &TableFactor) -> Option<Result<TableRef, Error>> {
         [table] => name_argument(table),
         _ => None,
     };
-    Some(table.ok_or_else(|| Error::Invalid {
-        message:
-            "`all_users` takes one argument: the name of a table as a string constant".to_owned(),
-        hint: Some("write all_users('namespace.table')"),
+    Some(table.ok_or_else(|| {
+        Error::invalid_with_hint(
+            "`all_users` takes one argument: the name of a table as a string constant",
+            "write all_users('namespace.table')",
+        )
     }))
 }
 
@@ -71,20 +72,20 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
         return Err(not_a_write());
     }
     if !inner.returning().is_empty() {
-        return Err(Error::UnsupportedClause {
-            clause: "RETURNING in EXECUTE FOR ALL USERS".to_owned(),
-            hint: Some("read the rows afterwards with SELECT … FROM all_users('namespace.table')"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "RETURNING in EXECUTE FOR ALL USERS",
+            "read the rows afterwards with SELECT … FROM all_users('namespace.table')",
+        ));
     }
     input.expect_token(&Token::RParen)?;
     Ok(Statement::ExecuteForAllUsers(Box::new(inner)))
 }
 
 fn not_a_write() -> Error {
-    Error::Invalid {
-        message: "EXECUTE FOR ALL USERS takes a single INSERT, UPDATE or DELETE".to_owned(),
-        hint: Some("to read the rows of all users, use SELECT … FROM all_users('namespace.table')"),
-    }
+    Error::invalid_with_hint(
+        "EXECUTE FOR ALL USERS takes a single INSERT, UPDATE or DELETE",
+        "to read the rows of all users, use SELECT … FROM all_users('namespace.table')",
+    )
 }
 
 fn table_name(text: &str) -> Result<TableRef, Error> {

@@ -32,7 +32,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ApiKeyStat
         ApiKeyStatement::Create {
             name,
             user: input.user()?,
-            expires_at: input.eat("EXPIRES").then(|| time(input)).transpose()?,
+            expires_at: input.after("EXPIRES", time)?,
         }
     } else if input.eat("DROP API KEY") {
         ApiKeyStatement::Drop {
@@ -50,10 +50,10 @@ fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let name = input.string("the name of a key")?;
     // Names appear in results and in the audit log, so a secret key must not be accepted as a name.
     if name.starts_with(ApiKey::PREFIX) {
-        return Err(Error::Invalid {
-            message: format!("an API key name cannot start with `{}`", ApiKey::PREFIX),
-            hint: Some("that prefix marks the secret key itself; SHOW API KEYS lists the names"),
-        });
+        return Err(Error::invalid_with_hint(
+            format!("an API key name cannot start with `{}`", ApiKey::PREFIX),
+            "that prefix marks the secret key itself; SHOW API KEYS lists the names",
+        ));
     }
     if name.trim().is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         return Err(Error::invalid(format!(

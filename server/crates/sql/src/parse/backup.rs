@@ -25,7 +25,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<BackupStat
         input.expect("FROM")?;
         BackupStatement::Restore(source(input)?)
     } else if input.eat("SHOW BACKUPS") {
-        BackupStatement::Show(input.eat("FROM").then(|| location(input)).transpose()?)
+        BackupStatement::Show(input.after("FROM", location)?)
     } else {
         return Ok(None);
     }))
@@ -34,10 +34,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<BackupStat
 /// Parses what follows FROM in a restore: a location, and optionally `BACKUP 'id'`.
 pub(crate) fn source(input: &mut TokenReader<'_>) -> Result<BackupSource, Error> {
     let location = location(input)?;
-    let id = input
-        .eat("BACKUP")
-        .then(|| input.string("the id of a backup"))
-        .transpose()?;
+    let id = input.after("BACKUP", |input| input.string("the id of a backup"))?;
     Ok(BackupSource { location, id })
 }
 

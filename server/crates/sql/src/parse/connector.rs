@@ -136,11 +136,8 @@ fn create(
             return Err(input.expected("TO WEBHOOK or TO KAFKA"));
         }
     };
-    let mut options = if input.eat("WITH") {
-        option_list::uninterpreted(input)?
-    } else {
-        BTreeMap::new()
-    };
+    let options = input.after("WITH", option_list::uninterpreted)?;
+    let mut options = options.unwrap_or_default();
     if options.insert(option.to_owned(), Some(endpoint)).is_some() {
         return Err(Error::invalid(format!(
             "option {option} repeats the endpoint"

@@ -66,16 +66,16 @@ pub(crate) fn table_constraint(
     if !is_table_constraint(input) {
         return Ok(None);
     }
-    let name = constraint_name(input)?;
+    let name = input.after("CONSTRAINT", constraint_name)?;
     let rule = if input.eat("PRIMARY KEY") {
-        NewRule::PrimaryKey(column_list(input)?)
+        NewRule::PrimaryKey(input.column_list()?)
     } else if input.eat("UNIQUE") {
         null_treatment(input)?;
-        NewRule::Unique(column_list(input)?)
+        NewRule::Unique(input.column_list()?)
     } else if input.eat("CHECK") {
         check(input)?
     } else if input.eat("FOREIGN KEY") {
-        let columns = column_list(input)?;
+        let columns = input.column_list()?;
         input.expect("REFERENCES")?;
         references(input, columns)?
     } else {
@@ -95,7 +95,7 @@ pub(crate) fn column_constraint(
     input: &mut TokenReader<'_>,
     column: &str,
 ) -> Result<Option<NewConstraint>, Error> {
-    let name = constraint_name(input)?;
+    let name = input.after("CONSTRAINT", constraint_name)?;
     let columns = || vec![column.to_owned()];
     let rule = if input.eat("PRIMARY KEY") {
         NewRule::PrimaryKey(columns())
@@ -123,12 +123,12 @@ pub(crate) fn column_constraint(
 pub(crate) fn change(input: &mut TokenReader<'_>) -> Result<Option<ConstraintChange>, Error> {
     if input.eat("DROP CONSTRAINT") {
         let if_exists = input.if_exists();
-        let name = input.name("the name of a constraint")?;
+        let name = constraint_name(input)?;
         // Both mean the same, because no object can depend on a constraint that can be dropped.
         let _ = input.eat("CASCADE") || input.eat("RESTRICT");
         Ok(Some(ConstraintChange::Drop { name, if_exists }))
     } else if input.eat("VALIDATE CONSTRAINT") {
-        let name = input.name("the name of a constraint")?;
+        let name = constraint_name(input)?;
         Ok(Some(ConstraintChange::Validate { name }))
     } else {
         Ok(None)
@@ -148,31 +148,13 @@ fn is_table_constraint(input: &TokenReader<'_>) -> bool {
     }
 }
 
-fn constraint_name(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
-    let is_named = input.eat("CONSTRAINT");
-    is_named
-        .then(|| input.name("the name of a constraint"))
-        .transpose()
-}
-
-fn column_list(input: &mut TokenReader<'_>) -> Result<Vec<String>, Error> {
-    input.expect_token(&Token::LParen)?;
-    let names = input.comma_separated(|input| input.name("the name of a column"))?;
-    input.expect_token(&Token::RParen)?;
-    Ok(names)
-}
-
-fn optional_column_list(input: &mut TokenReader<'_>) -> Result<Vec<String>, Error> {
-    if *input.token() == Token::LParen {
-        column_list(input)
-    } else {
-        Ok(Vec::new())
-    }
+fn constraint_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    input.name("the name of a constraint")
 }
 
 fn null_treatment(input: &mut TokenReader<'_>) -> Result<(), Error> {
     if input.is("NULLS NOT DISTINCT") {
-        return Err(unsupported(
+        return Err(Error::unsupported_with_hint(
             "NULLS NOT DISTINCT",
             "make the columns NOT NULL, with a default that stands for a missing value",
         ));
@@ -193,30 +175,22 @@ fn check(input: &mut TokenReader<'_>) -> Result<NewRule, Error> {
 /// Parses the rest of a REFERENCES clause.
 fn references(input: &mut TokenReader<'_>, columns: Vec<String>) -> Result<NewRule, Error> {
     let parent = input.table("the name of a table")?;
-    let parent_columns = optional_column_list(input)?;
-    if columns.len().max(parent_columns.len()) > COLUMNS_MAX {
-        return Err(Error::TooMany {
-            what: "columns in a foreign key",
-            max: COLUMNS_MAX,
-        });
-    }
+    let parent_columns = input.optional_column_list()?;
+    Error::check_count(
+        columns.len().max(parent_columns.len()),
+        COLUMNS_MAX,
+        "columns in a foreign key",
+    )?;
     if input.is("MATCH FULL") || input.is("MATCH PARTIAL") {
-        return Err(unsupported(
+        return Err(Error::unsupported_with_hint(
             "MATCH FULL or MATCH PARTIAL",
             "remove the clause, and add CHECK ((a IS NULL) = (b IS NULL))",
         ));
     }
     input.eat("MATCH SIMPLE");
     // Every ON UPDATE action holds without any work, because a primary key never changes.
-    let has_update = input.eat("ON UPDATE");
-    if has_update {
-        action(input)?;
-    }
-    let on_delete = if input.eat("ON DELETE") {
-        action(input)?
-    } else {
-        NewAction::NoAction
-    };
+    let has_update = input.after("ON UPDATE", action)?.is_some();
+    let on_delete = input.after("ON DELETE", action)?;
     if !has_update && input.eat("ON UPDATE") {
         action(input)?;
     }
@@ -224,7 +198,7 @@ fn references(input: &mut TokenReader<'_>, columns: Vec<String>) -> Result<NewRu
         columns,
         parent,
         parent_columns,
-        on_delete,
+        on_delete: on_delete.unwrap_or(NewAction::NoAction),
     })))
 }
 
@@ -236,9 +210,9 @@ fn action(input: &mut TokenReader<'_>) -> Result<NewAction, Error> {
     } else if input.eat("CASCADE") {
         Ok(NewAction::Cascade)
     } else if input.eat("SET NULL") {
-        optional_column_list(input).map(NewAction::SetNull)
+        input.optional_column_list().map(NewAction::SetNull)
     } else if input.is("SET DEFAULT") {
-        Err(unsupported(
+        Err(Error::unsupported_with_hint(
             "SET DEFAULT in a foreign key",
             "use SET NULL, or update the referencing rows in the transaction that deletes the row",
         ))
@@ -252,17 +226,10 @@ fn timing(input: &mut TokenReader<'_>) -> Result<(), Error> {
     input.eat("NOT DEFERRABLE");
     input.eat("INITIALLY IMMEDIATE");
     if input.is("DEFERRABLE") || input.is("INITIALLY DEFERRED") {
-        return Err(unsupported(
+        return Err(Error::unsupported_with_hint(
             "DEFERRABLE",
             "send BEGIN … COMMIT as one request, which checks unique values and foreign keys at its end",
         ));
     }
     Ok(())
-}
-
-fn unsupported(clause: &str, hint: &'static str) -> Error {
-    Error::UnsupportedClause {
-        clause: clause.to_owned(),
-        hint: Some(hint),
-    }
 }

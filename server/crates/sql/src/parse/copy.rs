@@ -59,10 +59,10 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
     };
     let into = table.filter(|_| input.eat("FROM STDIN"));
     if into.is_none() && !input.eat("TO STDOUT") {
-        return Err(Error::UnsupportedClause {
-            clause: "COPY without FROM STDIN or TO STDOUT".to_owned(),
-            hint: Some("use \\copy in psql to read or write a file"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "COPY without FROM STDIN or TO STDOUT",
+            "use \\copy in psql to read or write a file",
+        ));
     }
     Ok(CopyStatement {
         query,
@@ -123,9 +123,8 @@ fn option_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
 
 fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
     let word = |name: &str| options.get(name).map(|value| value.to_ascii_lowercase());
-    let unsupported = |name: &str, hint: &'static str| Error::UnsupportedClause {
-        clause: format!("this {name} of COPY"),
-        hint: Some(hint),
+    let unsupported = |name: &str, hint: &'static str| {
+        Error::unsupported_with_hint(format!("this {name} of COPY"), hint)
     };
     let character = |name: &str, default: u8| match options.get(name).map(String::as_bytes) {
         None => Ok(default),

@@ -12,7 +12,8 @@ use sqlparser::ast::{
     self, ConflictTarget, Expr, ObjectName, ObjectNamePart, OnConflictAction, OnInsert, SetExpr,
 };
 use sqlparser::ast::{TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, With};
-use sqlparser::parser::ParserError;
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::TokenWithSpan;
 
 use crate::error::Error;
 use crate::limit_clause::Limit;
@@ -28,25 +29,17 @@ use cte_writes::{convert_cte_writes, has_cte_writes};
 use set_clause::convert_assignments;
 use sources::{in_scope_of, write_sources};
 
-/// Parses an INSERT, starting at the keyword.
-pub(crate) fn insert(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let token = input.parser.next_token();
-    let result = input.parser.parse_insert(token);
-    finish(input, result)
-}
-
-/// Parses an UPDATE, starting at the keyword.
-pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let token = input.parser.next_token();
-    let result = input.parser.parse_update(token);
-    finish(input, result)
-}
-
-/// Parses a DELETE, starting at the keyword.
-pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let token = input.parser.next_token();
-    let result = input.parser.parse_delete(token);
-    finish(input, result)
+/// Parses an INSERT, UPDATE or DELETE, starting at the keyword. `parse` is sqlparser's method for that keyword.
+pub(crate) fn write<'a>(
+    input: &mut TokenReader<'a>,
+    parse: fn(&mut Parser<'a>, TokenWithSpan) -> Result<ast::Statement, ParserError>,
+) -> Result<Statement, Error> {
+    let keyword = input.parser.next_token();
+    let parsed = parse(&mut input.parser, keyword);
+    let mut write = input.map_parser_error(parsed)?;
+    read_returning_after_limit(input, &mut write)?;
+    input.alias.tree(&mut write);
+    convert(None, write)
 }
 
 /// Parses a query or a write that starts with WITH.
@@ -79,16 +72,6 @@ fn convert_query(mut query: Box<ast::Query>) -> Result<Statement, Error> {
             Ok(Statement::Select(query))
         }
     }
-}
-
-fn finish(
-    input: &mut TokenReader<'_>,
-    parsed: Result<ast::Statement, ParserError>,
-) -> Result<Statement, Error> {
-    let mut write = input.map_parser_error(parsed)?;
-    read_returning_after_limit(input, &mut write)?;
-    input.alias.tree(&mut write);
-    convert(None, write)
 }
 
 fn convert(with: Option<With>, write: ast::Statement) -> Result<Statement, Error> {
@@ -186,10 +169,7 @@ fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
     } = insert;
     reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
     if or.is_some() || *replace_into {
-        return Err(Error::UnsupportedClause {
-            clause: "INSERT OR …".to_owned(),
-            hint: Some(UPSERT_HINT),
-        });
+        return Err(Error::unsupported_with_hint("INSERT OR …", UPSERT_HINT));
     }
     reject_if(*ignore, "INSERT IGNORE")?;
     reject_if(*overwrite, "INSERT OVERWRITE")?;
@@ -268,10 +248,10 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
         action,
     }) = on
     else {
-        return Err(Error::UnsupportedClause {
-            clause: "ON DUPLICATE KEY UPDATE".to_owned(),
-            hint: Some(UPSERT_HINT),
-        });
+        return Err(Error::unsupported_with_hint(
+            "ON DUPLICATE KEY UPDATE",
+            UPSERT_HINT,
+        ));
     };
     let (mut target, mut constraint) = (Vec::new(), None);
     match conflict_target {
@@ -474,12 +454,10 @@ pub(crate) fn target(
         )));
     };
     if args.is_some() && super::all_users::is_all_users(&name) {
-        return Err(Error::UnsupportedClause {
-            clause: format!("`all_users` as the table of {statement}"),
-            hint: Some(
-                "all_users only reads, and cannot be live: change all users' rows with EXECUTE FOR ALL USERS (…), and follow their changes with a topic",
-            ),
-        });
+        return Err(Error::unsupported_with_hint(
+            format!("`all_users` as the table of {statement}"),
+            "all_users only reads, and cannot be live: change all users' rows with EXECUTE FOR ALL USERS (…), and follow their changes with a topic",
+        ));
     }
     reject_if(args.is_some(), &format!("a table function in {statement}"))?;
     reject_if(
@@ -550,7 +528,7 @@ fn simple_column(parts: &[ast::Ident]) -> Result<String, Error> {
     }
 }
 
-fn check_distinct(columns: &[String]) -> Result<(), Error> {
+pub(super) fn check_distinct(columns: &[String]) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     match columns.iter().find(|column| !seen.insert(*column)) {
         Some(column) => Err(Error::invalid(format!(

@@ -80,17 +80,15 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
         .then(|| input.name("the name of an index"))
         .transpose()?;
     if *input.token() == Token::Period {
-        return Err(Error::Invalid {
-            message: "an index name cannot have a namespace: the index is created in its table's namespace".to_owned(),
-            hint: Some("use CREATE INDEX name ON namespace.table (column)"),
-        });
+        return Err(Error::invalid_with_hint(
+            "an index name cannot have a namespace: the index is created in its table's namespace",
+            "use CREATE INDEX name ON namespace.table (column)",
+        ));
     }
     input.expect("ON")?;
     let table = input.table("the name of a table")?;
     let mut method = method(input)?;
-    input.expect_token(&Token::LParen)?;
-    let columns = input.comma_separated(column)?;
-    input.expect_token(&Token::RParen)?;
+    let columns = input.parenthesized_list(column)?;
     if method.analyzer().is_some() && input.eat("WITH") {
         method = IndexMethod::FullText(option_list::index_language(input)?);
     }
@@ -122,12 +120,10 @@ fn method(input: &mut TokenReader<'_>) -> Result<IndexMethod, Error> {
     } else if input.eat("VECTOR") {
         Ok(IndexMethod::Vector)
     } else {
-        Err(Error::UnsupportedClause {
-            clause: "this index method".to_owned(),
-            hint: Some(
-                "use USING btree, USING fulltext (column) for text search, or USING vector (column) for embeddings",
-            ),
-        })
+        Err(Error::unsupported_with_hint(
+            "this index method",
+            "use USING btree, USING fulltext (column) for text search, or USING vector (column) for embeddings",
+        ))
     }
 }
 
@@ -187,10 +183,10 @@ fn alter_table(input: &mut TokenReader<'_>) -> Result<IndexStatement, Error> {
 
 fn column(input: &mut TokenReader<'_>) -> Result<IndexedName, Error> {
     if (0..2).any(|n| input.parser.peek_nth_token_ref(n).token == Token::LParen) {
-        return Err(Error::UnsupportedClause {
-            clause: "an expression index".to_owned(),
-            hint: Some("store the value in a column and index that column"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "an expression index",
+            "store the value in a column and index that column",
+        ));
     }
     let name = input.name("the name of a column")?;
     let is_descending = !input.eat("ASC") && input.eat("DESC");

@@ -24,37 +24,31 @@ pub(crate) fn create_options(
 ) -> Result<(Option<TableKind>, NewOptions), Error> {
     let mut kind = None;
     let mut options = NewOptions::default();
-    parse_options(
-        input,
-        |name, value| {
-            match name {
-                "TYPE" => kind = Some(value.parsed(name)?),
-                "STORAGE_ID" => options.storage_id = Some(value.text(name)?),
-                "DELETED_RETENTION_HOURS" => {
-                    options.deleted_retention_hours = Some(value.number(name, HOURS_MAX)?)
-                }
-                "USE_USER_STORAGE" => options.use_user_storage = Some(value.flag(name)?),
-                "ON_DISCONNECT" if value.as_str().eq_ignore_ascii_case("DELETE") => {
-                    options.deletes_on_disconnect = true
-                }
-                "ON_DISCONNECT" => return Err(invalid_value(name, "expected 'DELETE'")),
-                _ => return set_property(&mut options, name, value),
+    parse_options(input, "CREATE TABLE", |name, value| {
+        match name {
+            "TYPE" => kind = Some(value.parsed(name)?),
+            "STORAGE_ID" => options.storage_id = Some(value.text(name)?),
+            "DELETED_RETENTION_HOURS" => {
+                options.deleted_retention_hours = Some(value.number(name, HOURS_MAX)?)
             }
-            Ok(true)
-        },
-        "CREATE TABLE",
-    )?;
+            "USE_USER_STORAGE" => options.use_user_storage = Some(value.flag(name)?),
+            "ON_DISCONNECT" if value.as_str().eq_ignore_ascii_case("DELETE") => {
+                options.deletes_on_disconnect = true
+            }
+            "ON_DISCONNECT" => return Err(invalid_value(name, "expected 'DELETE'")),
+            _ => return set_property(&mut options, name, value),
+        }
+        Ok(true)
+    })?;
     Ok((kind, options))
 }
 
 /// Parses the options after SET TBLPROPERTIES, which are those that can change after creation.
 pub(crate) fn table_properties(input: &mut TokenReader<'_>) -> Result<NewOptions, Error> {
     let mut options = NewOptions::default();
-    parse_options(
-        input,
-        |name, value| set_property(&mut options, name, value),
-        "TBLPROPERTIES",
-    )?;
+    parse_options(input, "TBLPROPERTIES", |name, value| {
+        set_property(&mut options, name, value)
+    })?;
     Ok(options)
 }
 
@@ -66,41 +60,32 @@ pub(crate) fn access_level(input: &mut TokenReader<'_>) -> Result<AccessLevel, E
 /// Parses the options after OPTIONS in SUBSCRIBE TO.
 pub(crate) fn subscribe_options(input: &mut TokenReader<'_>) -> Result<SubscribeOptions, Error> {
     let mut options = SubscribeOptions::default();
-    parse_options(
-        input,
-        |name, value| {
-            match name {
-                "LAST_ROWS" => options.last_rows = Some(value.integer(name, 0..=u64::MAX)?),
-                "BATCH_SIZE" => options.batch_size = Some(value.number(name, u32::MAX)?),
-                "FROM_SEQ_ID" => options.from = Some(SeqId(value.integer(name, 0..=u64::MAX)?)),
-                _ => return Ok(false),
-            }
-            Ok(true)
-        },
-        "SUBSCRIBE TO",
-    )?;
+    parse_options(input, "SUBSCRIBE TO", |name, value| {
+        match name {
+            "LAST_ROWS" => options.last_rows = Some(value.integer(name, 0..=u64::MAX)?),
+            "BATCH_SIZE" => options.batch_size = Some(value.number(name, u32::MAX)?),
+            "FROM_SEQ_ID" => options.from = Some(SeqId(value.integer(name, 0..=u64::MAX)?)),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    })?;
     Ok(options)
 }
 
 /// Parses the options after WITH in ADD SOURCE.
 pub(crate) fn source_payload(input: &mut TokenReader<'_>) -> Result<Payload, Error> {
     let mut payload = Payload::default();
-    parse_options(
-        input,
-        |name, value| {
-            if name != "PAYLOAD" {
-                return Ok(false);
-            }
-            let matches_value =
-                |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
-            payload = Payload::ALL
-                .into_iter()
-                .find(matches_value)
-                .ok_or_else(|| invalid_value(name, "expected 'key', 'full' or 'diff'"))?;
-            Ok(true)
-        },
-        "ADD SOURCE",
-    )?;
+    parse_options(input, "ADD SOURCE", |name, value| {
+        if name != "PAYLOAD" {
+            return Ok(false);
+        }
+        let matches_value = |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
+        payload = Payload::ALL
+            .into_iter()
+            .find(matches_value)
+            .ok_or_else(|| invalid_value(name, "expected 'key', 'full' or 'diff'"))?;
+        Ok(true)
+    })?;
     Ok(payload)
 }
 
@@ -113,7 +98,7 @@ pub(crate) fn index_language(input: &mut TokenReader<'_>) -> Result<Analyzer, Er
         }
         Ok(name == "LANGUAGE")
     };
-    parse_options(input, set, "CREATE INDEX")?;
+    parse_options(input, "CREATE INDEX", set)?;
     Ok(analyzer)
 }
 
@@ -137,7 +122,7 @@ pub(crate) fn uninterpreted(
         );
         Ok(true)
     };
-    parse_options(input, set, "this statement")?;
+    parse_options(input, "this statement", set)?;
     Ok(options)
 }
 
@@ -156,8 +141,8 @@ fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<b
 /// Parses `(name = value, …)` and rejects duplicate names. `set` returns false for an unknown name.
 fn parse_options(
     input: &mut TokenReader<'_>,
-    mut set: impl FnMut(&str, &Value) -> Result<bool, Error>,
     of: &'static str,
+    mut set: impl FnMut(&str, &Value) -> Result<bool, Error>,
 ) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     input.expect_token(&Token::LParen)?;

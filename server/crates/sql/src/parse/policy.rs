@@ -160,10 +160,10 @@ fn reject_roles(input: &TokenReader<'_>, verb: &str) -> Result<(), Error> {
     if !input.is("TO") {
         return Ok(());
     }
-    Err(Error::UnsupportedClause {
-        clause: format!("TO in {verb} POLICY"),
-        hint: Some("remove it: policies apply to the role `user`, and all other roles bypass them"),
-    })
+    Err(Error::unsupported_with_hint(
+        format!("TO in {verb} POLICY"),
+        "remove it: policies apply to the role `user`, and all other roles bypass them",
+    ))
 }
 
 /// Parses the rest of `GRANT UPDATE` or `REVOKE UPDATE`.
@@ -171,16 +171,12 @@ fn update_privilege(
     input: &mut TokenReader<'_>,
     change: PrivilegeChange,
 ) -> Result<UpdatePrivilege, Error> {
-    let mut columns = Vec::new();
-    if input.eat_token(&Token::LParen) {
-        columns = input.comma_separated(|input| input.name("the name of a column"))?;
-        input.expect_token(&Token::RParen)?;
-    }
+    let columns = input.optional_column_list()?;
     if *input.token() == Token::Comma {
-        return Err(Error::UnsupportedClause {
-            clause: "a privilege other than UPDATE".to_owned(),
-            hint: Some("control the other commands with CREATE POLICY"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "a privilege other than UPDATE",
+            "control the other commands with CREATE POLICY",
+        ));
     }
     input.expect("ON")?;
     input.eat("TABLE");
@@ -190,10 +186,10 @@ fn update_privilege(
         PrivilegeChange::Revoke => "FROM",
     })?;
     if input.name("the role `user`")? != "user" {
-        return Err(Error::UnsupportedClause {
-            clause: "a privilege for a role other than `user`".to_owned(),
-            hint: Some("name the role `user`: all other roles may update every column"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "a privilege for a role other than `user`",
+            "name the role `user`: all other roles may update every column",
+        ));
     }
     Ok(UpdatePrivilege {
         change,

@@ -34,10 +34,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<SavedQuery
         SavedQueryStatement::Save {
             name,
             text: input.string("the text of the query")?,
-            parameters: input
-                .eat("PARAMETERS")
-                .then(|| parameters(input))
-                .transpose()?,
+            parameters: input.after("PARAMETERS", parameters)?,
         }
     } else if input.eat("DROP SAVED QUERY") {
         SavedQueryStatement::Drop {

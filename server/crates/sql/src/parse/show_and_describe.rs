@@ -11,10 +11,7 @@ pub(crate) fn show(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.eat("NAMESPACES") {
         Ok(Statement::ShowNamespaces)
     } else if input.eat("TABLES") {
-        let mut namespace = None;
-        if input.eat("IN") {
-            namespace = Some(namespace_name(input)?);
-        }
+        let namespace = input.after("IN", namespace_name)?;
         Ok(Statement::ShowTables { namespace })
     } else if input.eat("STATS") {
         input.expect("FOR TABLE")?;

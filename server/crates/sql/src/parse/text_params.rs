@@ -5,6 +5,7 @@ use serde_json::Value as Json;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
+use crate::params;
 
 /// Replaces each parameter with a literal in statements about users, API keys, saved queries, connectors and messages.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
@@ -41,18 +42,13 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
         if let Token::Placeholder(name) = &token.token
             && let Some(index) = parameter_number(name)
         {
-            let given = params
-                .get(index - 1)
-                .ok_or(Error::MissingParameter { index })?;
+            let given = params::at(params, index - 1)?;
             let literal = if has_numbers && !follows_group {
                 number(given)
             } else {
                 string(given)
             };
-            token.token = literal.map_err(|error| Error::Parameter {
-                index,
-                source: Box::new(error),
-            })?;
+            token.token = literal.map_err(|error| params::in_parameter(error, index - 1))?;
         }
         follows_group =
             matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("GROUP"));

@@ -131,12 +131,10 @@ pub fn bind_condition(
     let ast = parse_expr_with(condition, rules)?;
     let compiled = compile_with(&ast, &ColumnScope::Table { table, alias: None }, rules);
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
-        return Err(Error::UnsupportedClause {
-            clause: format!("{function}() in the WHERE clause of a source"),
-            hint: Some(
-                "its result can differ between servers: store the result in a column, or filter in the consumer",
-            ),
-        });
+        return Err(Error::unsupported_with_hint(
+            format!("{function}() in the WHERE clause of a source"),
+            "its result can differ between servers: store the result in a column, or filter in the consumer",
+        ));
     }
     Predicate::bind_stored(&ast, table, rules).map_err(|error| match error {
         Error::NeedsPlanner(shown) => Error::invalid(format!(
@@ -198,12 +196,10 @@ fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
         Ok(AlterTopic::AddSource {
             table: input.table("the name of a table")?,
             operation: operation(input)?,
-            condition: input.eat("WHERE").then(|| condition(input)).transpose()?,
-            payload: if input.eat("WITH") {
-                option_list::source_payload(input)?
-            } else {
-                Payload::default()
-            },
+            condition: input.after("WHERE", condition)?,
+            payload: input
+                .after("WITH", option_list::source_payload)?
+                .unwrap_or_default(),
         })
     } else if input.eat("DROP SOURCE") {
         Ok(AlterTopic::DropSource {
@@ -235,18 +231,17 @@ fn condition(input: &mut TokenReader<'_>) -> Result<String, Error> {
     crate::query_allowlist::check_expr(&mut expr)?;
     check_round_trip(&expr)?;
     let text = canonical(&expr);
-    if text.len() > CONDITION_BYTES_MAX {
-        return Err(Error::TooMany {
-            what: "bytes in the WHERE clause of a source",
-            max: CONDITION_BYTES_MAX,
-        });
-    }
+    Error::check_count(
+        text.len(),
+        CONDITION_BYTES_MAX,
+        "bytes in the WHERE clause of a source",
+    )?;
     Ok(text)
 }
 
 fn consume(input: &mut TokenReader<'_>) -> Result<Consume, Error> {
     let consume = Consume {
-        group: input.eat("GROUP").then(|| group(input)).transpose()?,
+        group: input.after("GROUP", group)?,
         partition: partition(input)?,
         start: start(input)?,
         limit: clause(input, "LIMIT", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT),
@@ -319,15 +314,8 @@ fn keep(input: &mut TokenReader<'_>) -> Result<Report, Error> {
 /// Parses `OFFSETS (…)`, sorted and deduplicated.
 fn offsets(input: &mut TokenReader<'_>) -> Result<Vec<u64>, Error> {
     input.expect("OFFSETS")?;
-    input.expect_token(&Token::LParen)?;
-    let mut offsets = input.comma_separated(offset)?;
-    input.expect_token(&Token::RParen)?;
-    if offsets.len() > LIMIT_MAX {
-        return Err(Error::TooMany {
-            what: "offsets",
-            max: LIMIT_MAX,
-        });
-    }
+    let mut offsets = input.parenthesized_list(offset)?;
+    Error::check_count(offsets.len(), LIMIT_MAX, "offsets")?;
     offsets.sort_unstable();
     offsets.dedup();
     Ok(offsets)
@@ -356,8 +344,7 @@ pub(super) fn clause<N: Integer>(
     word: &str,
     allowed: RangeInclusive<N>,
 ) -> Result<Option<N>, Error> {
-    let is_present = input.eat(word);
-    is_present.then(|| number(input, word, allowed)).transpose()
+    input.after(word, |input| number(input, word, allowed))
 }
 
 pub(super) fn number<N: Integer>(

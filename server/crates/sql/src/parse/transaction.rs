@@ -7,6 +7,7 @@ use sqlparser::ast::{LockClause, ObjectName, Query, TableFactor, Visitor, Visito
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
+use crate::query_allowlist::{finish, flow};
 use crate::statement::Statement;
 use crate::token_reader::{TokenReader, fold};
 use crate::walk;
@@ -64,11 +65,11 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
     ];
     if let Some(words) = TWO_PHASE.into_iter().find(|words| input.is(words)) {
         let hint = "there is no two-phase commit: end the transaction with COMMIT or ROLLBACK";
-        return Err(unsupported(words, hint));
+        return Err(Error::unsupported_with_hint(words, hint));
     }
     if input.is("LOCK") {
         let hint = "transactions take no locks: use BEGIN ISOLATION LEVEL SERIALIZABLE";
-        return Err(unsupported("LOCK", hint));
+        return Err(Error::unsupported_with_hint("LOCK", hint));
     }
     let control = Statement::TransactionControl;
     Ok(Some(
@@ -104,10 +105,8 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
 /// clauses affect the transaction, not the rows of the query.
 pub(crate) fn take_locking_clauses(query: &mut Query) -> Result<bool, Error> {
     let mut remover = LockingClauseRemover { has_found: false };
-    match walk::visit_mut(query, &mut remover) {
-        ControlFlow::Continue(()) => Ok(remover.has_found),
-        ControlFlow::Break(error) => Err(error),
-    }
+    finish(walk::visit_mut(query, &mut remover))?;
+    Ok(remover.has_found)
 }
 
 /// Consumes `verb [TRANSACTION | WORK]`.
@@ -154,7 +153,10 @@ fn isolation_level(input: &mut TokenReader<'_>) -> Result<IsolationLevel, Error>
 
 fn reject_chain(input: &mut TokenReader<'_>) -> Result<(), Error> {
     if input.is("AND CHAIN") {
-        return Err(unsupported("AND CHAIN", "send BEGIN as the next statement"));
+        return Err(Error::unsupported_with_hint(
+            "AND CHAIN",
+            "send BEGIN as the next statement",
+        ));
     }
     input.eat("AND NO CHAIN");
     Ok(())
@@ -170,13 +172,6 @@ fn savepoint_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     input.name("the name of a savepoint")
 }
 
-fn unsupported(clause: impl ToString, hint: &'static str) -> Error {
-    Error::UnsupportedClause {
-        clause: clause.to_string(),
-        hint: Some(hint),
-    }
-}
-
 /// A visitor that checks and removes locking clauses.
 struct LockingClauseRemover {
     has_found: bool,
@@ -188,9 +183,7 @@ impl VisitorMut for LockingClauseRemover {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
         for clause in std::mem::take(&mut query.locks) {
             self.has_found = true;
-            if let Err(error) = check_locking_clause(&clause, query) {
-                return ControlFlow::Break(error);
-            }
+            flow(check_locking_clause(&clause, query))?;
         }
         ControlFlow::Continue(())
     }
@@ -199,7 +192,7 @@ impl VisitorMut for LockingClauseRemover {
 fn check_locking_clause(clause: &LockClause, query: &Query) -> Result<(), Error> {
     if clause.nonblock.is_some() {
         let hint = "rows are never locked: to claim jobs from a queue, use UPDATE … ORDER BY … LIMIT n RETURNING …";
-        return Err(unsupported(clause, hint));
+        return Err(Error::unsupported_with_hint(clause.to_string(), hint));
     }
     match &clause.of {
         Some(name) if walk::visit(query, &mut RelationSearch(name)).is_continue() => Err(

@@ -43,8 +43,5 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error>
 }
 
 fn unsupported(clause: &str, hint: &'static str) -> Result<Statement, Error> {
-    Err(Error::UnsupportedClause {
-        clause: clause.to_owned(),
-        hint: Some(hint),
-    })
+    Err(Error::unsupported_with_hint(clause, hint))
 }

@@ -2,7 +2,6 @@
 //! as the planner's.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use kalam_functions::result_types::is_decimal;
 use kalam_link_core::value::FieldFlag;
@@ -199,24 +198,19 @@ impl<'a> Compiler<'a> {
     fn wildcard(&mut self, qualifier: &[String]) -> Option<()> {
         let before = self.query.fields.len();
         for position in 0..self.columns.len() {
-            let (
-                table_index,
-                Field {
-                    name, data_type, ..
-                },
-            ) = &self.columns[position];
+            let (table_index, field) = &self.columns[position];
             let (table, alias) = self.tables[*table_index];
             if qualifies(qualifier, table, alias) {
                 let root = TypedNode {
                     node: Node::Column(position),
-                    ty: Ty::Known(data_type.value_type()),
+                    ty: Ty::Known(field.data_type.value_type()),
                 };
                 let value = CompiledExpr {
                     holds_json: root.ty == Ty::Known(DataType::Json),
                     root,
                     ast: None,
                 };
-                self.push(name.clone(), *data_type, value)?;
+                self.push(field.name.clone(), field.data_type, value)?;
             }
         }
         (self.query.fields.len() > before).then_some(())
@@ -324,14 +318,7 @@ impl<'a> Compiler<'a> {
                     _ => true,
                 })
         };
-        walk::expressions(expr, |inner| {
-            if column_name(inner).is_some_and(is_renamed) {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        })
-        .is_break()
+        walk::any_expression(expr, |inner| column_name(inner).is_some_and(is_renamed))
     }
 
     /// Compiles LIMIT and OFFSET.

@@ -35,10 +35,10 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
         Expr::BinaryOp {
             op: sqlparser::ast::BinaryOperator::Overlaps,
             ..
-        } => Err(Error::UnsupportedClause {
-            clause: "OVERLAPS".to_owned(),
-            hint: Some("compare the bounds: start1 < end2 AND start2 < end1"),
-        }),
+        } => Err(Error::unsupported_with_hint(
+            "OVERLAPS",
+            "compare the bounds: start1 < end2 AND start2 < end1",
+        )),
         Expr::Like {
             any,
             negated: _,
@@ -149,10 +149,7 @@ pub(super) fn check_window(window: &WindowSpec) -> Result<(), Error> {
 fn unsupported_expr(expr: &Expr) -> Error {
     let name = match expr {
         Expr::Convert { .. } => {
-            return Error::UnsupportedClause {
-                clause: "CONVERT".to_owned(),
-                hint: Some("use CAST(… AS …)"),
-            };
+            return Error::unsupported_with_hint("CONVERT", "use CAST(… AS …)");
         }
         Expr::Prefixed { prefix, .. } => {
             return Error::unsupported(format!("`{prefix}` before a string"));
@@ -193,10 +190,10 @@ pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
 fn check_cast(data_type: &DataType) -> Result<(), Error> {
     match data_type {
         DataType::Interval { fields, precision } if fields.is_some() || precision.is_some() => {
-            Err(Error::UnsupportedClause {
-                clause: format!("a cast to {data_type}"),
-                hint: Some("write the unit in the string: '3 days'::INTERVAL"),
-            })
+            Err(Error::unsupported_with_hint(
+                format!("a cast to {data_type}"),
+                "write the unit in the string: '3 days'::INTERVAL",
+            ))
         }
         DataType::Varchar(Some(length))
         | DataType::Char(Some(length))
@@ -204,10 +201,10 @@ fn check_cast(data_type: &DataType) -> Result<(), Error> {
         | DataType::CharVarying(Some(length))
         | DataType::CharacterVarying(Some(length)) => {
             let (CharacterLength::IntegerLength { .. } | CharacterLength::Max) = length;
-            Err(Error::UnsupportedClause {
-                clause: format!("a cast to {data_type}"),
-                hint: Some("cast to TEXT and truncate with left(text, n)"),
-            })
+            Err(Error::unsupported_with_hint(
+                format!("a cast to {data_type}"),
+                "cast to TEXT and truncate with left(text, n)",
+            ))
         }
         _ => Ok(()),
     }
@@ -273,12 +270,10 @@ fn check_argument(argument: &FunctionArg) -> Result<(), Error> {
         }
         FunctionArg::Unnamed(_) => Ok(()),
         FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-            Err(Error::UnsupportedClause {
-                clause: "a named function argument".to_owned(),
-                hint: Some(
-                    "pass the arguments by position; only make_interval takes names: years, months, weeks, days, hours, mins and secs",
-                ),
-            })
+            Err(Error::unsupported_with_hint(
+                "a named function argument",
+                "pass the arguments by position; only make_interval takes names: years, months, weeks, days, hours, mins and secs",
+            ))
         }
     }
 }
@@ -291,15 +286,15 @@ pub(super) fn check_value(value: &Value) -> Result<(), Error> {
         | Value::Boolean(_)
         | Value::Null => Ok(()),
         Value::Placeholder(name) if name.starts_with('$') => Ok(()),
-        Value::Placeholder(name) => Err(Error::Invalid {
-            message: format!("invalid parameter `{name}`"),
-            hint: Some("parameters are $1, $2, …"),
-        }),
+        Value::Placeholder(name) => Err(Error::invalid_with_hint(
+            format!("invalid parameter `{name}`"),
+            "parameters are $1, $2, …",
+        )),
         Value::Number(_, true) => Err(Error::unsupported("a letter after a number")),
-        Value::NationalStringLiteral(_) => Err(Error::UnsupportedClause {
-            clause: "N'…'".to_owned(),
-            hint: Some("all strings are Unicode: remove the N"),
-        }),
+        Value::NationalStringLiteral(_) => Err(Error::unsupported_with_hint(
+            "N'…'",
+            "all strings are Unicode: remove the N",
+        )),
         _ => Err(Error::unsupported("this kind of literal")),
     }
 }

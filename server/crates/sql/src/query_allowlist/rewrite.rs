@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use kalam_functions::PARAMETERS_MAX;
 use kalam_functions::array_literal::parse_array_literal;
 use sqlparser::ast::{
-    self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Ident, Query, SelectItem, SetExpr,
-    TableAlias, TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
+    self, BinaryOperator, Expr, Ident, Query, SelectItem, SetExpr, TableAlias, TableFactor, Value,
+    ValueWithSpan, VisitMut, VisitorMut,
 };
 
 use super::{finish, flow, single_part};
 use crate::error::Error;
 use crate::parser_dialect::call;
+use crate::scalar_functions::plain_argument;
 use crate::token_reader::fold;
 use crate::walk;
 
@@ -109,10 +110,7 @@ fn call_to_unnest(factor: &mut TableFactor) {
         && args.settings.is_none()
         && single_part(name).is_some_and(|name| fold(name) == "unnest")
     {
-        let arrays = args.args.iter().map(|argument| match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(array)) => Some(array.clone()),
-            _ => None,
-        });
+        let arrays = args.args.iter().map(|arg| plain_argument(arg).cloned());
         if let Some(array_exprs) = arrays.collect() {
             *factor = TableFactor::UNNEST {
                 alias: alias.take(),
@@ -169,19 +167,15 @@ fn number_elements(factor: &mut TableFactor) -> Result<(), Error> {
 }
 
 fn reads_tables(expr: &Expr) -> bool {
-    let found = walk::expressions(expr, |inner| match inner {
+    walk::any_expression(expr, |inner| match inner {
         Expr::Identifier(_)
         | Expr::CompoundIdentifier(_)
         | Expr::Subquery(_)
         | Expr::InSubquery { .. }
-        | Expr::Exists { .. }
-        | Expr::Function(ast::Function {
-            args: ast::FunctionArguments::Subquery(_),
-            ..
-        }) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    found.is_break()
+        | Expr::Exists { .. } => true,
+        Expr::Function(call) => matches!(call.args, ast::FunctionArguments::Subquery(_)),
+        _ => false,
+    })
 }
 
 fn numbered_elements(array: &Expr) -> Result<Box<Query>, Error> {

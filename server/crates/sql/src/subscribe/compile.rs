@@ -11,6 +11,7 @@ use super::{ColumnName, Subscription, in_subscription};
 use crate::error::Error;
 use crate::expr::columns::{SEQ, qualifies};
 use crate::limit_clause::Limit;
+use crate::params;
 use crate::predicate::Predicate;
 
 /// A bound subscription, which can be evaluated one row at a time.
@@ -161,19 +162,12 @@ impl Subscription {
             Some(Limit::Rows(rows)) => return Ok(Some(rows)),
             Some(Limit::Parameter(index)) => index,
         };
-        let given = params
-            .get(index)
-            .ok_or(Error::MissingParameter { index: index + 1 })?;
-        if given.is_null() {
+        if params::at(params, index)?.is_null() {
             return Ok(None);
         }
-        let rows = given
-            .as_u64()
-            .or_else(|| given.as_str().and_then(|text| text.parse().ok()));
-        rows.map(Some).ok_or_else(|| Error::Parameter {
-            index: index + 1,
-            source: Box::new(Error::invalid("LIMIT must be a non-negative integer")),
-        })
+        let invalid = || Error::invalid("LIMIT must be a non-negative integer");
+        let rows = Limit::Parameter(index).rows(params).map(Some);
+        rows.ok_or_else(|| params::in_parameter(invalid(), index))
     }
 }
 

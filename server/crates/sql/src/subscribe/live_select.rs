@@ -14,9 +14,11 @@ use crate::expr::compile::shorten;
 use crate::namespace_alias::PublicSchema;
 use crate::params::highest_parameter;
 use crate::parse::option_list::subscribe_options;
-use crate::parse::{CODE_BYTES_MAX, offset_position, parse_query, parse_with, reject_inline_user};
+use crate::parse::{
+    CODE_BYTES_MAX, checked_query, offset_position, parse_query, parse_with, reject_inline_user,
+};
 use crate::parser_dialect::KalamDialect;
-use crate::query_allowlist::{check_expr, check_query};
+use crate::query_allowlist::{check_expr, finish};
 use crate::scalar_functions::simple_call;
 use crate::statement::Statement;
 use crate::token_reader::{TokenReader, fold};
@@ -93,10 +95,7 @@ impl LiveSelect {
 
 /// Rejects a query whose result can change without a write to the tables that it names.
 pub fn check_deterministic(query: &ast::Query) -> Result<(), Error> {
-    match walk::visit(query, &mut DeterminismCheck) {
-        ControlFlow::Continue(()) => Ok(()),
-        ControlFlow::Break(error) => Err(error),
-    }
+    finish(walk::visit(query, &mut DeterminismCheck))
 }
 
 /// The visitor of [`check_deterministic`].
@@ -115,10 +114,10 @@ impl Visitor for DeterminismCheck {
             || volatile_function(&name).is_some()
             || (name == "age" && has_one_argument())
         {
-            return ControlFlow::Break(Error::Invalid {
-                message: format!("{} cannot be evaluated in a subscription", shorten(expr)),
-                hint: Some("pass the time or the random value as a parameter"),
-            });
+            return ControlFlow::Break(Error::invalid_with_hint(
+                format!("{} cannot be evaluated in a subscription", shorten(expr)),
+                "pass the time or the random value as a parameter",
+            ));
         }
         ControlFlow::Continue(())
     }
@@ -129,10 +128,10 @@ impl Visitor for DeterminismCheck {
                 name,
                 args: Some(_),
                 ..
-            } if last_name(name) == "all_users" => ControlFlow::Break(Error::Invalid {
-                message: "all_users() cannot be evaluated in a subscription".to_owned(),
-                hint: Some("consume a topic to follow the changes of all users"),
-            }),
+            } if last_name(name) == "all_users" => ControlFlow::Break(Error::invalid_with_hint(
+                "all_users() cannot be evaluated in a subscription",
+                "consume a topic to follow the changes of all users",
+            )),
             _ => ControlFlow::Continue(()),
         }
     }
@@ -180,14 +179,11 @@ pub(super) fn subscribe_to(input: &mut TokenReader<'_>) -> Result<LiveSelect, Er
     } else {
         whole_rows(input)?
     };
-    let mut options = SubscribeOptions::default();
-    if input.eat("OPTIONS") {
-        options = subscribe_options(input)?;
-    }
+    let options = input.after("OPTIONS", subscribe_options)?;
     Ok(LiveSelect {
         query,
         namespace: None,
-        options,
+        options: options.unwrap_or_default(),
     })
 }
 
@@ -197,12 +193,6 @@ fn is_at_query(input: &TokenReader<'_>) -> bool {
         && !input.is("WITH WHERE")
         && !input.is("WITH OPTIONS");
     input.is("SELECT") || *input.token() == Token::LParen || (input.is("WITH") && names_cte)
-}
-
-fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<ast::Query>, Error> {
-    let mut query = input.query()?;
-    check_query(&mut query)?;
-    Ok(query)
 }
 
 /// Parses the short form `t [WHERE …]`.

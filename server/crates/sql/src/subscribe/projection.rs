@@ -175,12 +175,11 @@ impl<'a> SelectListBinder<'a> {
                     selected.push(column);
                 }
                 SelectedName::Expression { expr, alias } => {
-                    if expressions.len() == COLUMNS_MAX {
-                        return Err(Error::TooMany {
-                            what: "aliases and expressions in the select list",
-                            max: COLUMNS_MAX,
-                        });
-                    }
+                    Error::check_count(
+                        expressions.len() + 1,
+                        COLUMNS_MAX,
+                        "aliases and expressions in the select list",
+                    )?;
                     expressions.push((selected.len() + expressions.len(), expr, alias));
                 }
             }
@@ -303,12 +302,11 @@ impl<'a> SelectListBinder<'a> {
         for param in uses.into_iter().filter_map(|index| self.params.get(index)) {
             source.push('\0');
             source.push_str(&param.to_string());
-            if self.source_bytes + source.len() > SOURCE_BYTES_MAX {
-                return Err(Error::TooMany {
-                    what: "bytes of parameters in the select list",
-                    max: SOURCE_BYTES_MAX,
-                });
-            }
+            Error::check_count(
+                self.source_bytes + source.len(),
+                SOURCE_BYTES_MAX,
+                "bytes of parameters in the select list",
+            )?;
         }
         if compiled.reads_user() {
             source.push('\0');

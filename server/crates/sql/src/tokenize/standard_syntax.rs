@@ -77,7 +77,7 @@ fn token(tokens: &[TokenWithSpan], index: usize) -> Option<&Token> {
     tokens.get(index).map(|token| &token.token)
 }
 
-fn keyword(tokens: &[TokenWithSpan], index: usize) -> Keyword {
+pub(super) fn keyword(tokens: &[TokenWithSpan], index: usize) -> Keyword {
     match token(tokens, index) {
         Some(Token::Word(word)) => word.keyword,
         _ => Keyword::NoKeyword,
@@ -119,12 +119,10 @@ fn check_not_volatile(function: &Token) -> Result<(), Error> {
     };
     match volatile_function(&word.value) {
         None => Ok(()),
-        Some(name) => Err(Error::UnsupportedClause {
-            clause: format!("`{name}` in a MATERIALIZED query"),
-            hint: Some(
-                "a CTE is evaluated once for each reference: remove MATERIALIZED, and refer to the CTE only once",
-            ),
-        }),
+        Some(name) => Err(Error::unsupported_with_hint(
+            format!("`{name}` in a MATERIALIZED query"),
+            "a CTE is evaluated once for each reference: remove MATERIALIZED, and refer to the CTE only once",
+        )),
     }
 }
 

@@ -18,18 +18,18 @@ pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the v
 /// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.is("IF EXISTS") {
-        return Err(Error::UnsupportedClause {
-            clause: "IF EXISTS in ALTER TABLE".to_owned(),
-            hint: Some("remove IF EXISTS, and run the statement only where the table exists"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "IF EXISTS in ALTER TABLE",
+            "remove IF EXISTS, and run the statement only where the table exists",
+        ));
     }
     let table = input.table("the name of a table")?;
     let change = alter_change(input)?;
     if *input.token() == Token::Comma {
-        return Err(Error::UnsupportedClause {
-            clause: "more than one change in ALTER TABLE".to_owned(),
-            hint: Some("use one statement for each change"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "more than one change in ALTER TABLE",
+            "use one statement for each change",
+        ));
     }
     Ok(Statement::AlterTable { table, change })
 }
@@ -74,10 +74,10 @@ fn rename(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         return Ok(AlterTable::RenameTable { to });
     }
     if input.is("CONSTRAINT") && !input.is("CONSTRAINT TO") {
-        return Err(Error::UnsupportedClause {
-            clause: "RENAME CONSTRAINT".to_owned(),
-            hint: Some("add the constraint under the new name, and drop the old one"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "RENAME CONSTRAINT",
+            "add the constraint under the new name, and drop the old one",
+        ));
     }
     input.eat("COLUMN");
     let from = input.name("the name of a column")?;
@@ -87,12 +87,10 @@ fn rename(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
 }
 
 fn other_namespace(clause: &str) -> Error {
-    Error::UnsupportedClause {
-        clause: clause.to_owned(),
-        hint: Some(
-            "a table stays in its namespace: use RENAME TO name, or create a new table and copy the rows with INSERT … SELECT (in a USER table, inside EXECUTE FOR ALL USERS)",
-        ),
-    }
+    Error::unsupported_with_hint(
+        clause,
+        "a table stays in its namespace: use RENAME TO name, or create a new table and copy the rows with INSERT … SELECT (in a USER table, inside EXECUTE FOR ALL USERS)",
+    )
 }
 
 fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
@@ -201,10 +199,10 @@ fn change_type(input: &mut TokenReader<'_>, name: String) -> Result<AlterTable, 
         max_chars,
     };
     if input.eat("USING") && !is_plain_conversion(&input.expr()?, &name, new_type) {
-        return Err(Error::UnsupportedClause {
-            clause: "USING with an expression other than a cast of the column".to_owned(),
-            hint: Some(TYPE_CHANGE_HINT),
-        });
+        return Err(Error::unsupported_with_hint(
+            "USING with an expression other than a cast of the column",
+            TYPE_CHANGE_HINT,
+        ));
     }
     Ok(AlterTable::ModifyColumn {
         name,

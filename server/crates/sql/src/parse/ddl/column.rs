@@ -88,10 +88,10 @@ pub(super) fn data_type(input: &mut TokenReader<'_>) -> Result<(DataType, Option
         column_type(&input.map_parser_error(written)?)?
     };
     if *input.token() == Token::LBracket || input.is("ARRAY") {
-        return Err(Error::UnsupportedClause {
-            clause: "an array column".to_owned(),
-            hint: Some("use JSON, a child table, or VECTOR(n) for a vector"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "an array column",
+            "use JSON, a child table, or VECTOR(n) for a vector",
+        ));
     }
     Ok((column.data_type, column.max_chars))
 }
@@ -147,10 +147,10 @@ impl ColumnClauses {
                 self.is_snowflake_identity = data_type == DataType::BigInt;
             }
         } else if input.is("COMMENT") {
-            return Err(Error::UnsupportedClause {
-                clause: "COMMENT in a column definition".to_owned(),
-                hint: Some("use COMMENT ON COLUMN t.c IS 'text'"),
-            });
+            return Err(Error::unsupported_with_hint(
+                "COMMENT in a column definition",
+                "use COMMENT ON COLUMN t.c IS 'text'",
+            ));
         } else if let Some(clause) = unknown_clause(input) {
             return Err(Error::unsupported(clause));
         } else {
@@ -191,10 +191,10 @@ impl ColumnClauses {
 fn identity(input: &mut TokenReader<'_>) -> Result<(), Error> {
     input.expect("AS")?;
     if *input.token() == Token::LParen {
-        return Err(Error::UnsupportedClause {
-            clause: "a generated column".to_owned(),
-            hint: Some("compute the value in a view, or write it to an ordinary column"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "a generated column",
+            "compute the value in a view, or write it to an ordinary column",
+        ));
     }
     input.expect("IDENTITY")
 }
@@ -222,12 +222,10 @@ fn default_sequence_options(input: &mut TokenReader<'_>, data_type: DataType) ->
         if !option
             .is_some_and(|(_, default)| input.eat_token(&Token::Number(default.to_string(), false)))
         {
-            return Err(Error::UnsupportedClause {
-                clause: "IDENTITY with options".to_owned(),
-                hint: Some(
-                    "use SERIAL or BIGSERIAL, and ALTER TABLE … ALTER COLUMN … RESTART WITH n",
-                ),
-            });
+            return Err(Error::unsupported_with_hint(
+                "IDENTITY with options",
+                "use SERIAL or BIGSERIAL, and ALTER TABLE … ALTER COLUMN … RESTART WITH n",
+            ));
         }
     }
     Ok(())

@@ -23,10 +23,10 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         let (table, column) = qualified_column(input)?;
         (table, Some(column))
     } else if let Some(object) = input.word(0) {
-        return Err(Error::UnsupportedClause {
-            clause: format!("COMMENT ON {object}"),
-            hint: Some("use COMMENT ON TABLE, COLUMN or SCHEMA"),
-        });
+        return Err(Error::unsupported_with_hint(
+            format!("COMMENT ON {object}"),
+            "use COMMENT ON TABLE, COLUMN or SCHEMA",
+        ));
     } else {
         return Err(input.expected("TABLE, COLUMN or SCHEMA"));
     };
@@ -58,11 +58,6 @@ fn text(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
         return Ok(None);
     }
     let text = input.string("a comment")?;
-    if text.len() > COMMENT_BYTES_MAX {
-        return Err(Error::TooMany {
-            what: "bytes in a comment",
-            max: COMMENT_BYTES_MAX,
-        });
-    }
+    Error::check_count(text.len(), COMMENT_BYTES_MAX, "bytes in a comment")?;
     Ok(Some(text).filter(|text| !text.is_empty()))
 }

@@ -6,7 +6,7 @@ use kalam_model::{AccessLevel, TableKind};
 use sqlparser::tokenizer::Token;
 
 use super::COLUMNS_MAX;
-use super::column::column;
+use super::column::{ParsedColumn, column};
 use super::create_table_from::{self, NameList};
 use crate::error::Error;
 use crate::parse::constraint::{NewConstraint, NewRule, table_constraint};
@@ -75,10 +75,10 @@ fn kind_and_options(
     };
     check_options(kind, &options)?;
     if kind == TableKind::Stream && options.ttl_seconds.is_none() {
-        return Err(Error::Invalid {
-            message: "a STREAM table needs TTL_SECONDS".to_owned(),
-            hint: Some("add WITH (TTL_SECONDS=30)"),
-        });
+        return Err(Error::invalid_with_hint(
+            "a STREAM table needs TTL_SECONDS",
+            "add WITH (TTL_SECONDS=30)",
+        ));
     }
     Ok((kind, options))
 }
@@ -128,19 +128,17 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
 #[derive(Default)]
 struct Columns {
     columns: Vec<NewColumn>,
-    primary_key: Option<Vec<String>>,
+    primary_key: Vec<String>,
     constraints: Vec<NewConstraint>,
 }
 
 impl Columns {
     fn read(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
         if let Some(word @ ("LIKE" | "CLONE")) = input.word(0).as_deref() {
-            return Err(Error::UnsupportedClause {
-                clause: format!("CREATE TABLE … {word}"),
-                hint: Some(
-                    "use CREATE TABLE t (LIKE name), or CREATE TABLE t AS SELECT * FROM name",
-                ),
-            });
+            return Err(Error::unsupported_with_hint(
+                format!("CREATE TABLE … {word}"),
+                "use CREATE TABLE t (LIKE name), or CREATE TABLE t AS SELECT * FROM name",
+            ));
         }
         input.expect_token(&Token::LParen)?;
         input.comma_separated(|input| self.read_element(input))?;
@@ -150,7 +148,7 @@ impl Columns {
     fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
         if let Some(constraint) = table_constraint(input)? {
             if let NewRule::PrimaryKey(names) = &constraint.rule {
-                self.set_primary_key(names.clone())?;
+                set_primary_key(&mut self.primary_key, names.clone())?;
                 if constraint.name.is_none() {
                     return Ok(());
                 }
@@ -161,48 +159,29 @@ impl Columns {
         if let Some(element) = unsupported_element(input) {
             return Err(Error::unsupported(element));
         }
-        let mut column = column(input)?;
-        self.constraints.append(&mut column.column.constraints);
-        if column.is_key {
-            self.set_primary_key(vec![column.column.name.clone()])?;
+        let ParsedColumn { mut column, is_key } = column(input)?;
+        self.constraints.append(&mut column.constraints);
+        if is_key {
+            set_primary_key(&mut self.primary_key, vec![column.name.clone()])?;
         }
-        if self
-            .columns
-            .iter()
-            .any(|other| other.name == column.column.name)
-        {
+        if self.columns.iter().any(|other| other.name == column.name) {
             return Err(Error::invalid(format!(
                 "column '{}' is specified more than once",
-                column.column.name
+                column.name
             )));
         }
-        if self.columns.len() == COLUMNS_MAX {
-            return Err(Error::TooMany {
-                what: "columns",
-                max: COLUMNS_MAX,
-            });
-        }
-        self.columns.push(column.column);
+        Error::check_count(self.columns.len() + 1, COLUMNS_MAX, "columns")?;
+        self.columns.push(column);
         Ok(())
     }
 
-    fn set_primary_key(&mut self, names: Vec<String>) -> Result<(), Error> {
-        match self.primary_key.replace(names) {
-            None => Ok(()),
-            Some(_) => Err(Error::Invalid {
-                message: "a table can have only one PRIMARY KEY".to_owned(),
-                hint: Some("for a composite key, use PRIMARY KEY (a, b)"),
-            }),
-        }
-    }
-
     fn finish(mut self, kind: TableKind) -> Result<(Vec<NewColumn>, Vec<String>), Error> {
-        let primary_key = self.primary_key.unwrap_or_default();
+        let primary_key = self.primary_key;
         if primary_key.is_empty() && kind != TableKind::Stream {
-            return Err(Error::Invalid {
-                message: format!("a {kind} table needs a PRIMARY KEY"),
-                hint: Some("for example id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()"),
-            });
+            return Err(Error::invalid_with_hint(
+                format!("a {kind} table needs a PRIMARY KEY"),
+                "for example id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()",
+            ));
         }
         let mut seen = BTreeSet::new();
         for name in &primary_key {
@@ -222,6 +201,18 @@ impl Columns {
         }
         Ok((self.columns, primary_key))
     }
+}
+
+/// Sets the columns of the primary key, which a statement can declare only once.
+pub(super) fn set_primary_key(key: &mut Vec<String>, names: Vec<String>) -> Result<(), Error> {
+    if !key.is_empty() {
+        return Err(Error::invalid_with_hint(
+            "a table can have only one PRIMARY KEY",
+            "for a composite key, use PRIMARY KEY (a, b)",
+        ));
+    }
+    *key = names;
+    Ok(())
 }
 
 /// Returns the keyword of the unsupported table element that comes next, if any. A column may be named after such a

@@ -3,6 +3,7 @@
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
+use super::create_table::set_primary_key;
 use crate::error::Error;
 use crate::parse::{check_query_round_trip, checked_query};
 use crate::parser_dialect::KalamDialect;
@@ -51,33 +52,19 @@ impl NameList {
 
     fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
         if input.eat("PRIMARY KEY") {
-            input.expect_token(&Token::LParen)?;
-            let names = input.comma_separated(|input| input.name("the name of a column"))?;
-            input.expect_token(&Token::RParen)?;
-            return self.set_primary_key(names);
+            return set_primary_key(&mut self.primary_key, input.column_list()?);
         }
         let name = input.new_name("the name of a column")?;
         if input.eat("PRIMARY KEY") {
-            self.set_primary_key(vec![name.clone()])?;
+            set_primary_key(&mut self.primary_key, vec![name.clone()])?;
         }
         self.names.push(name);
         if matches!(input.token(), Token::Word(_)) {
-            return Err(Error::UnsupportedClause {
-                clause: "a column type or constraint in CREATE TABLE … AS".to_owned(),
-                hint: Some("list only the names and the PRIMARY KEY, and use CAST in the query"),
-            });
+            return Err(Error::unsupported_with_hint(
+                "a column type or constraint in CREATE TABLE … AS",
+                "list only the names and the PRIMARY KEY, and use CAST in the query",
+            ));
         }
-        Ok(())
-    }
-
-    fn set_primary_key(&mut self, names: Vec<String>) -> Result<(), Error> {
-        if !self.primary_key.is_empty() {
-            return Err(Error::Invalid {
-                message: "a table can have only one PRIMARY KEY".to_owned(),
-                hint: Some("for a composite key, use PRIMARY KEY (a, b)"),
-            });
-        }
-        self.primary_key = names;
         Ok(())
     }
 }
@@ -89,10 +76,10 @@ pub(super) fn query(
 ) -> Result<ColumnSource, Error> {
     input.expect("AS")?;
     if input.is("TABLE") {
-        return Err(Error::UnsupportedClause {
-            clause: "CREATE TABLE … AS TABLE".to_owned(),
-            hint: Some("use AS SELECT * FROM name"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "CREATE TABLE … AS TABLE",
+            "use AS SELECT * FROM name",
+        ));
     }
     let query = checked_query(input)?;
     check_query_round_trip(&query)?;
@@ -123,13 +110,10 @@ pub(super) fn like(input: &mut TokenReader<'_>) -> Result<Option<ColumnSource>, 
     let table = input.table("the name of a table")?;
     let with_defaults = input.eat("INCLUDING DEFAULTS");
     if !input.eat_token(&Token::RParen) {
-        return Err(Error::UnsupportedClause {
-            clause: "LIKE with further columns or with options other than INCLUDING DEFAULTS"
-                .to_owned(),
-            hint: Some(
-                "use (LIKE name INCLUDING DEFAULTS) and ALTER TABLE, or edit the result of SHOW CREATE TABLE",
-            ),
-        });
+        return Err(Error::unsupported_with_hint(
+            "LIKE with further columns or with options other than INCLUDING DEFAULTS",
+            "use (LIKE name INCLUDING DEFAULTS) and ALTER TABLE, or edit the result of SHOW CREATE TABLE",
+        ));
     }
     Ok(Some(ColumnSource::Like {
         table,

@@ -26,12 +26,7 @@ pub(crate) fn drop_view(input: &mut TokenReader<'_>) -> Result<Statement, Error>
 fn drop_list(input: &mut TokenReader<'_>) -> Result<DropList, Error> {
     let if_exists = input.if_exists();
     let names = input.comma_separated(|input| input.table("a name"))?;
-    if names.len() > NAMES_MAX {
-        return Err(Error::TooMany {
-            what: "names in one DROP statement",
-            max: NAMES_MAX,
-        });
-    }
+    Error::check_count(names.len(), NAMES_MAX, "names in one DROP statement")?;
     let behavior = if input.eat("CASCADE") {
         Some(DropBehavior::Cascade)
     } else {

@@ -16,10 +16,10 @@ pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement,
     };
     Namespace::new_for_user(&name)?;
     if input.is("AUTHORIZATION") {
-        return Err(Error::UnsupportedClause {
-            clause: "AUTHORIZATION".to_owned(),
-            hint: Some("remove the clause: a namespace has no owner"),
-        });
+        return Err(Error::unsupported_with_hint(
+            "AUTHORIZATION",
+            "remove the clause: a namespace has no owner",
+        ));
     }
     Ok(Statement::CreateNamespace { name, if_exists })
 }

@@ -41,12 +41,7 @@ pub(super) fn convert_cte_writes(mut with: With, mut main: Box<Query>) -> Result
             with.cte_tables.push(cte);
             continue;
         }
-        if parts.len() == WRITES_MAX {
-            return Err(Error::TooMany {
-                what: "writes in one WITH clause",
-                max: WRITES_MAX,
-            });
-        }
+        Error::check_count(parts.len() + 1, WRITES_MAX, "writes in one WITH clause")?;
         check_cte(&cte)?;
         let returned = format!("SELECT * FROM {}._{}", CteWrites::NAMESPACE, parts.len());
         let query = std::mem::replace(&mut cte.query, parse_query(&returned)?);
@@ -73,10 +68,10 @@ fn convert_write(with: Option<With>, query: Query) -> Result<Statement, Error> {
         {
             convert(with, write)
         }
-        _ => Err(Error::UnsupportedClause {
-            clause: "a second WITH before a write inside WITH".to_owned(),
-            hint: Some("move its queries into the outer WITH clause"),
-        }),
+        _ => Err(Error::unsupported_with_hint(
+            "a second WITH before a write inside WITH",
+            "move its queries into the outer WITH clause",
+        )),
     }
 }
 
@@ -107,9 +102,9 @@ fn check_not_volatile(cte: &Cte) -> Result<(), Error> {
         volatile.map_or(ControlFlow::Continue(()), ControlFlow::Break)
     });
     found.break_value().map_or(Ok(()), |name| {
-        Err(Error::UnsupportedClause {
-            clause: format!("`{name}` in a query of a WITH clause that also has writes"),
-            hint: Some("call the function in an INSERT, and pass its values on with RETURNING"),
-        })
+        Err(Error::unsupported_with_hint(
+            format!("`{name}` in a query of a WITH clause that also has writes"),
+            "call the function in an INSERT, and pass its values on with RETURNING",
+        ))
     })
 }

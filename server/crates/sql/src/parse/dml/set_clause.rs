@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{
-    self, AssignmentTarget, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-};
+use sqlparser::ast::{self, AssignmentTarget, Expr, FunctionArguments};
 
 use super::{cell, column_name};
 use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::query_allowlist::check_expr;
+use crate::scalar_functions::plain_argument;
 use crate::statement::Assignment;
 
 /// Returns one assignment per column. `SET (a, b) = (1, 2)` means `SET a = 1, b = 2`.
@@ -55,9 +54,11 @@ fn row_values(row: Expr) -> Result<Vec<Expr>, Error> {
         Expr::Function(function) => row_arguments(&function),
         _ => None,
     };
-    values.ok_or_else(|| Error::UnsupportedClause {
-        clause: "SET (a, b) = … without a list of values".to_owned(),
-        hint: Some("write SET (a, b) = (1, 2), or read the values with UPDATE … FROM"),
+    values.ok_or_else(|| {
+        Error::unsupported_with_hint(
+            "SET (a, b) = … without a list of values",
+            "write SET (a, b) = (1, 2), or read the values with UPDATE … FROM",
+        )
     })
 }
 
@@ -65,10 +66,7 @@ fn row_arguments(function: &ast::Function) -> Option<Vec<Expr>> {
     let FunctionArguments::List(list) = &function.args else {
         return None;
     };
-    let values = list.args.iter().map(|argument| match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value.clone()),
-        _ => None,
-    });
+    let values = list.args.iter().map(|arg| plain_argument(arg).cloned());
     let values = values.collect::<Option<Vec<_>>>()?;
     let has_no_modifiers = *function == call(function.name.clone(), values.clone());
     (has_no_modifiers && function.name.to_string().eq_ignore_ascii_case("row")).then_some(values)

@@ -41,10 +41,10 @@ fn check_names(tables: &TableWithJoins, target: &str) -> Result<(), Error> {
                 None
             }
             TableFactor::Derived { alias: None, .. } => {
-                return Err(Error::Invalid {
-                    message: "a subquery after FROM or USING needs an alias".to_owned(),
-                    hint: Some("write (SELECT …) AS name"),
-                });
+                return Err(Error::invalid_with_hint(
+                    "a subquery after FROM or USING needs an alias",
+                    "write (SELECT …) AS name",
+                ));
             }
             TableFactor::Table {
                 name, alias: None, ..
@@ -56,12 +56,10 @@ fn check_names(tables: &TableWithJoins, target: &str) -> Result<(), Error> {
             _ => None,
         };
         if name.is_some_and(|name| fold(name) == target) {
-            return Err(Error::Invalid {
-                message: format!("table name `{target}` is specified more than once"),
-                hint: Some(
-                    "the changed table is already part of the join: remove it from FROM or USING, or give it an alias there",
-                ),
-            });
+            return Err(Error::invalid_with_hint(
+                format!("table name `{target}` is specified more than once"),
+                "the changed table is already part of the join: remove it from FROM or USING, or give it an alias there",
+            ));
         }
     }
     Ok(())

@@ -45,10 +45,11 @@ pub fn compile_condition<E: From<Error>>(
     usage: ConditionUse,
     context: &ConditionContext<'_, E>,
 ) -> Result<Condition, E> {
-    if canonical(written).len() > CONDITION_BYTES_MAX {
-        let (what, max) = ("bytes in a condition", CONDITION_BYTES_MAX);
-        return Err(Error::TooMany { what, max }.into());
-    }
+    Error::check_count(
+        canonical(written).len(),
+        CONDITION_BYTES_MAX,
+        "bytes in a condition",
+    )?;
     let (mut expr, is_read) = (written.clone(), usage == ConditionUse::Reads);
     let mut compiler = Compiler::new(context);
     let mut root = compiler.root(&expr, Ors::InFilters)?;
@@ -76,11 +77,11 @@ pub fn compile_condition<E: From<Error>>(
         needs_format_9,
     };
     if is_read && condition.uses_time() {
-        return Err(Error::Invalid {
-            message: "the time cannot be part of USING in a policy FOR SELECT or ALL, because live queries would not notice when rows expire".to_owned(),
-            hint: Some("use the time in policies for INSERT, UPDATE and DELETE, and have a service update or delete expired rows"),
-        }
-        .into());
+        let error = Error::invalid_with_hint(
+            "the time cannot be part of USING in a policy FOR SELECT or ALL, because live queries would not notice when rows expire",
+            "use the time in policies for INSERT, UPDATE and DELETE, and have a service update or delete expired rows",
+        );
+        return Err(error.into());
     }
     Ok(condition)
 }
@@ -191,11 +192,9 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
         if !has_column(outer.table) && !has_column(self.context.table) {
             return error;
         }
-        Error::Invalid {
-            message: format!("this use of `{column}` in a subquery cannot be part of a policy"),
-            hint: Some(
-                "a subquery can compare a column of the directly enclosing table with one of its own columns, using = and AND",
-            ),
-        }
+        Error::invalid_with_hint(
+            format!("this use of `{column}` in a subquery cannot be part of a policy"),
+            "a subquery can compare a column of the directly enclosing table with one of its own columns, using = and AND",
+        )
     }
 }

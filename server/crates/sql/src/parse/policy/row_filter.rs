@@ -118,10 +118,7 @@ impl<'a> AliasedTable<'a> {
 }
 
 pub(super) fn not_allowed(what: impl std::fmt::Display) -> Error {
-    Error::Invalid {
-        message: format!("{what} cannot be part of a policy"),
-        hint: Some(FORM),
-    }
+    Error::invalid_with_hint(format!("{what} cannot be part of a policy"), FORM)
 }
 
 fn in_policy(error: Error) -> Error {

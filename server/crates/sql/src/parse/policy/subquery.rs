@@ -3,6 +3,7 @@
 //! The equalities that correlate a subquery with the outer row become pairs of compared columns. The rest of the
 //! subquery then depends only on the user, so it runs once and not for every row.
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::DataType;
 use kalam_model::{
     ColumnDef, ColumnId, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership,
@@ -90,11 +91,7 @@ impl<E: From<Error>> Compiler<'_, E> {
 
     fn count_checks(&mut self, more: usize) -> Result<(), Error> {
         self.checks += more;
-        if self.checks > MEMBERSHIPS_MAX {
-            let (what, max) = ("subqueries in a condition", MEMBERSHIPS_MAX);
-            return Err(Error::TooMany { what, max });
-        }
-        Ok(())
+        Error::check_count(self.checks, MEMBERSHIPS_MAX, "subqueries in a condition")
     }
 
     /// Returns the outer and the inner column, if `term` is an equality between such columns.
@@ -311,13 +308,8 @@ fn listed_columns(parts: &Conjunction) -> Vec<ColumnId> {
 
 /// Checks that an outer column can be compared with a column of a subquery, and returns their ids.
 fn pair(column: &ColumnDef, selected: &ColumnDef) -> Result<(ColumnId, ColumnId), Error> {
-    let is_integer = |column: &ColumnDef| {
-        matches!(
-            column.data_type,
-            DataType::SmallInt | DataType::Int | DataType::BigInt
-        )
-    };
-    if column.data_type == selected.data_type || (is_integer(column) && is_integer(selected)) {
+    let types = [column.data_type, selected.data_type];
+    if column.data_type == selected.data_type || types.into_iter().all(is_integer) {
         return Ok((column.id, selected.id));
     }
     Err(Error::Type {
@@ -329,8 +321,8 @@ fn pair(column: &ColumnDef, selected: &ColumnDef) -> Result<(ColumnId, ColumnId)
 }
 
 fn needs_not_exists(what: &str) -> Error {
-    Error::Invalid {
-        message: format!("{what} cannot be part of a policy"),
-        hint: Some("use NOT EXISTS"),
-    }
+    Error::invalid_with_hint(
+        format!("{what} cannot be part of a policy"),
+        "use NOT EXISTS",
+    )
 }

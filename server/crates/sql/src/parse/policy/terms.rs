@@ -1,7 +1,5 @@
 //! Splits a condition at AND and OR, and pushes each NOT that is above a subquery down to the operands.
 
-use std::ops::ControlFlow;
-
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 
 use crate::walk;
@@ -32,13 +30,12 @@ impl<'a> Term<'a> {
     }
 
     pub fn has_subquery(self) -> bool {
-        let found = walk::expressions(self.expr, |expr| match expr {
-            Expr::InSubquery { .. } | Expr::Exists { .. } | Expr::Subquery(_) => {
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Continue(()),
-        });
-        found.is_break()
+        walk::any_expression(self.expr, |expr| {
+            matches!(
+                expr,
+                Expr::InSubquery { .. } | Expr::Exists { .. } | Expr::Subquery(_)
+            )
+        })
     }
 
     /// Returns the operands if the term is `left = right`.
