@@ -151,10 +151,8 @@ impl AppQuery {
 
     /// Returns the parameter for the n-th operation, if the query takes one.
     pub fn parameter(&self, n: u64, rows: u64) -> Option<u64> {
-        self.has_parameter().then(|| spread(n, self.groups(rows)))
-    }
-
-    fn has_parameter(&self) -> bool {
-        self.sql.contains("$1")
+        self.sql
+            .contains("$1")
+            .then(|| spread(n, self.groups(rows)))
     }
 }

@@ -6,7 +6,6 @@
 pub mod sockets;
 
 use std::io::Write;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -49,10 +48,7 @@ pub fn fdatasync(directory: &Path, duration: Duration) -> Result<(Duration, Dura
     while started.elapsed() < duration {
         let one = Instant::now();
         file.write_all(&[7; 256])?;
-        // SAFETY: the descriptor belongs to `file`, which is open.
-        if unsafe { libc::fdatasync(file.as_raw_fd()) } != 0 {
-            return Err(std::io::Error::last_os_error().into());
-        }
+        file.sync_data()?;
         times.push(one.elapsed());
     }
     std::fs::remove_file(path)?;

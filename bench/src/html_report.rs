@@ -29,17 +29,13 @@ pub fn page(report: &Report) -> String {
         escaped(&report.machine_text())
     );
     table(&report.measurements, &mut html);
-    let mut rest = report.measurements.as_slice();
-    while let Some(first) = rest.first() {
-        let end = rest
-            .iter()
-            .position(|measurement| measurement.scenario != first.scenario)
-            .unwrap_or(rest.len());
-        let (scenario, others) = rest.split_at(end);
-        let _ = writeln!(html, "<h2>{}</h2>", escaped(&first.scenario));
+    for scenario in report
+        .measurements
+        .chunk_by(|a, b| a.scenario == b.scenario)
+    {
+        let _ = writeln!(html, "<h2>{}</h2>", escaped(&scenario[0].scenario));
         bars(scenario, &mut html);
         curves(scenario, &mut html);
-        rest = others;
     }
     html.push_str("</html>\n");
     html

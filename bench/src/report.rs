@@ -221,7 +221,6 @@ impl Measurement {
 /// Formats a number with about three significant digits.
 pub fn format_number(value: f64) -> String {
     match value.abs() {
-        1_000.0.. => format!("{value:.0}"),
         100.0.. => format!("{value:.0}"),
         10.0.. => format!("{value:.1}"),
         _ => format!("{value:.2}"),
@@ -259,20 +258,13 @@ impl Recorder {
     /// Stores a measurement and prints it to standard error as progress.
     pub fn record(&self, measurement: Measurement) {
         use std::io::Write as _;
-        let rate = measurement
-            .per_second
-            .map(|rate| format!(", {}/s", format_number(rate)));
-        let latency = measurement
-            .latency
-            .as_ref()
-            .map(|latency| format!(", p50 {} µs", latency.p50));
-        let line = format!(
-            "{} {}{}{}",
-            measurement.scenario,
-            measurement.name,
-            rate.unwrap_or_default(),
-            latency.unwrap_or_default()
-        );
+        let mut line = format!("{} {}", measurement.scenario, measurement.name);
+        if let Some(rate) = measurement.per_second {
+            line += &format!(", {}/s", format_number(rate));
+        }
+        if let Some(latency) = &measurement.latency {
+            line += &format!(", p50 {} µs", latency.p50);
+        }
         // Ignore a failed write, because the report contains the same data.
         let _ = writeln!(std::io::stderr().lock(), "{line}");
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -29,6 +29,12 @@ pub fn now_ns() -> u64 {
 }
 
 impl Marker {
+    /// Returns the marker of a row that is sent now.
+    pub fn now(target: u64) -> Self {
+        let sent_ns = now_ns();
+        Self { sent_ns, target }
+    }
+
     /// Returns the row's text, which always has the same length.
     pub fn text(self) -> String {
         let Self { sent_ns, target } = self;

@@ -6,8 +6,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::Failure;
+use crate::http_client::Client;
 use crate::peer::Peer;
 use crate::report::{FDATASYNC, MachineLoad, Measurement, Recorder};
+use crate::server_process::ServerProcess;
 
 /// The scenarios and settings of a run, and the recorder for its results.
 pub struct RunPlan {
@@ -77,6 +79,27 @@ impl RunPlan {
     /// Creates an empty data directory for one server.
     pub fn data_directory(&self) -> Result<TempDir, Failure> {
         Ok(tempfile::tempdir_in(&self.directory)?)
+    }
+
+    /// Starts a server in a new data directory and signs in as root. The directory must outlive the server.
+    pub async fn start_server(
+        &self,
+        durability: &str,
+    ) -> Result<(TempDir, ServerProcess, Client), Failure> {
+        let directory = self.data_directory()?;
+        let server = ServerProcess::start(&self.server, directory.path(), durability).await?;
+        let root = Client::sign_in(server.port).await?;
+        Ok((directory, server, root))
+    }
+
+    /// Waits for the duration of a measurement, and returns the CPU usage in that time as a percentage of one core.
+    pub async fn idle_cpu_percent(
+        &self,
+        cpu: impl Fn() -> Result<Duration, Failure>,
+    ) -> Result<f64, Failure> {
+        let before = cpu()?;
+        tokio::time::sleep(self.duration).await;
+        Ok(100.0 * (cpu()? - before).div_duration_f64(self.duration))
     }
 
     /// Returns the value of `--sockets`, or the scenario's default.

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpSocket;
@@ -80,10 +80,6 @@ impl Process {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-
-    fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
-        self.0.try_wait()
-    }
 }
 
 impl Drop for Process {
@@ -153,7 +149,7 @@ impl ServerProcess {
             if crate::http_client::Client::connect(self.port).await.is_ok() {
                 return Ok(());
             }
-            if let Some(status) = self.process.try_wait()? {
+            if let Some(status) = self.process.0.try_wait()? {
                 return Err(format!("the server exited: {status}").into());
             }
             tokio::time::sleep(Duration::from_micros(500)).await;

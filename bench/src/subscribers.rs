@@ -99,21 +99,19 @@ impl ReceivedChanges {
     }
 }
 
+/// The sockets on which a task runs its script.
+#[derive(Clone, Copy)]
+enum TaskKind {
+    /// Open additional sockets.
+    Open { sockets: usize },
+    /// Add subscriptions to every open socket.
+    Subscribe,
+}
+
 /// A command to the subscriber thread.
 enum Command {
-    /// Open additional sockets.
-    Open {
-        script: SubscriberScript,
-        sockets: usize,
-        pending_max: usize,
-        reply: Reply<OpenResult>,
-    },
-    /// Add subscriptions to every open socket.
-    Subscribe {
-        script: SubscriberScript,
-        pending_max: usize,
-        reply: Reply<OpenResult>,
-    },
+    /// Run a script on at most this many sockets concurrently.
+    Begin(TaskKind, SubscriberScript, usize, Reply<OpenResult>),
     Take(Reply<ReceivedChanges>),
     Close(Reply<()>),
 }
@@ -197,14 +195,9 @@ impl SubscriberPool {
         sockets: usize,
         pending_max: usize,
     ) -> Result<OpenResult, Failure> {
-        let script = script.clone();
-        self.command(|reply| Command::Open {
-            script,
-            sockets,
-            pending_max,
-            reply,
-        })
-        .await
+        let kind = TaskKind::Open { sockets };
+        self.command(|reply| Command::Begin(kind, script.clone(), pending_max, reply))
+            .await
     }
 
     /// Starts the script's subscriptions on every socket, on at most `pending_max` sockets concurrently.
@@ -213,13 +206,9 @@ impl SubscriberPool {
         script: &SubscriberScript,
         pending_max: usize,
     ) -> Result<OpenResult, Failure> {
-        let script = script.clone();
-        self.command(|reply| Command::Subscribe {
-            script,
-            pending_max,
-            reply,
-        })
-        .await
+        let kind = TaskKind::Subscribe;
+        self.command(|reply| Command::Begin(kind, script.clone(), pending_max, reply))
+            .await
     }
 
     /// Returns the messages received since the last call.

@@ -43,13 +43,8 @@ impl Socket {
                 break head;
             }
         };
-        let authenticated = loop {
-            if let Some(message) = socket.next()? {
-                break message.starts_with(br#"{"type":"auth_success","#);
-            }
-            socket.read().await?;
-        };
-        if authenticated {
+        let message = socket.receive().await?;
+        if message.starts_with(br#"{"type":"auth_success","#) {
             Ok(socket)
         } else {
             Err("the socket is not authenticated".into())
@@ -62,12 +57,7 @@ impl Socket {
     }
 
     pub fn enqueue_message(&mut self, message: &str) {
-        websocket_frame::append(
-            &mut self.out,
-            Side::Client,
-            websocket_frame::TEXT,
-            message.as_bytes(),
-        );
+        Side::Client.append(&mut self.out, websocket_frame::TEXT, message.as_bytes());
     }
 
     /// Sends the buffered messages.
@@ -129,9 +119,8 @@ impl Socket {
             self.taken += received.bytes;
             match received.opcode {
                 websocket_frame::TEXT => return Ok(Some(&self.received[payload..self.taken])),
-                websocket_frame::PING => websocket_frame::append(
+                websocket_frame::PING => Side::Client.append(
                     &mut self.out,
-                    Side::Client,
                     websocket_frame::PONG,
                     &self.received[payload..self.taken],
                 ),

@@ -40,29 +40,31 @@ pub enum Side {
     Server,
 }
 
-/// Appends a frame. A client's mask is all zeros, which leaves the payload unchanged.
-pub fn append(out: &mut Vec<u8>, side: Side, opcode: u8, payload: &[u8]) {
-    const FINAL: u8 = 0x80;
-    let mask_bit = match side {
-        Side::Client => 0x80,
-        Side::Server => 0,
-    };
-    out.push(FINAL | opcode);
-    match payload.len() {
-        length @ 0..=125 => out.push(mask_bit | length as u8),
-        length @ 126..=0xffff => {
-            out.push(mask_bit | 126);
-            out.extend_from_slice(&(length as u16).to_be_bytes());
+impl Side {
+    /// Appends a frame. A client's mask is all zeros, which leaves the payload unchanged.
+    pub fn append(self, out: &mut Vec<u8>, opcode: u8, payload: &[u8]) {
+        const FINAL: u8 = 0x80;
+        let mask_bit = match self {
+            Side::Client => 0x80,
+            Side::Server => 0,
+        };
+        out.push(FINAL | opcode);
+        match payload.len() {
+            length @ 0..=125 => out.push(mask_bit | length as u8),
+            length @ 126..=0xffff => {
+                out.push(mask_bit | 126);
+                out.extend_from_slice(&(length as u16).to_be_bytes());
+            }
+            length => {
+                out.push(mask_bit | 127);
+                out.extend_from_slice(&(length as u64).to_be_bytes());
+            }
         }
-        length => {
-            out.push(mask_bit | 127);
-            out.extend_from_slice(&(length as u64).to_be_bytes());
+        if self == Side::Client {
+            out.extend_from_slice(&[0; 4]);
         }
+        out.extend_from_slice(payload);
     }
-    if side == Side::Client {
-        out.extend_from_slice(&[0; 4]);
-    }
-    out.extend_from_slice(payload);
 }
 
 /// A frame parsed from the start of a buffer.

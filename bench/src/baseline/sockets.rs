@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::Failure;
 use crate::epoll::widen_backlog;
+use crate::row_marker::find;
 use crate::server_process::{Process, reserve_port};
 use crate::websocket_client::{ID_DIGITS, REQUEST_PREFIX, RESPONSE_PREFIX};
 use crate::websocket_frame;
@@ -229,10 +230,7 @@ fn handshake(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
 
 /// Responds to every message with the same bytes, changing only the id.
 fn respond_to_queries(mut stream: TcpStream, response: &[u8]) -> Result<(), Failure> {
-    let id_at = response
-        .windows(RESPONSE_PREFIX.len())
-        .position(|bytes| bytes == RESPONSE_PREFIX.as_bytes())
-        .ok_or("the response has no id")?
+    let id_at = find(response, RESPONSE_PREFIX.as_bytes()).ok_or("the response has no id")?
         + RESPONSE_PREFIX.len();
     let mut buffer = vec![0; 64 * 1_024];
     let (mut received, mut out) = (Vec::new(), Vec::new());

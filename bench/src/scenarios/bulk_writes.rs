@@ -109,30 +109,8 @@ async fn changes(plan: &RunPlan, server: &ServerProcess, root: &Client) -> Resul
             ]),
         )
     });
-    for (name, clients, rows, workload, make_body) in [
-        (
-            "UPDATE by key, 32 clients",
-            CLIENTS,
-            1,
-            Workload::Update,
-            update,
-        ),
-        (
-            "UPDATE of a range of 100, one client",
-            1,
-            RANGE,
-            Workload::UpdateRange,
-            range,
-        ),
-        // This workload must run last, because it deletes the rows that the others update.
-        (
-            "INSERT and DELETE by key, 32 clients",
-            CLIENTS,
-            1,
-            Workload::InsertAndDelete,
-            insert_and_delete,
-        ),
-    ] {
+    let compare = async |name: &str, clients, workload: Workload, make_body| {
+        let rows = workload.changes();
         let comparison = Comparison {
             scenario: "W6",
             name,
@@ -143,7 +121,13 @@ async fn changes(plan: &RunPlan, server: &ServerProcess, root: &Client) -> Resul
             make_body,
             expected: ExpectedResponse::Rows(rows),
         };
-        comparison.run(plan, server, root).await?;
-    }
-    Ok(())
+        comparison.run(plan, server, root).await
+    };
+    let name = "UPDATE by key, 32 clients";
+    compare(name, CLIENTS, Workload::Update, update).await?;
+    let name = "UPDATE of a range of 100, one client";
+    compare(name, 1, Workload::UpdateRange, range).await?;
+    // This workload must run last, because it deletes the rows that the others update.
+    let name = "INSERT and DELETE by key, 32 clients";
+    compare(name, CLIENTS, Workload::InsertAndDelete, insert_and_delete).await
 }

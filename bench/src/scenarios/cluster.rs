@@ -146,14 +146,12 @@ async fn idle(plan: &RunPlan, cluster: &impl Cluster, name: &str) -> Result<Meas
     /// The time in which a server returns the memory that its start has used.
     const SETTLE: Duration = Duration::from_secs(2);
     tokio::time::sleep(SETTLE).await;
-    let before = cluster.cpu()?;
-    tokio::time::sleep(plan.duration).await;
-    let busy = (cluster.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
+    let busy = plan.idle_cpu_percent(|| cluster.cpu()).await?;
     let resident_kib = (0..NODES).map(|node| Ok(cluster.process(node).memory()?.resident_kib));
     let resident_kib = resident_kib.sum::<Result<f64, Failure>>()?;
     Ok(Measurement::new("C5", name)
         .metric("RSS [MiB]", resident_kib / 1_024.0 / NODES as f64)
-        .metric("CPU [%]", busy * 100.0 / NODES as f64))
+        .metric("CPU [%]", busy / NODES as f64))
 }
 
 /// Calls `check` until it returns a value, for at most a minute.

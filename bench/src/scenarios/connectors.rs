@@ -40,9 +40,7 @@ struct TopicServer {
 
 impl TopicServer {
     async fn start(plan: &RunPlan, durability: &str) -> Result<Self, Failure> {
-        let directory = plan.data_directory()?;
-        let server = ServerProcess::start(&plan.server, directory.path(), durability).await?;
-        let mut root = Client::sign_in(server.port).await?;
+        let (directory, server, mut root) = plan.start_server(durability).await?;
         create_tables(&mut root).await?;
         root.sql("CREATE TOPIC bench.changes; ALTER TOPIC bench.changes ADD SOURCE bench.messages ON INSERT", json!(null)).await?;
         Ok(Self {
@@ -92,13 +90,10 @@ impl TopicServer {
             .metric("memory, second half [MiB]", peaks[1]))
     }
 
-    async fn idle(&self, plan: &RunPlan, measurement: Measurement) -> Result<Measurement, Failure> {
+    async fn record_idle(&self, plan: &RunPlan, scenario: &str, name: &str) -> Result<(), Failure> {
         self.server.wait_until_idle().await?;
-        let before = self.server.cpu()?;
-        tokio::time::sleep(plan.duration).await;
-        Ok(measurement.metric(
-            "CPU [%]",
-            100.0 * (self.server.cpu()? - before).div_duration_f64(plan.duration),
-        ))
+        let busy = plan.idle_cpu_percent(|| self.server.cpu()).await?;
+        plan.record(Measurement::new(scenario, name).metric("CPU [%]", busy));
+        Ok(())
     }
 }

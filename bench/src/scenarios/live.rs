@@ -19,13 +19,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::Failure;
-use crate::baseline::sockets::BaselineCommand;
+use crate::baseline::sockets::{BaselineCommand, SocketBaseline};
 use crate::create_accounts::Accounts;
 use crate::http_client::{Client, body};
-use crate::row_marker::{Marker, now_ns};
+use crate::row_marker::Marker;
 use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
-use crate::subscribers::{MakeMessage, OpenResult, SubscriberScript};
+use crate::subscribers::{MakeMessage, OpenResult, Start, SubscriberScript, subscribe};
 
 /// Number of times that KalamDB and the baseline alternate, so that a slowdown of the machine affects both equally.
 const TURNS: u32 = 2;
@@ -187,16 +187,22 @@ impl LiveFixture {
     async fn script(
         &mut self,
         users: usize,
-        subscriptions: usize,
         message: MakeMessage,
     ) -> Result<SubscriberScript, Failure> {
         let authorizations = self.accounts.create(&mut self.root, users).await?;
         Ok(SubscriberScript {
             port: self.server.port,
             authorizations: authorizations.into(),
-            subscriptions,
+            subscriptions: 1,
             message,
         })
+    }
+
+    /// Creates `users` accounts and returns the script for sockets that subscribe to the feed's new rows.
+    async fn feed_script(&mut self, users: usize) -> Result<SubscriberScript, Failure> {
+        let message = feed(Start::Nothing);
+        self.script(users, Arc::new(move |_, _| message.clone()))
+            .await
     }
 
     /// Opens a new connection, because the server closes connections that are idle for too long.
@@ -205,16 +211,11 @@ impl LiveFixture {
     }
 
     /// Inserts rows into the feed table, one per request.
-    async fn insert(&self, rows: u64, target: u64) -> Result<(), Failure> {
+    async fn insert(&self, rows: u64) -> Result<(), Failure> {
         let mut client = self.client().await?;
         for _ in 0..rows {
-            let marker = Marker {
-                sent_ns: now_ns(),
-                target,
-            };
-            client
-                .sql_body(row_body(Table::Feed, self.ids.next(), marker))
-                .await?;
+            let body = row_body(Table::Feed, self.ids.next(), Marker::now(0));
+            client.sql_body(body).await?;
         }
         Ok(())
     }
@@ -224,11 +225,23 @@ fn row_body(table: Table, id: u64, marker: Marker) -> Bytes {
     body(table.insert(), row(id, marker))
 }
 
-/// Returns the commands that make the baseline replay the responses recorded from the real server.
-fn baseline_responses(opened: &OpenResult) -> [(BaselineCommand, &[u8]); 2] {
-    let [upgrade, subscribe] = &opened.responses;
-    [
+/// Returns the message that subscribes to the whole feed.
+fn feed(start: Start) -> String {
+    subscribe("feed", "SELECT * FROM bench.feed", start)
+}
+
+/// Starts a baseline that replays the responses recorded from the real server, and returns the script for its sockets.
+async fn start_baseline(
+    script: &SubscriberScript,
+    opened: &OpenResult,
+) -> Result<(SocketBaseline, SubscriberScript), Failure> {
+    let [upgrade, subscribe] = opened.responses.each_ref().map(Vec::as_slice);
+    let process = SocketBaseline::start(&[
         (BaselineCommand::SetUpgradeResponse, upgrade),
         (BaselineCommand::SetSubscribeResponse, subscribe),
-    ]
+    ])
+    .await?;
+    let mut script = script.clone();
+    script.port = process.port;
+    Ok((process, script))
 }

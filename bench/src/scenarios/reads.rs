@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::compare_peers::Comparison;
 use crate::http_client::{Client, body};
-use crate::load_generator::ExpectedResponse;
+use crate::load_generator::ExpectedResponse::{ArrowRows, Rows};
 use crate::peer::{PAGE, Peer, Workload, conversations, spread};
 use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
@@ -19,9 +19,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     if !plan.includes_any(&["R1", "R2", "R4", "G1"]) {
         return Ok(());
     }
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (_directory, server, mut root) = plan.start_server("relaxed").await?;
     create_tables(&mut root).await?;
     if plan.includes("R1") {
         by_key(plan, &server, &mut root).await?;
@@ -41,9 +39,8 @@ pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
         .iter()
         .filter(|query| plan.includes(query.scenario))
     {
-        let (directory, rows) = (plan.data_directory()?, plan.rows);
-        let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-        let mut root = Client::sign_in(server.port).await?;
+        let rows = plan.rows;
+        let (_directory, server, mut root) = plan.start_server("relaxed").await?;
         for sql in query.setup(rows) {
             root.sql(&sql, json!([])).await?;
         }
@@ -65,7 +62,7 @@ pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
             rows: query.rows,
             workload: Some(Workload::AppQuery(query)),
             make_body: Arc::new(move |n| body(query.sql, params(n))),
-            expected: ExpectedResponse::Rows(query.rows),
+            expected: Rows(query.rows),
         };
         comparison.run(plan, &server, &root).await?;
     }
@@ -89,7 +86,7 @@ async fn by_key(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Re
             rows: 1,
             workload: Some(Workload::Get),
             make_body: Arc::new(move |n| body(SELECT, json!([spread(n, rows).to_string()]))),
-            expected: ExpectedResponse::Rows(1),
+            expected: Rows(1),
         };
         comparison.run(plan, server, root).await?;
     }
@@ -136,7 +133,7 @@ async fn last_of_conversation(
         make_body: Arc::new(move |n| {
             body(PAGE_OF_CHAT, json!([spread(n, conversations).to_string()]))
         }),
-        expected: ExpectedResponse::Rows(PAGE),
+        expected: Rows(PAGE),
     };
     comparison.run(plan, server, root).await
 }
@@ -170,29 +167,17 @@ async fn scans(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Res
     const GROUPS: &str =
         "SELECT author, count(*), avg(length(body)) FROM bench.ten GROUP BY author";
     for (scenario, name, rows, expected, sql) in [
-        ("R4", "200 rows", 200, ExpectedResponse::Rows(200), FEW),
-        (
-            "R4",
-            "200 rows as Arrow",
-            200,
-            ExpectedResponse::ArrowRows(200),
-            FEW,
-        ),
-        (
-            "R4",
-            "10,000 rows",
-            10_000,
-            ExpectedResponse::Rows(10_000),
-            MANY,
-        ),
+        ("R4", "200 rows", 200, Rows(200), FEW),
+        ("R4", "200 rows as Arrow", 200, ArrowRows(200), FEW),
+        ("R4", "10,000 rows", 10_000, Rows(10_000), MANY),
         (
             "R4",
             "10,000 rows as Arrow",
             10_000,
-            ExpectedResponse::ArrowRows(10_000),
+            ArrowRows(10_000),
             MANY,
         ),
-        ("G1", "GROUP BY", 10_000, ExpectedResponse::Rows(50), GROUPS),
+        ("G1", "GROUP BY", 10_000, Rows(50), GROUPS),
     ] {
         if !plan.includes(scenario) {
             continue;

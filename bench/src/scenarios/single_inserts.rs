@@ -45,6 +45,16 @@ pub fn insert(n: u64) -> Bytes {
     body(INSERT, message(n).to_vec().into())
 }
 
+/// Opens connections that insert one message per operation, with the same credentials as `like`.
+pub async fn insert_clients(
+    port: u16,
+    like: &Client,
+    clients: usize,
+) -> Result<Vec<SqlLoadClient>, Failure> {
+    let make: MakeBody = Arc::new(insert);
+    SqlLoadClient::connect(port, like, clients, &make, ExpectedResponse::Rows(1)).await
+}
+
 /// Runs the selected scenarios.
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     if plan.includes_any(&["floor", "W1", "W3", "W4", "R1", "R2", "R4", "G1"]) {
@@ -79,9 +89,7 @@ async fn bare_endpoint(plan: &RunPlan) -> Result<(), Failure> {
         tokio::time::sleep(Duration::from_millis(1)).await;
     };
     for clients in [1, 32] {
-        let make: MakeBody = Arc::new(insert);
-        let operators =
-            SqlLoadClient::connect(port, &first, clients, &make, ExpectedResponse::Rows(1)).await?;
+        let operators = insert_clients(port, &first, clients).await?;
         let measured = generate_load(plan, operators, 0, &|| process.cpu()).await?;
         let name = format!("bare endpoint, {}", pluralize(clients as u64, "client"));
         plan.record(measured.measurement("floor", &name).into_reference());
@@ -91,9 +99,7 @@ async fn bare_endpoint(plan: &RunPlan) -> Result<(), Failure> {
 
 /// Runs W1: INSERTs with relaxed durability.
 async fn relaxed(plan: &RunPlan) -> Result<(), Failure> {
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (_directory, server, mut root) = plan.start_server("relaxed").await?;
     create_tables(&mut root).await?;
     let comparison = Comparison {
         scenario: "W1",
@@ -117,9 +123,7 @@ async fn compare_with_plain_table(plan: &RunPlan) -> Result<(), Failure> {
     setups.extend(variants.iter().map(|(.., setup)| Some(*setup)));
     let mut sides = Vec::new();
     for setup in setups {
-        let directory = plan.data_directory()?;
-        let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-        let mut root = Client::sign_in(server.port).await?;
+        let (directory, server, mut root) = plan.start_server("relaxed").await?;
         create_tables(&mut root).await?;
         if let Some(setup) = setup {
             root.sql(setup, json!(null)).await?;
@@ -132,7 +136,6 @@ async fn compare_with_plain_table(plan: &RunPlan) -> Result<(), Failure> {
             _directory: directory,
         });
     }
-    let make: MakeBody = Arc::new(insert);
     let turns = plan.unless_trial(TURNS, 1);
     for _ in 0..turns {
         for Side {
@@ -142,9 +145,7 @@ async fn compare_with_plain_table(plan: &RunPlan) -> Result<(), Failure> {
             ..
         } in &mut sides
         {
-            let clients =
-                SqlLoadClient::connect(server.port, root, 32, &make, ExpectedResponse::Rows(1))
-                    .await?;
+            let clients = insert_clients(server.port, root, 32).await?;
             measured.add(
                 &generate_load(plan, clients, measured.operations(), &|| server.cpu()).await?,
             )?;
@@ -187,9 +188,7 @@ impl Side {
 
 /// Runs W3 and W4: durable INSERTs.
 async fn synced(plan: &RunPlan) -> Result<(), Failure> {
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (_directory, server, mut root) = plan.start_server("sync").await?;
     create_tables(&mut root).await?;
     for (scenario, clients) in [("W3", 1), ("W4", 64), ("W4", 128)] {
         if plan.includes(scenario) {

@@ -90,12 +90,10 @@ async fn idle(plan: &RunPlan) -> Result<(), Failure> {
     let directory = plan.data_directory()?;
     let server = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
     server.wait_until_idle().await?;
-    let before = server.cpu()?;
-    tokio::time::sleep(plan.duration).await;
-    let busy = (server.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
+    let busy = plan.idle_cpu_percent(|| server.cpu()).await?;
     let idle = Measurement::new("I2", "an empty server")
         .metric("RSS [MiB]", server.memory_mib()?)
-        .metric("CPU [%]", busy * 100.0);
+        .metric("CPU [%]", busy);
     plan.record(idle);
     Ok(())
 }

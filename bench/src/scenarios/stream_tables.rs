@@ -7,11 +7,10 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::compare_peers::Comparison;
-use crate::http_client::{Client, body};
+use crate::http_client::body;
 use crate::inspect_disk;
 use crate::load_generator::{ExpectedResponse, MakeBody};
 use crate::run_plan::RunPlan;
-use crate::server_process::ServerProcess;
 use crate::table_setup::{create_tables, values};
 
 /// Number of rows per batch.
@@ -24,9 +23,7 @@ struct Size {
 }
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (directory, server, mut root) = plan.start_server("relaxed").await?;
     create_tables(&mut root).await?;
     // Choose the TTL so that each measurement spans several TTLs.
     let ttl = (plan.duration / 3).clamp(Duration::from_secs(1), Duration::from_secs(5));

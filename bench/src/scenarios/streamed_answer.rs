@@ -13,7 +13,6 @@ use crate::http_client::{Client, body};
 use crate::report::{Measurement, micros};
 use crate::row_marker::TEXT;
 use crate::run_plan::RunPlan;
-use crate::server_process::ServerProcess;
 use crate::table_setup::create_tables;
 use crate::websocket_client::Socket;
 
@@ -27,9 +26,7 @@ const SUBSCRIBE: &str =
 const AUDITED: &str = "SELECT count(*)::INT FROM system.audit_log WHERE action = 'EXECUTE_AS'";
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (_directory, server, mut root) = plan.start_server("relaxed").await?;
     let mut socket = subscribe(&mut root, server.port).await?;
     let answer: String = TEXT
         .chars()

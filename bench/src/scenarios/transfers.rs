@@ -28,9 +28,7 @@ const IN_ONE_REQUEST: &str = "BEGIN; UPDATE bench.accounts SET balance = balance
 
 /// Runs the selected scenarios.
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
-    let directory = plan.data_directory()?;
-    let server = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
-    let mut root = Client::sign_in(server.port).await?;
+    let (_directory, server, mut root) = plan.start_server("sync").await?;
     let accounts = Accounts::for_rows(plan.rows);
     create_accounts(&mut root, accounts).await?;
     for (scenario, style) in [

@@ -87,12 +87,7 @@ impl Connection {
     /// Sends text messages.
     pub fn send_messages(&mut self, messages: impl Iterator<Item = String>) -> Result<(), Failure> {
         for message in messages {
-            websocket_frame::append(
-                &mut self.out,
-                Side::Client,
-                websocket_frame::TEXT,
-                message.as_bytes(),
-            );
+            Side::Client.append(&mut self.out, websocket_frame::TEXT, message.as_bytes());
         }
         self.flush()
     }
@@ -165,12 +160,7 @@ impl Connection {
                 websocket_frame::PING => {
                     totals.pings += 1;
                     let mut pong = Vec::new();
-                    websocket_frame::append(
-                        &mut pong,
-                        Side::Client,
-                        websocket_frame::PONG,
-                        received.payload,
-                    );
+                    Side::Client.append(&mut pong, websocket_frame::PONG, received.payload);
                     self.send(&pong)?;
                 }
                 opcode => {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use super::connection::{Connection, Phase, Totals};
-use super::{Command, OpenResult, Progress, ReceivedChanges, Reply, SubscriberScript};
+use super::{Command, OpenResult, Progress, ReceivedChanges, Reply, SubscriberScript, TaskKind};
 use crate::Failure;
 use crate::epoll::{Epoll, Event, Events, connect};
 use crate::row_marker::now_ns;
@@ -36,10 +36,10 @@ const SOURCES: usize = 200;
 /// Number of connections per task that may be reset before their upgrade.
 const REDIALS_MAX: usize = 100;
 
-/// An `Open` or `Subscribe` command in progress.
+/// A `Begin` command in progress.
 struct Task {
     script: SubscriberScript,
-    kind: Kind,
+    kind: TaskKind,
     next: usize,
     end: usize,
     pending: usize,
@@ -49,13 +49,6 @@ struct Task {
     each: Histogram<u64>,
     responses: [Vec<u8>; 2],
     reply: Reply<OpenResult>,
-}
-
-/// The command that a task executes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Open,
-    Subscribe,
 }
 
 /// The state of the subscriber thread.
@@ -136,23 +129,8 @@ impl EventLoop {
 
     fn command(&mut self, command: Command) -> Result<(), Failure> {
         match command {
-            Command::Open {
-                script,
-                sockets,
-                pending_max,
-                reply,
-            } => {
-                let begin = self.connections.len();
-                let range = (begin, begin + sockets);
-                self.begin(Kind::Open, script, range, pending_max, reply)?;
-            }
-            Command::Subscribe {
-                script,
-                pending_max,
-                reply,
-            } => {
-                let range = (0, self.connections.len());
-                self.begin(Kind::Subscribe, script, range, pending_max, reply)?;
+            Command::Begin(kind, script, pending_max, reply) => {
+                self.begin(kind, script, pending_max, reply)?;
             }
             Command::Take(reply) => {
                 let totals = std::mem::replace(&mut self.totals, Totals::new()?);
@@ -177,12 +155,16 @@ impl EventLoop {
 
     fn begin(
         &mut self,
-        kind: Kind,
+        kind: TaskKind,
         script: SubscriberScript,
-        (next, end): (usize, usize),
         pending_max: usize,
         reply: Reply<OpenResult>,
     ) -> Result<(), Failure> {
+        let open = self.connections.len();
+        let (next, end) = match kind {
+            TaskKind::Open { sockets } => (open, open + sockets),
+            TaskKind::Subscribe => (0, open),
+        };
         self.totals.rows = 0;
         self.totals.last_seq = u64::MAX;
         self.task = Some(Task {
@@ -211,8 +193,8 @@ impl EventLoop {
             task.next += 1;
             task.pending += 1;
             match task.kind {
-                Kind::Open => self.connect(socket)?,
-                Kind::Subscribe => {
+                TaskKind::Open { .. } => self.connect(socket)?,
+                TaskKind::Subscribe => {
                     self.connections[socket].started_ns = now_ns();
                     self.subscribe(socket)?;
                 }

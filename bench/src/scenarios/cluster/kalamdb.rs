@@ -1,7 +1,6 @@
 //! A KalamDB cluster with its default settings.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -12,9 +11,9 @@ use tokio::net::TcpSocket;
 use super::{Cluster, NODES, wait_for};
 use crate::Failure;
 use crate::http_client::Client;
-use crate::load_generator::{ExpectedResponse, MakeBody, SqlLoadClient};
+use crate::load_generator::SqlLoadClient;
 use crate::run_plan::RunPlan;
-use crate::scenarios::single_inserts::insert;
+use crate::scenarios::single_inserts::insert_clients;
 use crate::server_process::{JWT_SECRET, Process, ServerProcess, reserve_port};
 use crate::table_setup::create_tables;
 
@@ -128,9 +127,7 @@ impl Cluster for KalamCluster {
     }
 
     async fn writer(&self, node: usize) -> Result<SqlLoadClient, Failure> {
-        let (port, make): (_, MakeBody) = (self.servers[node].port, Arc::new(insert));
-        let mut writers =
-            SqlLoadClient::connect(port, &self.root, 1, &make, ExpectedResponse::Rows(1)).await?;
+        let mut writers = insert_clients(self.servers[node].port, &self.root, 1).await?;
         Ok(writers.remove(0))
     }
 

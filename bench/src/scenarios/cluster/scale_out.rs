@@ -14,7 +14,7 @@ use crate::http_client::body;
 use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
 use crate::report::Measurement;
 use crate::run_plan::RunPlan;
-use crate::scenarios::single_inserts::insert;
+use crate::scenarios::single_inserts::{insert, insert_clients};
 use crate::table_setup::{load_rows, message};
 use crate::websocket_client::Socket;
 
@@ -87,13 +87,9 @@ async fn write_cost(plan: &RunPlan, nodes: usize, groups: u16) -> Result<WriteCo
     let users = Accounts::from_root(&cluster.root)?
         .create(&mut client, writer_count(plan))
         .await?;
-    let make: MakeBody = Arc::new(insert);
     for (authorization, server) in users.iter().zip(cluster.servers.iter().cycle()) {
         client.authorize(authorization);
-        writers.extend(
-            SqlLoadClient::connect(server.port, &client, 1, &make, ExpectedResponse::Rows(1))
-                .await?,
-        );
+        writers.extend(insert_clients(server.port, &client, 1).await?);
     }
     let written = || {
         cluster
@@ -129,15 +125,8 @@ async fn compare_nodes(plan: &RunPlan) -> Result<(), Failure> {
                 let client =
                     SqlLoadClient::connect(port, &root, 1, &make, ExpectedResponse::Rows(1))
                         .await?;
-                results.add(
-                    &generate_load(
-                        plan,
-                        client,
-                        (u64::from(port) << 40) + results.operations(),
-                        &|| cluster.cpu(),
-                    )
-                    .await?,
-                )?;
+                let first = (u64::from(port) << 40) + results.operations();
+                results.add(&generate_load(plan, client, first, &|| cluster.cpu()).await?)?;
             }
         }
         let [on_leader, on_follower, routed] = &results;

@@ -15,7 +15,6 @@ use crate::load_generator::{
 use crate::peer::spread;
 use crate::run_plan::RunPlan;
 use crate::scenarios::single_inserts::insert;
-use crate::server_process::ServerProcess;
 use crate::table_setup::{create_tables, load_rows, message};
 
 const SELECT: &str = "SELECT * FROM bench.big WHERE id = $1";
@@ -30,9 +29,8 @@ struct Side<'a> {
 }
 
 pub(super) async fn run(plan: &RunPlan, cluster: &KalamCluster) -> Result<(), Failure> {
-    let (directory, rows) = (plan.data_directory()?, plan.rows);
-    let single = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
-    let mut root = Client::sign_in(single.port).await?;
+    let rows = plan.rows;
+    let (_directory, single, mut root) = plan.start_server("sync").await?;
     create_tables(&mut root).await?;
     load_rows(&mut root, "bench.big", rows, message).await?;
     load_rows(&mut cluster.client(0).await?, "bench.big", rows, message).await?;

@@ -1,7 +1,6 @@
 //! K2: a Kafka sink under the load of W1, and with a backlog. The broker is librdkafka's mock, which `kcat` runs.
 
 use std::process::Stdio;
-use std::sync::Arc;
 
 use kalam_cli_common::find_binary::find_binary;
 use serde_json::json;
@@ -10,10 +9,10 @@ use tokio::process::Command;
 
 use super::TopicServer;
 use crate::Failure;
-use crate::load_generator::{ExpectedResponse, MakeBody, SqlLoadClient, generate_load};
+use crate::load_generator::generate_load;
 use crate::report::Measurement;
 use crate::run_plan::RunPlan;
-use crate::scenarios::single_inserts::insert;
+use crate::scenarios::single_inserts::insert_clients;
 use crate::table_setup::{load_rows, message};
 
 pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
@@ -50,25 +49,10 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let create = format!(
         "CREATE SINK bench.export FROM TOPIC bench.changes TO KAFKA '{address}' WITH (TOPIC = 'changes', FORMAT = 'upsert', START = 'earliest')"
     );
-    plan.record(
-        topic
-            .drain(
-                &create,
-                plan.rows,
-                Measurement::new("K2", "Kafka sink, backlog"),
-            )
-            .await?,
-    );
+    let backlog = Measurement::new("K2", "Kafka sink, backlog");
+    plan.record(topic.drain(&create, plan.rows, backlog).await?);
 
-    let make: MakeBody = Arc::new(insert);
-    let clients = SqlLoadClient::connect(
-        topic.server.port,
-        &topic.root,
-        32,
-        &make,
-        ExpectedResponse::Rows(1),
-    )
-    .await?;
+    let clients = insert_clients(topic.server.port, &topic.root, 32).await?;
     let results = generate_load(plan, clients, plan.rows, &|| topic.server.cpu()).await?;
     let delivered = 1.0 - topic.lag().await? as f64 / results.operations() as f64;
     plan.record(
@@ -80,10 +64,7 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let source = format!("CREATE SHARED TABLE bench.feed (id INT PRIMARY KEY);
         CREATE SOURCE bench.feed FROM KAFKA '{address}' INTO bench.feed AS USER 'root' WITH (TOPIC = 'feed')");
     topic.root.sql(&source, json!(null)).await?;
-    plan.record(
-        topic
-            .idle(plan, Measurement::new("K2", "idle Kafka sink and source"))
-            .await?,
-    );
-    Ok(())
+    topic
+        .record_idle(plan, "K2", "idle Kafka sink and source")
+        .await
 }

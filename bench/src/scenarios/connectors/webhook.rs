@@ -41,11 +41,9 @@ impl LoadClient for BareClient {
 }
 
 pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
-    let (listener, receiver, mut serving) = (
-        TcpListener::bind("127.0.0.1:0").await?,
-        Arc::<Receiver>::default(),
-        JoinSet::new(),
-    );
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let receiver = Arc::<Receiver>::default();
+    let mut serving = JoinSet::new();
     let port = listener.local_addr()?.port();
     let routes = Router::new()
         .route("/", post(receive))
@@ -54,10 +52,8 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     serving.spawn(axum::serve(listener, routes).into_future());
 
     let mut topic = TopicServer::start(plan, "sync").await?;
-    let (mut writer, rows_per_user) = (
-        Client::connect(topic.server.port).await?,
-        plan.rows.div_ceil(USERS),
-    );
+    let mut writer = Client::connect(topic.server.port).await?;
+    let rows_per_user = plan.rows.div_ceil(USERS);
     for authorization in Accounts::from_root(&topic.root)?
         .create(&mut topic.root, USERS as usize)
         .await?
@@ -68,24 +64,17 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     topic.server.wait_until_idle().await?;
     let create = format!("CREATE SINK bench.hook FROM TOPIC bench.changes TO WEBHOOK 'http://127.0.0.1:{port}'
         WITH (SECRET = '{SECRET}', ALLOW_HTTP = true, START = 'earliest', CONCURRENCY = {CONCURRENCY})");
-    let sink = topic
-        .drain(
-            &create,
-            USERS * rows_per_user,
-            Measurement::new("K1", "webhook sink, backlog"),
-        )
-        .await?;
+    let backlog = Measurement::new("K1", "webhook sink, backlog");
+    let sink = topic.drain(&create, USERS * rows_per_user, backlog).await?;
     if receiver.requests.load(Ordering::Relaxed) != USERS * rows_per_user {
         return Err("the receiver did not get each message once".into());
     }
 
-    let (body, mut clients) = (
-        receiver
-            .first_body
-            .get()
-            .ok_or("the receiver has no body")?,
-        Vec::new(),
-    );
+    let body = receiver
+        .first_body
+        .get()
+        .ok_or("the receiver has no body")?;
+    let mut clients = Vec::new();
     for _ in 0..CONCURRENCY {
         clients.push(BareClient(Client::connect(port).await?, body.clone()));
     }
@@ -93,12 +82,7 @@ pub(super) async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let ratio = sink.per_second.unwrap_or_default() / bare.per_second();
     plan.record(sink.metric("rate / bare client", ratio));
     plan.record(bare.measurement("K1", "bare client").into_reference());
-    plan.record(
-        topic
-            .idle(plan, Measurement::new("K1", "idle webhook sink"))
-            .await?,
-    );
-    Ok(())
+    topic.record_idle(plan, "K1", "idle webhook sink").await
 }
 
 async fn receive(State(receiver): State<Arc<Receiver>>, body: Bytes) {

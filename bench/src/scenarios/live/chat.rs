@@ -34,7 +34,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         let sql = format!("SELECT * FROM bench.chat WHERE conversation_id = {conversation}");
         subscribe(&format!("k{conversation}"), &sql, Start::Nothing)
     };
-    let script = fixture.script(users, 1, Arc::new(message)).await?;
+    let script = fixture.script(users, Arc::new(message)).await?;
     let rows = RowDistribution {
         table: Table::Chat,
         targets: conversations as u64,

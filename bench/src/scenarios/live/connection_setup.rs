@@ -4,25 +4,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
-
-use super::{LiveFixture, PENDING_MAX, TURNS, baseline_responses};
+use super::writers::Run;
+use super::{LiveFixture, PENDING_MAX, TURNS, feed, start_baseline};
 use crate::Failure;
-use crate::baseline::sockets::{BaselineCommand, Control, SocketBaseline};
+use crate::baseline::sockets::{BaselineCommand, Control};
+use crate::load_generator::Cpu;
 use crate::report::Measurement;
 use crate::row_marker::now_ns;
 use crate::run_plan::RunPlan;
-use crate::subscribers::{OpenResult, Start, SubscriberPool, SubscriberScript, subscribe};
+use crate::subscribers::{OpenResult, Start, SubscriberPool, SubscriberScript};
 
 const INITIAL_ROWS: u64 = 1_000;
 const MISSED_ROWS: u64 = 10;
 
 /// Number of sockets opened between two checks of the time limit.
 const GROUP: usize = 32;
-
-fn feed(start: Start) -> String {
-    subscribe("feed", "SELECT * FROM bench.feed", start)
-}
 
 impl SubscriberScript {
     fn starting(&self, start: Start) -> Self {
@@ -33,66 +29,21 @@ impl SubscriberScript {
     }
 }
 
-/// The accumulated results of opening sockets.
-struct OpenResults {
-    each: Histogram<u64>,
-    elapsed: Duration,
-    cpu: Duration,
-}
-
-impl OpenResults {
-    fn new() -> Result<Self, Failure> {
-        Ok(Self {
-            each: Histogram::new(3)?,
-            elapsed: Duration::ZERO,
-            cpu: Duration::ZERO,
-        })
-    }
-
-    fn measurement(&self, name: String) -> Measurement {
-        Measurement::new("S6", name)
-            .rate(self.each.len(), self.elapsed)
-            .cpu(self.cpu)
-            .latency(&self.each)
-    }
-}
-
 /// Runs S6: connects, authenticates, subscribes, and receives either the initial snapshot or the missed rows.
 pub async fn connect(plan: &RunPlan) -> Result<(), Failure> {
     let mut fixture = LiveFixture::start(plan).await?;
-    let script = fixture.script(1, 1, Arc::new(|_, _| String::new())).await?;
-    fixture.insert(INITIAL_ROWS, 0).await?;
+    let script = fixture.feed_script(1).await?;
+    fixture.insert(INITIAL_ROWS).await?;
     let subscribers = SubscriberPool::start()?;
     let all = script.starting(Start::All);
     let seq = open_and_check(&subscribers, &all, 1, 1, INITIAL_ROWS)
         .await?
         .last_seq;
     subscribers.close().await?;
-    for concurrency in [1, GROUP] {
-        compare(
-            plan,
-            &fixture,
-            &subscribers,
-            &all,
-            concurrency,
-            INITIAL_ROWS,
-        )
-        .await?;
-    }
-    fixture.insert(MISSED_ROWS, 0).await?;
+    compare(plan, &fixture, &subscribers, &all, INITIAL_ROWS).await?;
+    fixture.insert(MISSED_ROWS).await?;
     let missed = script.starting(Start::After(seq));
-    for concurrency in [1, GROUP] {
-        compare(
-            plan,
-            &fixture,
-            &subscribers,
-            &missed,
-            concurrency,
-            MISSED_ROWS,
-        )
-        .await?;
-    }
-    Ok(())
+    compare(plan, &fixture, &subscribers, &missed, MISSED_ROWS).await
 }
 
 /// Opens groups of sockets, alternating between KalamDB and the baseline.
@@ -101,38 +52,30 @@ async fn compare(
     fixture: &LiveFixture,
     subscribers: &SubscriberPool,
     script: &SubscriberScript,
-    concurrency: usize,
     rows: u64,
 ) -> Result<(), Failure> {
-    let (mut ours, mut baseline) = (OpenResults::new()?, OpenResults::new()?);
-    let duration = plan.duration / TURNS;
-    for _ in 0..TURNS {
-        let cpu = || fixture.server.cpu();
-        let load = (concurrency, rows);
-        let opened = groups(subscribers, script, load, duration, (&cpu, None), &mut ours).await?;
-        let process = SocketBaseline::start(&baseline_responses(&opened)).await?;
-        let mut control = process.control().await?;
-        let script = SubscriberScript {
-            port: process.port,
-            ..script.clone()
-        };
-        let cpu = || process.cpu();
-        let side = (&cpu as &Cpu<'_>, Some(&mut control));
-        groups(subscribers, &script, load, duration, side, &mut baseline).await?;
+    for concurrency in [1, GROUP] {
+        let (mut ours, mut baseline) = (Run::new()?, Run::new()?);
+        let duration = plan.duration / TURNS;
+        for _ in 0..TURNS {
+            let cpu = || fixture.server.cpu();
+            let load = (concurrency, rows);
+            let opened =
+                groups(subscribers, script, load, duration, (&cpu, None), &mut ours).await?;
+            let (process, script) = start_baseline(script, &opened).await?;
+            let mut control = process.control().await?;
+            let cpu = || process.cpu();
+            let side = (&cpu as Cpu<'_>, Some(&mut control));
+            groups(subscribers, &script, load, duration, side, &mut baseline).await?;
+        }
+        let name = format!("{rows} rows, {concurrency} at once");
+        let measurement = ours.measurement("S6", &name);
+        plan.record(measurement.ratios("", &ours.latency, &baseline.latency));
+        let floor = baseline.measurement("S6", &format!("{name}, floor"));
+        plan.record(floor.into_reference());
     }
-    let name = format!("{rows} rows, {concurrency} at once");
-    let measurement = ours.measurement(name.clone());
-    plan.record(measurement.ratios("", &ours.each, &baseline.each));
-    plan.record(
-        baseline
-            .measurement(format!("{name}, floor"))
-            .into_reference(),
-    );
     Ok(())
 }
-
-/// Returns the CPU time that a process has used so far.
-type Cpu<'a> = dyn Fn() -> Result<Duration, Failure> + Sync + 'a;
 
 /// Opens and closes groups of sockets for `duration`. The baseline, if given, is told to close each group's sockets
 /// too.
@@ -141,13 +84,14 @@ async fn groups(
     script: &SubscriberScript,
     (concurrency, rows): (usize, u64),
     duration: Duration,
-    (cpu, mut baseline): (&Cpu<'_>, Option<&mut Control>),
-    opens: &mut OpenResults,
+    (cpu, mut baseline): (Cpu<'_>, Option<&mut Control>),
+    opens: &mut Run,
 ) -> Result<OpenResult, Failure> {
     let (begun, cpu_before) = (Instant::now(), cpu()?);
     loop {
         let opened = open_and_check(subscribers, script, GROUP, concurrency, rows).await?;
-        opens.each.add(&opened.each)?;
+        opens.operations += opened.each.len();
+        opens.latency.add(&opened.each)?;
         opens.elapsed += opened.elapsed;
         subscribers.close().await?;
         if let Some(baseline) = &mut baseline {
@@ -190,9 +134,7 @@ pub async fn reconnect(plan: &RunPlan) -> Result<(), Failure> {
 
 async fn reconnect_clients(plan: &RunPlan, count: usize) -> Result<(), Failure> {
     let mut fixture = LiveFixture::start(plan).await?;
-    let script = fixture
-        .script(count, 1, Arc::new(|_, _| feed(Start::Nothing)))
-        .await?;
+    let script = fixture.feed_script(count).await?;
     let subscribers = SubscriberPool::start()?;
     let mut seq = subscribers
         .open(&script, count, PENDING_MAX)
@@ -205,7 +147,7 @@ async fn reconnect_clients(plan: &RunPlan, count: usize) -> Result<(), Failure> 
         subscribers.close().await?;
         fixture.server.wait_until_idle().await?;
         let between = fixture.server.memory()?;
-        fixture.insert(MISSED_ROWS, 0).await?;
+        fixture.insert(MISSED_ROWS).await?;
         let cpu = fixture.server.cpu()?;
         let script = script.starting(Start::After(seq));
         let opened = open_and_check(&subscribers, &script, count, count, MISSED_ROWS).await?;
@@ -246,7 +188,7 @@ async fn check_all_live(
     subscribers.take().await?;
     subscribers.expect(count as u64);
     let started_ns = now_ns();
-    let ((), last_ns) = tokio::try_join!(fixture.insert(1, 0), subscribers.wait_for_expected())?;
+    let ((), last_ns) = tokio::try_join!(fixture.insert(1), subscribers.wait_for_expected())?;
     subscribers.take().await?.check(|_| 1)?;
     let next = Measurement::new("S7", format!("the next row to {count} clients"));
     plan.record(next.metric("everywhere after [ms]", (last_ns - started_ns) as f64 / 1e6));
@@ -261,11 +203,7 @@ async fn reconnect_to_baseline(
     opened: &OpenResult,
     count: usize,
 ) -> Result<(), Failure> {
-    let process = SocketBaseline::start(&baseline_responses(opened)).await?;
-    let script = SubscriberScript {
-        port: process.port,
-        ..script.clone()
-    };
+    let (process, script) = start_baseline(script, opened).await?;
     let cpu = process.cpu()?;
     let opened_baseline = open_and_check(subscribers, &script, count, count, MISSED_ROWS).await?;
     let ratio = opened.elapsed.as_secs_f64() / opened_baseline.elapsed.as_secs_f64();

@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::{Ids, LiveFixture, PENDING_MAX, TURNS, Table, baseline_responses, row, row_body};
+use super::{Ids, LiveFixture, PENDING_MAX, TURNS, Table, row, row_body, start_baseline};
 use crate::Failure;
-use crate::baseline::sockets::{BaselineCommand, Control, SocketBaseline};
+use crate::baseline::sockets::{BaselineCommand, Control};
 use crate::http_client::Client;
+use crate::load_generator::Cpu;
 use crate::peer::{Peer, Stack, feed_row};
 use crate::report::Measurement;
 use crate::row_marker::{Marker, now_ns, stamp};
 use crate::run_plan::RunPlan;
-use crate::subscribers::{OpenResult, Start, SubscriberPool, SubscriberScript, subscribe};
+use crate::subscribers::{OpenResult, SubscriberPool, SubscriberScript};
 use crate::websocket_client::Socket;
 use kalam_cli_common::text::pluralize;
 
@@ -114,10 +115,7 @@ async fn measure(
     peers: &[Peer],
 ) -> Result<(), Failure> {
     let mut fixture = LiveFixture::start(plan).await?;
-    let message = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = fixture
-        .script(1, 1, Arc::new(move |_, _| message.clone()))
-        .await?;
+    let script = fixture.feed_script(1).await?;
     let swarm = SubscriberPool::start()?;
     let mut measured = Vec::new();
     for path in paths {
@@ -191,11 +189,7 @@ async fn measure_baseline(
     sample: &[u8],
     measured: &mut [(WritePath, Rounds)],
 ) -> Result<(), Failure> {
-    let process = SocketBaseline::start(&baseline_responses(opened)).await?;
-    let script = SubscriberScript {
-        port: process.port,
-        ..script.clone()
-    };
+    let (process, script) = start_baseline(script, opened).await?;
     let count = usize::try_from(turn.subscribers)?;
     turn.swarm.open(&script, count, PENDING_MAX).await?;
     for (path, rounds) in measured {
@@ -242,7 +236,7 @@ impl Turn<'_> {
     pub async fn run(
         &self,
         trigger: &mut Trigger,
-        cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
+        cpu: Cpu<'_>,
         rounds: &mut Rounds,
     ) -> Result<Vec<u8>, Failure> {
         for _ in 0..WARM_UP_ROUNDS {

@@ -19,10 +19,7 @@ pub async fn sockets(plan: &RunPlan) -> Result<(), Failure> {
     let count = plan.sockets(18_000);
     let few = IDLE_SOCKETS.min(count.div_ceil(2));
     let mut fixture = LiveFixture::start(plan).await?;
-    let message = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = fixture
-        .script(1, 1, Arc::new(move |_, _| message.clone()))
-        .await?;
+    let script = fixture.feed_script(1).await?;
     let subscribers = SubscriberPool::start()?;
     // The first socket triggers one-time setup in the server, which must not count as a per-socket cost.
     subscribers.open(&script, 1, 1).await?;
@@ -48,7 +45,7 @@ pub async fn sockets(plan: &RunPlan) -> Result<(), Failure> {
         count - few,
     );
     growth(format!("all {count} sockets"), none, all, count - 1);
-    check_delivery(&fixture, &subscribers, 0, |_| 1).await
+    check_delivery(&fixture, &subscribers, |_| 1).await
 }
 
 async fn idle(
@@ -58,11 +55,9 @@ async fn idle(
     sockets: usize,
 ) -> Result<(), Failure> {
     subscribers.take().await?;
-    let before = server.cpu()?;
-    tokio::time::sleep(plan.duration).await;
-    let busy = (server.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
+    let busy = plan.idle_cpu_percent(|| server.cpu()).await?;
     let idle = Measurement::new("M1", format!("{sockets} idle sockets"))
-        .metric("idle CPU [%]", busy * 100.0)
+        .metric("idle CPU [%]", busy)
         .metric("pings", subscribers.take().await?.pings as f64);
     plan.record(idle);
     Ok(())
@@ -100,7 +95,7 @@ async fn multiplexed(
 ) -> Result<(), Failure> {
     let additional = plan.subscriptions.saturating_sub(1);
     let mut fixture = LiveFixture::start(plan).await?;
-    let script = fixture.script(1, 1, Arc::clone(&message)).await?;
+    let script = fixture.script(1, Arc::clone(&message)).await?;
     let subscribers = SubscriberPool::start()?;
     subscribers.open(&script, sockets, PENDING_MAX).await?;
     fixture.server.wait_until_idle().await?;
@@ -119,7 +114,7 @@ async fn multiplexed(
     let name = format!("{name}, {count} further on {sockets} sockets");
     let growth = growth("M2", name, "subscription", before, after, count);
     plan.record(growth.rate(count as u64, opened.elapsed));
-    check_delivery(&fixture, &subscribers, 0, reached).await
+    check_delivery(&fixture, &subscribers, reached).await
 }
 
 /// Runs M3: checks that memory stays flat while clients repeatedly connect and disconnect, on a server with many rows.
@@ -128,10 +123,7 @@ pub async fn plateau(plan: &RunPlan) -> Result<(), Failure> {
     let count = plan.sockets(18_000);
     let mut fixture = LiveFixture::start(plan).await?;
     load_rows(&mut fixture.root, "bench.inbox", plan.rows, message).await?;
-    let all = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = fixture
-        .script(1, 1, Arc::new(move |_, _| all.clone()))
-        .await?;
+    let script = fixture.feed_script(1).await?;
     let subscribers = SubscriberPool::start()?;
     let mut first = None;
     for time in 1..=TIMES {
@@ -154,12 +146,11 @@ pub async fn plateau(plan: &RunPlan) -> Result<(), Failure> {
 async fn check_delivery(
     fixture: &LiveFixture,
     subscribers: &SubscriberPool,
-    target: u64,
     expected: impl Fn(usize) -> u64,
 ) -> Result<(), Failure> {
     let sockets = subscribers.take().await?.changes.len();
     subscribers.expect((0..sockets).map(&expected).sum());
-    tokio::try_join!(fixture.insert(1, target), subscribers.wait_for_expected())?;
+    tokio::try_join!(fixture.insert(1), subscribers.wait_for_expected())?;
     subscribers.take().await?.check(expected)
 }
 

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
-
+use super::writers::Run;
 use super::{Ids, LiveFixture, TURNS, Table};
 use crate::Failure;
 use crate::baseline::sockets::{BaselineCommand, SocketBaseline};
-use crate::report::Measurement;
+use crate::load_generator::Cpu;
 use crate::row_marker::{TEXT, now_ns};
 use crate::run_plan::RunPlan;
 use crate::websocket_client::{ID_DIGITS, RESPONSE_PREFIX, Socket};
@@ -15,34 +14,6 @@ use crate::websocket_frame::{self, Side};
 
 /// Number of statements in flight.
 const IN_FLIGHT: usize = 64;
-
-/// The accumulated results of the runs.
-struct Run {
-    latency: Histogram<u64>,
-    elapsed: Duration,
-    cpu: Duration,
-}
-
-impl Run {
-    fn new() -> Result<Self, Failure> {
-        Ok(Self {
-            latency: Histogram::new(3)?,
-            elapsed: Duration::ZERO,
-            cpu: Duration::ZERO,
-        })
-    }
-
-    fn per_second(&self) -> f64 {
-        self.latency.len() as f64 / self.elapsed.as_secs_f64()
-    }
-
-    fn measurement(&self, name: &str) -> Measurement {
-        Measurement::new("W2", name)
-            .rate(self.latency.len(), self.elapsed)
-            .cpu(self.cpu)
-            .latency(&self.latency)
-    }
-}
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let fixture = LiveFixture::start(plan).await?;
@@ -63,9 +34,9 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         let cpu = || process.cpu();
         pipeline(&mut socket, &Ids::default(), duration, &cpu, &mut baseline).await?;
     }
-    let measurement = ours.measurement("INSERT over a socket, 64 in flight");
+    let measurement = ours.measurement("W2", "INSERT over a socket, 64 in flight");
     plan.record(measurement.metric("rate ratio", ours.per_second() / baseline.per_second()));
-    plan.record(baseline.measurement("floor").into_reference());
+    plan.record(baseline.measurement("W2", "floor").into_reference());
     Ok(())
 }
 
@@ -74,7 +45,7 @@ async fn pipeline(
     socket: &mut Socket,
     ids: &Ids,
     duration: Duration,
-    cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
+    cpu: Cpu<'_>,
     run: &mut Run,
 ) -> Result<(), Failure> {
     let (begun, cpu_before) = (Instant::now(), cpu()?);
@@ -105,6 +76,7 @@ async fn pipeline(
             in_flight -= 1;
         }
     }
+    run.operations = run.latency.len();
     run.elapsed += begun.elapsed();
     run.cpu += cpu()?.saturating_sub(cpu_before);
     Ok(())
@@ -122,17 +94,12 @@ fn insert(id: u64) -> String {
 fn baseline_responses() -> [Vec<u8>; 2] {
     let mut upgrade = b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec();
     let success = br#"{"type":"auth_success","user":"root"}"#;
-    websocket_frame::append(&mut upgrade, Side::Server, websocket_frame::TEXT, success);
+    Side::Server.append(&mut upgrade, websocket_frame::TEXT, success);
     let result = format!(
         r#"{RESPONSE_PREFIX}{:0ID_DIGITS$}","status":"success","results":[{{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}}],"took":0.100}}"#,
         0
     );
     let mut response = Vec::new();
-    websocket_frame::append(
-        &mut response,
-        Side::Server,
-        websocket_frame::TEXT,
-        result.as_bytes(),
-    );
+    Side::Server.append(&mut response, websocket_frame::TEXT, result.as_bytes());
     [upgrade, response]
 }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use super::writers::{RowDistribution, Run, write_to_baseline, write_to_server};
-use super::{LiveFixture, PENDING_MAX, TURNS, Table, baseline_responses};
+use super::{LiveFixture, PENDING_MAX, TURNS, Table, start_baseline};
 use crate::Failure;
-use crate::baseline::sockets::SocketBaseline;
 use crate::run_plan::RunPlan;
 use crate::subscribers::{Start, SubscriberPool, SubscriberScript, subscribe};
 use kalam_cli_common::text::pluralize;
@@ -21,7 +20,7 @@ pub async fn users(plan: &RunPlan) -> Result<(), Failure> {
         let id = format!("k{user}");
         subscribe(&id, "SELECT * FROM bench.inbox", Start::Nothing)
     };
-    let script = fixture.script(count, 1, Arc::new(message)).await?;
+    let script = fixture.script(count, Arc::new(message)).await?;
     let rows = RowDistribution {
         table: Table::Inbox,
         targets: count as u64,
@@ -39,11 +38,7 @@ pub async fn users(plan: &RunPlan) -> Result<(), Failure> {
         subscribers.close().await?;
         fixture.server.wait_until_idle().await?;
 
-        let process = SocketBaseline::start(&baseline_responses(&opened)).await?;
-        let script = SubscriberScript {
-            port: process.port,
-            ..script.clone()
-        };
+        let (process, script) = start_baseline(&script, &opened).await?;
         subscribers.open(&script, count, PENDING_MAX).await?;
         let run = write_to_baseline(
             &process,

@@ -76,7 +76,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         let [(_, open), (_, private)] = &runs;
         let measurement = |run: &Run, name: String| {
             let measurement = Measurement::new("S8", name)
-                .rate(run.rows, run.elapsed)
+                .rate(run.operations, run.elapsed)
                 .latency(&run.latency);
             measurement.metric("CPU a message [µs]", run.cpu_per_row())
         };
@@ -167,7 +167,7 @@ async fn turn(
         turn.run(&mut trigger, &|| fixture.server.cpu(), &mut rounds)
             .await?;
         Run {
-            rows: rounds.last.len(),
+            operations: rounds.last.len(),
             elapsed: duration,
             cpu: rounds.cpu,
             latency: rounds.last,

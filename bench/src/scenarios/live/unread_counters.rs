@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::fan_out::{Rounds, Trigger, Turn};
-use super::{COLUMNS, LiveFixture, PENDING_MAX, TURNS, Table};
+use super::{COLUMNS, LiveFixture, PENDING_MAX, TURNS, Table, feed};
 use crate::Failure;
 use crate::report::Measurement;
 use crate::run_plan::RunPlan;
@@ -39,7 +39,7 @@ impl Case {
 
     fn subscription(self, user: usize) -> String {
         let sql = match self {
-            Self::FanOut => return subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing),
+            Self::FanOut => return feed(Start::Nothing),
             Self::OneRoom => format!(
                 "SELECT count(*) AS unread FROM bench.private WHERE conversation_id = {ROOM} AND id > -{}",
                 user % HISTORY + 1

@@ -11,6 +11,7 @@ use super::{Ids, LiveFixture, Table, row_body};
 use crate::Failure;
 use crate::baseline::sockets::{BaselineCommand, Control, SocketBaseline};
 use crate::http_client::{Client, body};
+use crate::load_generator::Cpu;
 use crate::peer::{Stack, feed_row};
 use crate::report::Measurement;
 use crate::row_marker::{Marker, now_ns, stamp};
@@ -43,18 +44,19 @@ impl RowDistribution {
 
 /// The results of one or more runs.
 pub struct Run {
-    pub rows: u64,
-    /// Time from sending the first row until the last row arrived.
+    /// Number of rows written or sockets opened.
+    pub operations: u64,
+    /// Time from the start of the first operation until the end of the last.
     pub elapsed: Duration,
     pub cpu: Duration,
-    /// Time from sending a row until it arrived, in µs.
+    /// Time until each row or response arrived, in µs.
     pub latency: Histogram<u64>,
 }
 
 impl Run {
     pub fn new() -> Result<Self, Failure> {
         Ok(Self {
-            rows: 0,
+            operations: 0,
             elapsed: Duration::ZERO,
             cpu: Duration::ZERO,
             latency: Histogram::new(3)?,
@@ -62,7 +64,7 @@ impl Run {
     }
 
     pub fn add(&mut self, other: &Self) -> Result<(), Failure> {
-        self.rows += other.rows;
+        self.operations += other.operations;
         self.elapsed += other.elapsed;
         self.cpu += other.cpu;
         self.latency.add(&other.latency)?;
@@ -70,16 +72,16 @@ impl Run {
     }
 
     pub fn per_second(&self) -> f64 {
-        self.rows as f64 / self.elapsed.as_secs_f64()
+        self.operations as f64 / self.elapsed.as_secs_f64()
     }
 
     pub fn cpu_per_row(&self) -> f64 {
-        self.cpu.as_secs_f64() * 1e6 / self.rows.max(1) as f64
+        self.cpu.as_secs_f64() * 1e6 / self.operations.max(1) as f64
     }
 
     pub fn measurement(&self, scenario: &str, name: &str) -> Measurement {
         Measurement::new(scenario, name)
-            .rate(self.rows, self.elapsed)
+            .rate(self.operations, self.elapsed)
             .cpu(self.cpu)
             .latency(&self.latency)
     }
@@ -101,10 +103,7 @@ impl Writer {
                 if let Some(authorization) = rows.authorizations.get(number as usize % authors) {
                     client.authorize(authorization);
                 }
-                let marker = Marker {
-                    sent_ns: now_ns(),
-                    target,
-                };
+                let marker = Marker::now(target);
                 client
                     .sql_body(row_body(rows.table, ids.next(), marker))
                     .await?;
@@ -114,10 +113,7 @@ impl Writer {
                 }
             }
             Self::Stack(client, ids) => {
-                let marker = Marker {
-                    sent_ns: now_ns(),
-                    target,
-                };
+                let marker = Marker::now(target);
                 let row = feed_row(ids.next(), target, 0, &marker.text());
                 Stack::feed(client, row).await?;
                 Stack::page_of_feed(client, target).await?;
@@ -150,7 +146,7 @@ pub async fn write_to_server(
         ));
     }
     let (run, received) = run(list, subscribers, rows, duration, &|| fixture.server.cpu()).await?;
-    received.check(|socket| rows.rows_for_socket(socket, run.rows))?;
+    received.check(|socket| rows.rows_for_socket(socket, run.operations))?;
     Ok((run, received.sample))
 }
 
@@ -174,7 +170,7 @@ pub async fn write_to_baseline(
 /// Runs writers against the `stack` peer.
 pub async fn write_to_stack(
     stack: &Stack,
-    cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
+    cpu: Cpu<'_>,
     subscribers: &SubscriberPool,
     rows: &RowDistribution,
     writers: usize,
@@ -188,7 +184,7 @@ pub async fn write_to_stack(
         list.push(Writer::Stack(Box::new(client), ids.clone()));
     }
     let (run, received) = run(list, subscribers, rows, duration, cpu).await?;
-    received.check(|socket| rows.rows_for_socket(socket, run.rows))?;
+    received.check(|socket| rows.rows_for_socket(socket, run.operations))?;
     Ok(run)
 }
 
@@ -197,7 +193,7 @@ async fn run(
     subscribers: &SubscriberPool,
     rows: &RowDistribution,
     duration: Duration,
-    cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
+    cpu: Cpu<'_>,
 ) -> Result<(Run, ReceivedChanges), Failure> {
     let sockets = subscribers.take().await?.changes.len();
     let arrived_before = subscribers.arrived();
@@ -232,7 +228,7 @@ async fn run(
         return Err(format!("received {total} changes, expected {expected}").into());
     }
     let run = Run {
-        rows: written,
+        operations: written,
         elapsed: Duration::from_nanos(last_ns - begun_ns),
         cpu,
         latency: received.latency.clone(),
