@@ -3,7 +3,7 @@
 mod typescript;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -125,10 +125,7 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
 /// triggered.
 fn write(code: &str, out: Option<&Path>) -> Result<(), Error> {
     let Some(path) = out else {
-        let mut stdout = io::stdout().lock();
-        let written = stdout
-            .write_all(code.as_bytes())
-            .and_then(|()| stdout.flush());
+        let written = crate::output::print(code.as_bytes());
         let name = "standard output".to_owned();
         return written.map_err(|source| Error::Write { name, source });
     };

@@ -4,9 +4,10 @@ mod checks;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use kalam_cli_common::text::with_causes;
 use kalam_link::{Client, Json, Link};
 use serde::Serialize;
 
@@ -134,7 +135,7 @@ async fn check_reachable(client: &Client, findings: &mut Vec<Finding>) -> Option
             Err(error) => {
                 let hint = crate::error::tls_hint(&error)
                     .unwrap_or("check that the server is running and that the URL is correct");
-                findings.push(Finding::fail("reachable", error_chain(&error), hint));
+                findings.push(Finding::fail("reachable", with_causes(&error), hint));
                 return None;
             }
         }
@@ -162,14 +163,14 @@ async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
     // Use the second attempt, because the first includes the sign-in.
     for attempt in 1..=2 {
         let started = Instant::now();
-        let sent = micros();
+        let sent = chrono::Utc::now().timestamp_micros();
         let response = match client.query("SELECT NOW()", &[]).await {
             Ok(response) => response,
             Err(error) => {
                 let hint = error
                     .hint()
                     .unwrap_or("check --user and --password, or --token");
-                findings.push(Finding::fail("sign-in", error_chain(&error), hint));
+                findings.push(Finding::fail("sign-in", with_causes(&error), hint));
                 return None;
             }
         };
@@ -196,17 +197,10 @@ fn first_row(response: &kalam_link::SqlResponse) -> Option<&Vec<Json>> {
     response.results.first()?.rows.as_ref()?.first()
 }
 
-fn micros() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
-}
-
 async fn socket(client: &Client, address: &str, findings: &mut Vec<Finding>) {
     if let Err(error) = client.query_over_socket("SELECT 1", &[]).await {
         let hint = "live queries need WebSockets; check that any proxy forwards upgrade requests";
-        findings.push(Finding::fail("socket", error_chain(&error), hint));
+        findings.push(Finding::fail("socket", with_causes(&error), hint));
         return;
     }
     findings.push(Finding::ok("socket", "WebSocket connections work"));
@@ -250,26 +244,11 @@ async fn impersonation(client: &Client) -> Option<Finding> {
     match client.query(sql, &[]).await {
         Ok(response) => checks::impersonation(response.results.first()?),
         Err(error) => {
-            let message = format!("not checked: {}", error_chain(&error));
+            let message = format!("not checked: {}", with_causes(&error));
             let hint = "read the column `impersonation` of system.users";
             Some(Finding::warn("impersonation", message, hint))
         }
     }
-}
-
-/// Formats an error followed by its causes.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let words = inner.to_string();
-        if !text.contains(&words) {
-            text.push_str(": ");
-            text.push_str(&words);
-        }
-        cause = inner.source();
-    }
-    text
 }
 
 fn write(findings: &[Finding], format: Format) -> io::Result<()> {

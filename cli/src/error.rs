@@ -1,7 +1,7 @@
 //! The CLI's error type, with the hint and the exit code for each error.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use kalam_cli_common::text::with_causes;
@@ -100,6 +100,22 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the conversion for a failed read of `path`.
+    pub fn reading(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Read {
+            path: path.to_owned(),
+            source,
+        }
+    }
+
+    /// Returns the conversion for a failed write of `path`.
+    pub fn writing(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Write {
+            path: path.to_owned(),
+            source,
+        }
+    }
+
     /// Adds the position that the server has reported, if any.
     #[must_use]
     pub fn at(self, position: Option<Position>) -> Self {

@@ -20,6 +20,14 @@ pub struct Origin<'a> {
     pub line: u64,
 }
 
+impl Origin<'_> {
+    /// The origin of an error that belongs to no file.
+    pub const NONE: Self = Self {
+        file: None,
+        line: 1,
+    };
+}
+
 /// Renders an error, ending with a newline. `sql` is the statement that positions in the message refer to.
 #[must_use]
 pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: ColorMode) -> String {

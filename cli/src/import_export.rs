@@ -31,10 +31,12 @@ mod target_columns;
 mod target_table;
 mod value_encoding;
 
+pub use convert::is_number;
 pub use copy_command::copy;
 pub use error::Error;
 pub use file_format::Location;
 pub use file_writer::{ExportTarget, IfExists, is_written_atomically};
+pub use input_options::word_for;
 pub use progress_tracker::bar;
 pub use target_table::table_name;
 

@@ -98,10 +98,6 @@ fn print_error(error: &Error, color: Color) {
         return;
     }
     let colors = color_mode(color, io::stderr().is_terminal());
-    let origin = Origin {
-        file: None,
-        line: 1,
-    };
-    let text = format_error::render(error, None, origin, colors);
+    let text = format_error::render(error, None, Origin::NONE, colors);
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }

@@ -1,6 +1,5 @@
 //! `kalam man` and `kalam completions`, which are both generated from the command-line definition.
 
-use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use crate::error::Error;
@@ -44,10 +43,6 @@ pub fn man_page(args: &ManArgs, program: clap::Command) -> Result<ExitCode, Erro
 }
 
 fn print(text: &[u8]) -> Result<ExitCode, Error> {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(text)
-        .and_then(|()| stdout.flush())
-        .map_err(Error::Output)?;
+    crate::output::print(text).map_err(Error::Output)?;
     Ok(ExitCode::SUCCESS)
 }

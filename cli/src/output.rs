@@ -7,6 +7,7 @@ mod markdown;
 mod table;
 mod unaligned;
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
@@ -73,6 +74,13 @@ impl<'a> Rows<'a> {
         })
     }
 
+    /// Returns the column names, escaped for a terminal.
+    fn display_names(self) -> impl Iterator<Item = Cow<'a, str>> {
+        self.schema
+            .iter()
+            .map(|field| escape_for_terminal(&field.name))
+    }
+
     /// Pairs each value of a row with its column. A short row yields fewer pairs.
     fn cells(self, row: &'a [Json]) -> impl Iterator<Item = (&'a Field, &'a Json)> {
         self.schema.iter().zip(row)
@@ -112,6 +120,13 @@ pub fn render(rows: Rows<'_>, style: &Style, width: Option<usize>) -> io::Result
 #[must_use]
 pub fn has_footer(format: Format) -> bool {
     matches!(format, Format::Table | Format::Expanded | Format::Auto)
+}
+
+/// Writes to standard output and flushes it.
+pub fn print(bytes: &[u8]) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(bytes)?;
+    stdout.flush()
 }
 
 #[cfg(test)]

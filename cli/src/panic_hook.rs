@@ -25,7 +25,8 @@ pub fn restore_terminal_on_panic() {
     }));
 }
 
-fn terminal_settings() -> Option<libc::termios> {
+/// Returns the settings of the terminal on standard input.
+pub fn terminal_settings() -> Option<libc::termios> {
     let mut settings = MaybeUninit::uninit();
     // SAFETY: the pointer is valid for writing a `termios`.
     let status = unsafe { libc::tcgetattr(libc::STDIN_FILENO, settings.as_mut_ptr()) };

@@ -90,14 +90,7 @@ async fn run_text(shell: &mut Shell, text: &str) -> Result<Flow, Error> {
         }
         Err(error @ Error::Terminal(_)) => Err(error),
         Err(error) => {
-            shell.report(
-                &error,
-                None,
-                Origin {
-                    file: None,
-                    line: 1,
-                },
-            );
+            shell.report(&error, None, Origin::NONE);
             Ok(Flow::Continue)
         }
     }

@@ -205,22 +205,20 @@ pub fn detect_destructive(sql: &str) -> Option<Destructive> {
 
 fn words_of(sql: &str) -> impl Iterator<Item = Word> {
     let (mut depth, mut is_parenthesis) = (0_usize, false);
-    pieces(sql)
-        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
-        .filter_map(move |(piece, text)| {
-            let follows_parenthesis = is_parenthesis;
-            is_parenthesis = matches!(text, "(" | ")");
-            match text {
-                "(" => depth += 1,
-                ")" => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            (piece == Piece::Word).then(|| Word {
-                text: text.to_ascii_uppercase(),
-                depth,
-                follows_parenthesis,
-            })
+    code_pieces(sql).filter_map(move |(piece, text)| {
+        let follows_parenthesis = is_parenthesis;
+        is_parenthesis = matches!(text, "(" | ")");
+        match text {
+            "(" => depth += 1,
+            ")" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        (piece == Piece::Word).then(|| Word {
+            text: text.to_ascii_uppercase(),
+            depth,
+            follows_parenthesis,
         })
+    })
 }
 
 /// Returns whether the rest of a write at `depth` has a WHERE or LIMIT. A deeper clause belongs to a subquery.
@@ -250,8 +248,7 @@ pub fn chosen_namespace(sql: &str) -> Option<String> {
 }
 
 fn used_namespace(sql: &str) -> Option<String> {
-    let mut words =
-        pieces(sql).filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment));
+    let mut words = code_pieces(sql);
     let first = words.next()?.1.to_ascii_uppercase();
     let mut name = words.next()?;
     let is_keyword = name.1.eq_ignore_ascii_case("NAMESPACE");
@@ -267,6 +264,21 @@ fn used_namespace(sql: &str) -> Option<String> {
         (Piece::QuotedName, text) => Some(text[1..text.len() - 1].replace("\"\"", "\"")),
         _ => None,
     }
+}
+
+/// Returns the pieces of `sql` other than whitespace and comments.
+pub fn code_pieces(sql: &str) -> impl Iterator<Item = (Piece, &str)> {
+    pieces(sql).filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
+}
+
+/// Returns whether `word` is one of `words`, ignoring case.
+pub fn is_any_of(word: &str, words: &[&str]) -> bool {
+    words.iter().any(|known| known.eq_ignore_ascii_case(word))
+}
+
+/// Returns `namespace.table`, with quotes where they are needed.
+pub fn qualified_name(namespace: &str, table: &str) -> String {
+    [quote::if_needed(namespace), quote::if_needed(table)].join(".")
 }
 
 #[cfg(test)]

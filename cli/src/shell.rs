@@ -424,14 +424,10 @@ impl Shell {
     ///
     /// Fails like [`run`](Self::run), or if the file cannot be read.
     pub async fn run_file(&mut self, path: &std::path::Path) -> Result<Flow, Error> {
-        let read = |source| Error::Read {
-            path: path.to_owned(),
-            source,
-        };
         let bytes = if path.as_os_str() == "-" {
             stdin::read_all(&self.interrupts).await?
         } else {
-            std::fs::read(path).map_err(read)?
+            std::fs::read(path).map_err(Error::reading(path))?
         };
         let text = crate::sql_file::decode(&bytes, path)?;
         if self.includes >= INCLUDES_MAX {

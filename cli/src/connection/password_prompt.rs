@@ -4,6 +4,7 @@ use std::io::{ErrorKind, IsTerminal as _};
 use std::mem::MaybeUninit;
 
 use crate::error::Error;
+use crate::panic_hook::terminal_settings;
 
 /// Reads a password without echoing it.
 ///
@@ -62,14 +63,7 @@ struct NoEchoGuard {
 
 impl NoEchoGuard {
     fn begin() -> Option<Self> {
-        let mut before = MaybeUninit::<libc::termios>::uninit();
-        // SAFETY: the call initialises the `termios` if it returns 0.
-        let before = unsafe {
-            if libc::tcgetattr(libc::STDIN_FILENO, before.as_mut_ptr()) != 0 {
-                return None;
-            }
-            before.assume_init()
-        };
+        let before = terminal_settings()?;
         let mut quiet = before;
         quiet.c_lflag &= !(libc::ECHO | libc::ICANON | libc::ISIG);
         quiet.c_cc[libc::VMIN] = 1;

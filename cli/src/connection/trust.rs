@@ -71,16 +71,10 @@ impl Trust {
         };
         std::path::absolute(path)
             .map(Some)
-            .map_err(|source| Error::Read {
-                path: path.clone(),
-                source,
-            })
+            .map_err(Error::reading(path))
     }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read {
-        path: path.to_owned(),
-        source,
-    })
+    std::fs::read(path).map_err(Error::reading(path))
 }

@@ -130,7 +130,6 @@ pub fn settings(settings: &Settings) -> Vec<Finding> {
     let is_open = !is_loopback(&format!("{host}:0"));
     let mut findings = vec![durability(settings), rate_limit(settings, is_open)];
     let origins = settings.text("security.allowed_origins");
-    let origins = origins.or_else(|| settings.0.get("security.allowed_origins").cloned());
     if origins.is_some_and(|origins| origins.contains("\"*\"")) {
         let hint = "list the allowed origins in security.allowed_origins";
         let message = "web apps from any origin can access the server";
@@ -163,7 +162,6 @@ fn durability(settings: &Settings) -> Finding {
 
 fn rate_limit(settings: &Settings, is_open: bool) -> Finding {
     let limit = settings.text("limits.statements_per_second");
-    let limit = limit.or_else(|| settings.0.get("limits.statements_per_second").cloned());
     match limit.as_deref() {
         _ if !is_open => Finding::ok("rate limit", "none: the server listens only on loopback"),
         Some("0") | None => {

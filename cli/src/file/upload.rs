@@ -36,10 +36,7 @@ pub struct UploadArgs {
 }
 
 pub async fn run(args: UploadArgs, client: &Client) -> Result<(), Error> {
-    let (reader, size) = open(&args.path).await.map_err(|source| Error::Read {
-        path: args.path.clone(),
-        source,
-    })?;
+    let (reader, size) = open(&args.path).await.map_err(Error::reading(&args.path))?;
     let own_name = args.path.file_name().unwrap_or_default().to_string_lossy();
     let name = args.name.as_deref().unwrap_or(&own_name);
     let bar = progress_bar(size);

@@ -1,5 +1,6 @@
 //! Errors that abort an import or export. A rejected row does not abort it; see `row_error`.
 
+use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 
@@ -175,6 +176,22 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the conversion for a failed read of `name`.
+    pub fn reading(name: impl Display) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Read {
+            name: name.to_string(),
+            source,
+        }
+    }
+
+    /// Returns the conversion for a failed write of `name`.
+    pub fn writing(name: impl Display) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Write {
+            name: name.to_string(),
+            source,
+        }
+    }
+
     /// Returns advice on how to fix the error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {

@@ -18,8 +18,7 @@ use super::print_warnings::Notices;
 use super::progress_tracker::bar;
 use super::target_table::table_name;
 use super::{Completion, Direction, Report, value_encoding};
-
-const EXIT_INTERRUPTED: u8 = 130;
+use crate::error::INTERRUPTED;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -64,7 +63,7 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
             super::print_summary(&report);
             Ok(match report.end {
                 Completion::Complete => ExitCode::SUCCESS,
-                Completion::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
+                Completion::Interrupted { .. } => ExitCode::from(INTERRUPTED),
             })
         }
         // The reader closed the pipe, which is not a failure.

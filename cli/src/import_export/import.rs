@@ -8,7 +8,7 @@ mod prepare;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures::stream::{self, Stream, StreamExt as _};
@@ -31,11 +31,8 @@ use super::row_source::RowSource;
 use super::state_file::ImportState;
 use super::target_table::OnConflict;
 use super::{Completion, Direction, Report};
+use crate::error::{FAILED, INTERRUPTED};
 use crate::output::pluralize;
-
-const EXIT_REJECTED: u8 = 1;
-/// 128 + SIGINT.
-const EXIT_INTERRUPTED: u8 = 130;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -145,8 +142,8 @@ pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
     let report = import(*args, client).await?;
     super::print_summary(&report);
     Ok(match report.end {
-        Completion::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
-        Completion::Complete if report.rejected > 0 => ExitCode::from(EXIT_REJECTED),
+        Completion::Interrupted { .. } => ExitCode::from(INTERRUPTED),
+        Completion::Complete if report.rejected > 0 => ExitCode::from(FAILED),
         Completion::Complete => ExitCode::SUCCESS,
     })
 }
@@ -247,7 +244,7 @@ async fn send(
     let drive_result = run
         .drive(receiver, read(source, state, sender), interrupts)
         .await;
-    let mut progress = lock(&run.writer.progress);
+    let mut progress = run.writer.progress();
     let may_have_stored = args.resume || progress.possible_writes > 0;
     // Keep a new table if it may have rows and the import finished, or was interrupted by Ctrl-C or a server error.
     if may_have_stored && matches!(drive_result, Ok(_) | Err(Error::Link(_))) {
@@ -316,10 +313,6 @@ fn input_of(args: &Args) -> Result<Input, Error> {
         options: args.reading.clone(),
         monitor: Arc::default(),
     })
-}
-
-fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
-    progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads the input on a detached thread. It is never joined, because it may block forever on an idle pipe.
@@ -407,7 +400,7 @@ impl ImportRun {
         number: u64,
         written: super::progress_tracker::BatchOutcome,
     ) -> Result<(), Error> {
-        let mut progress = lock(&self.writer.progress);
+        let mut progress = self.writer.progress();
         progress.finished(number, written)?;
         let state = &progress.state;
         let seconds = self.started.elapsed().as_secs_f64().max(0.001);

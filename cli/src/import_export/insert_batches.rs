@@ -204,7 +204,7 @@ impl BatchWriter {
         Ok((batch.number, written))
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
+    pub fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

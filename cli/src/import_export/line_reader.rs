@@ -67,10 +67,7 @@ impl<R: BufRead> Lines<R> {
             LineEnd::LineFeed => input.read_until(b'\n', record).map(drop),
             LineEnd::Any => read_until_any_end(&mut input, record),
         };
-        read.map_err(|source| Error::Read {
-            name: self.name.clone(),
-            source,
-        })?;
+        read.map_err(Error::reading(&self.name))?;
         let has_line = record.len() > before;
         self.count += u64::from(has_line);
         Ok(has_line)

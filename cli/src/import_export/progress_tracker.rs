@@ -144,10 +144,7 @@ impl Progress {
         let Some(path) = &self.path else {
             return Ok(());
         };
-        std::fs::remove_file(path).map_err(|source| Error::Write {
-            name: path.display().to_string(),
-            source,
-        })
+        std::fs::remove_file(path).map_err(Error::writing(path.display()))
     }
 }
 
@@ -180,14 +177,9 @@ impl Rejects {
             file.seek(SeekFrom::End(0))?;
             Ok((file, bytes))
         };
-        match open() {
-            Ok((file, bytes)) => Ok(Self {
-                name,
-                file: io::BufWriter::new(file),
-                bytes,
-            }),
-            Err(source) => Err(Error::Write { name, source }),
-        }
+        let (file, bytes) = open().map_err(Error::writing(&name))?;
+        let file = io::BufWriter::new(file);
+        Ok(Self { name, file, bytes })
     }
 
     fn append(&mut self, rejected: &RejectedRow) -> Result<(), Error> {
@@ -197,18 +189,12 @@ impl Rejects {
         let line = format!("{line}\n");
         self.bytes += line.len() as u64;
         let written = self.file.write_all(line.as_bytes());
-        written.map_err(|source| Error::Write {
-            name: self.name.clone(),
-            source,
-        })
+        written.map_err(Error::writing(&self.name))
     }
 
     fn flush(&mut self) -> Result<u64, Error> {
         let flushed = self.file.flush();
-        flushed.map_err(|source| Error::Write {
-            name: self.name.clone(),
-            source,
-        })?;
+        flushed.map_err(Error::writing(&self.name))?;
         Ok(self.bytes)
     }
 }

@@ -124,10 +124,7 @@ impl ImportState {
             file.persist(path)?;
             Ok(())
         };
-        write().map_err(|source| Error::Write {
-            name: path.display().to_string(),
-            source,
-        })
+        write().map_err(Error::writing(path.display()))
     }
 
     /// Checks that the state belongs to `plan`, and names the first difference if it does not.
@@ -181,10 +178,7 @@ impl InputFingerprint {
         let Location::File(path) = location else {
             return Ok(None);
         };
-        let metadata = fs::metadata(path).map_err(|source| Error::Read {
-            name: path.display().to_string(),
-            source,
-        })?;
+        let metadata = fs::metadata(path).map_err(Error::reading(path.display()))?;
         let modified = metadata.modified().unwrap_or(UNIX_EPOCH);
         let bytes = metadata.len();
         let modified_ms = millis_of(modified);

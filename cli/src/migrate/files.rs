@@ -33,10 +33,7 @@ impl Migration {
 pub fn read_all(directory: &Path) -> Result<Vec<Migration>, Error> {
     let read = |(version, name): (u32, String)| -> Result<Migration, Error> {
         let path = directory.join(&name);
-        let bytes = std::fs::read(&path).map_err(|source| Error::Read {
-            path: path.clone(),
-            source,
-        })?;
+        let bytes = std::fs::read(&path).map_err(Error::reading(&path))?;
         // Git converts line endings per platform. They must change neither a checksum nor a stored string.
         let text = sql_file::decode(&bytes, &path)?
             .replace("\r\n", "\n")
@@ -66,16 +63,12 @@ pub fn create_next(directory: &Path, title: &str) -> Result<PathBuf, Error> {
         let max = NAME_CHARS_MAX;
         return Err(MigrateError::Name { max }.into());
     }
-    let failed = |path: &Path, source| Error::Write {
-        path: path.to_owned(),
-        source,
-    };
-    std::fs::create_dir_all(directory).map_err(|source| failed(directory, source))?;
+    std::fs::create_dir_all(directory).map_err(Error::writing(directory))?;
     let version = list(directory)?.len() + 1;
     let path = directory.join(format!("{version:04}_{name}.sql"));
     std::fs::File::create_new(&path)
         .and_then(|mut file| writeln!(file, "-- {}", name.replace('_', " ")))
-        .map_err(|source| failed(&path, source))?;
+        .map_err(Error::writing(&path))?;
     Ok(path)
 }
 

@@ -1,10 +1,12 @@
 //! Splits a migration file into steps. A step is one statement or one `BEGIN … COMMIT` block, and is recorded as a unit.
 
-use kalam_link::core::statements::{Ending, Open, Piece, Statement, pieces, split};
+use kalam_link::core::statements::{Ending, Open, Statement, split};
 use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
-use crate::script_parser::{TransactionEnd, chosen_namespace, is_begin, transaction_end};
+use crate::script_parser::{
+    TransactionEnd, chosen_namespace, code_pieces, is_begin, transaction_end,
+};
 
 /// The first words of the statements that can run in a transaction, apart from USE.
 const TRANSACTIONAL: [&str; 8] = [
@@ -130,9 +132,7 @@ fn starts_with(sql: &str, words: &[&str]) -> bool {
     words.iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
-/// Returns the pieces of `sql` other than whitespace and comments.
+/// Returns the text of the pieces of `sql` other than whitespace and comments.
 pub fn tokens(sql: &str) -> impl Iterator<Item = &str> {
-    pieces(sql)
-        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
-        .map(|(_, text)| text)
+    code_pieces(sql).map(|(_, text)| text)
 }

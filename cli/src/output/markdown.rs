@@ -2,14 +2,10 @@
 
 use std::io::{self, Write};
 
-use crate::output::{Rows, Style, display_text, escape_for_terminal};
+use crate::output::{Rows, Style, display_text};
 
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
-    let names = rows
-        .schema
-        .iter()
-        .map(|field| escape_for_terminal(&field.name));
-    write_line(names.map(|name| escape(&name)), out)?;
+    write_line(rows.display_names().map(|name| escape(&name)), out)?;
     write_line(rows.schema.iter().map(|_| "---".to_owned()), out)?;
     for row in rows.rows {
         let cells = rows.cells(row);

@@ -4,11 +4,11 @@
 use std::io::{self, Write};
 
 use comfy_table::{Cell, CellAlignment, Table};
-use kalam_link::DataType;
 use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::output::{Header, Rows, Style, display_text, escape_for_terminal};
+use crate::import_export::is_number;
+use crate::output::{Header, Rows, Style, display_text};
 
 // A `comfy_table` preset, in which a space omits a border. It draws a line under the header and between columns.
 const LINES: &str = "     ─┼ │          ";
@@ -17,11 +17,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
     let mut table = Table::new();
     table.load_preset(LINES);
     if style.header == Header::Shown {
-        let names = rows
-            .schema
-            .iter()
-            .map(|field| escape_for_terminal(&field.name));
-        table.set_header(names.map(Cell::new));
+        table.set_header(rows.display_names().map(Cell::new));
     }
     for row in rows.rows {
         let cells = rows.cells(row);
@@ -30,7 +26,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
         );
     }
     for (field, column) in rows.schema.iter().zip(table.column_iter_mut()) {
-        if is_number(&field.data_type) {
+        if is_number(field.data_type) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
@@ -42,11 +38,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
 }
 
 pub fn write_expanded(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
-    let names = rows
-        .schema
-        .iter()
-        .map(|field| escape_for_terminal(&field.name));
-    let names: Vec<_> = names.collect();
+    let names: Vec<_> = rows.display_names().collect();
     let width = names.iter().map(|name| name.width()).max().unwrap_or(0);
     for (number, row) in (1_u64..).zip(rows.rows) {
         let title = format!("─[ {number} ]");
@@ -68,16 +60,4 @@ pub fn write_expanded(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io:
         }
     }
     Ok(())
-}
-
-fn is_number(data_type: &DataType) -> bool {
-    matches!(
-        data_type,
-        DataType::SmallInt
-            | DataType::Int
-            | DataType::BigInt
-            | DataType::Float
-            | DataType::Double
-            | DataType::Decimal { .. }
-    )
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use kalam_link::core::quote;
-use kalam_link::core::statements::{Piece, pieces, split};
+use kalam_link::core::statements::{Piece, split};
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
 use crate::repl::keywords::{FUNCTIONS, KEYWORDS, TYPES, is_keyword};
 use crate::repl::schema_cache::{Schema, SchemaCache};
+use crate::script_parser::{code_pieces, is_any_of, qualified_name};
 use crate::shell::meta_command::MetaCommand;
 
 /// Keywords that are followed by a table name.
@@ -138,9 +139,7 @@ enum Context {
 
 impl Context {
     fn at(before: &str) -> Self {
-        let code: Vec<(Piece, &str)> = pieces(before)
-            .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
-            .collect();
+        let code: Vec<(Piece, &str)> = code_pieces(before).collect();
         match code.as_slice() {
             [.., (Piece::Word | Piece::QuotedName, name), (_, ".")] => Self::Member(unquoted(name)),
             code if is_before_table(code) => Self::Table,
@@ -190,10 +189,6 @@ fn without_if_exists<'a, 'b>(code: &'a [(Piece, &'b str)]) -> &'a [(Piece, &'b s
     }
 }
 
-fn is_any_of(word: &str, any: &[&str]) -> bool {
-    any.iter().any(|known| known.eq_ignore_ascii_case(word))
-}
-
 /// Returns whether the last clause is FROM and its parentheses are balanced.
 fn is_in_from_list(code: &[(Piece, &str)]) -> bool {
     let begins_clause = |index: usize| {
@@ -216,9 +211,7 @@ fn is_in_from_list(code: &[(Piece, &str)]) -> bool {
 
 /// Returns the tables that a statement references, keyed by both alias and name.
 fn tables_of(statement: &str) -> BTreeMap<String, (Option<String>, String)> {
-    let code: Vec<(Piece, &str)> = pieces(statement)
-        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
-        .collect();
+    let code: Vec<(Piece, &str)> = code_pieces(statement).collect();
     let mut tables = BTreeMap::new();
     for index in 0..code.len() {
         if !is_before_table(&code[..=index]) {
@@ -306,13 +299,9 @@ fn columns_of(tables: &BTreeMap<String, (Option<String>, String)>, schema: &Sche
 /// Returns qualified table names, unqualified table names and namespaces.
 fn table_names(schema: &Schema) -> Vec<String> {
     let whole = schema.namespaces.iter().flat_map(|(namespace, tables)| {
-        tables.keys().map(move |table| {
-            format!(
-                "{}.{}",
-                quote::if_needed(namespace),
-                quote::if_needed(table)
-            )
-        })
+        tables
+            .keys()
+            .map(move |table| qualified_name(namespace, table))
     });
     let bare = schema
         .namespaces

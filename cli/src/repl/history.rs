@@ -7,6 +7,7 @@ use reedline::{
 
 use crate::connection::{UserDirectories, touch_private};
 use crate::error::Error;
+use crate::script_parser::is_any_of;
 
 const FILE: &str = "history";
 const ENTRIES_MAX: usize = 10_000;
@@ -24,10 +25,7 @@ pub fn open(directories: &UserDirectories) -> std::result::Result<Option<Box<dyn
     else {
         return Ok(None);
     };
-    touch_private(&path).map_err(|source| Error::Write {
-        path: path.clone(),
-        source,
-    })?;
+    touch_private(&path).map_err(Error::writing(&path))?;
     match FileBackedHistory::with_file(ENTRIES_MAX, path) {
         Ok(history) => Ok(Some(Box::new(SecretFilteringHistory(history)))),
         Err(error) => Err(Error::Terminal(std::io::Error::other(error))),
@@ -47,11 +45,7 @@ fn has_secret(line: &str) -> bool {
         "AUTHORIZATION",
     ];
     let mut words = pieces(line).filter(|(piece, _)| *piece == Piece::Word);
-    words.any(|(_, word)| {
-        secret
-            .iter()
-            .any(|secret| word.eq_ignore_ascii_case(secret))
-    })
+    words.any(|(_, word)| is_any_of(word, &secret))
 }
 
 impl History for SecretFilteringHistory {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use kalam_link::core::quote;
 use kalam_link::{Client, Error};
 
+use crate::script_parser::qualified_name;
 use crate::shell::names;
 
 /// Number of statements per request.
@@ -86,13 +87,7 @@ async fn load(client: &Client) -> Result<Schema, Error> {
         schema.namespaces.insert(namespace, BTreeMap::new());
     }
     for part in tables.chunks(BATCH) {
-        let name = |(namespace, table): &(String, String)| {
-            format!(
-                "{}.{}",
-                quote::if_needed(namespace),
-                quote::if_needed(table)
-            )
-        };
+        let name = |(namespace, table): &(String, String)| qualified_name(namespace, table);
         let statements = part.iter().map(|table| format!("DESCRIBE {}", name(table)));
         for ((namespace, table), columns) in
             part.iter().zip(query_column(client, statements, 0).await?)

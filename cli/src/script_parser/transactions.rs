@@ -2,6 +2,8 @@
 
 use kalam_link::core::statements::{Piece, pieces};
 
+use super::{code_pieces, is_any_of};
+
 /// The way in which the transaction that starts with a BEGIN is sent.
 pub(super) enum Block {
     /// In one request, which needs no WebSocket and which the client can repeat on another node. `last` is the byte
@@ -27,7 +29,7 @@ pub(super) fn find_block(text: &str) -> Block {
         if is_first_word && transaction_end(&text[at..]).is_some() {
             return Block::Whole { last: at };
         }
-        if (is_first_word && is_any(word, &["SAVEPOINT"]))
+        if (is_first_word && is_any_of(word, &["SAVEPOINT"]))
             || (piece == Piece::Symbol && word == "\\")
         {
             break;
@@ -45,7 +47,7 @@ pub(super) fn find_block(text: &str) -> Block {
 pub fn is_begin(sql: &str) -> bool {
     first_words(sql)
         .next()
-        .is_some_and(|word| is_any(word, &["BEGIN", "START"]))
+        .is_some_and(|word| is_any_of(word, &["BEGIN", "START"]))
 }
 
 /// Returns how the first statement of `sql` closes a transaction, if it does.
@@ -53,23 +55,15 @@ pub fn is_begin(sql: &str) -> bool {
 pub fn transaction_end(sql: &str) -> Option<TransactionEnd> {
     let mut words = first_words(sql);
     let first = words.next()?;
-    if is_any(first, &["COMMIT", "END"]) {
+    if is_any_of(first, &["COMMIT", "END"]) {
         return Some(TransactionEnd::Commit);
     }
     let is_rollback =
-        is_any(first, &["ROLLBACK", "ABORT"]) && !words.any(|word| is_any(word, &["TO"]));
+        is_any_of(first, &["ROLLBACK", "ABORT"]) && !words.any(|word| is_any_of(word, &["TO"]));
     is_rollback.then_some(TransactionEnd::Rollback)
 }
 
 /// Returns the keywords and names with which `sql` starts.
 fn first_words(sql: &str) -> impl Iterator<Item = &str> {
-    pieces(sql)
-        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
-        .map_while(|(piece, word)| (piece == Piece::Word).then_some(word))
-}
-
-fn is_any(word: &str, keywords: &[&str]) -> bool {
-    keywords
-        .iter()
-        .any(|keyword| word.eq_ignore_ascii_case(keyword))
+    code_pieces(sql).map_while(|(piece, word)| (piece == Piece::Word).then_some(word))
 }

@@ -7,7 +7,7 @@ use kalam_link::{Field, Json};
 
 use crate::error::Error;
 use crate::output::{self, Header, Rows, escape_for_terminal};
-use crate::script_parser::substitute;
+use crate::script_parser::{qualified_name, substitute};
 use crate::shell::name_pattern::{NamePattern, has_wildcard, matches};
 use crate::shell::{Shell, names};
 
@@ -79,11 +79,7 @@ pub async fn describe(shell: &mut Shell, text: &str, detail: Detail) -> Result<(
     let is_for_people =
         output::has_footer(shell.style.format) && shell.style.header == Header::Shown;
     for row in &found.rows {
-        let name = format!(
-            "{}.{}",
-            quote::if_needed(cell(row, 0)),
-            quote::if_needed(cell(row, 1))
-        );
+        let name = qualified_name(cell(row, 0), cell(row, 1));
         if !is_literal {
             if is_for_people {
                 write_text(shell, &format!("{name}\n"))?;

@@ -49,10 +49,7 @@ impl OutputSink {
     ///
     /// [`Error::Write`].
     pub fn file(path: &Path) -> Result<Self, Error> {
-        let file = File::create(path).map_err(|source| Error::Write {
-            path: path.to_owned(),
-            source,
-        })?;
+        let file = File::create(path).map_err(Error::writing(path))?;
         Ok(Self::File {
             path: path.to_owned(),
             writer: BufWriter::new(file),
@@ -65,7 +62,7 @@ impl OutputSink {
     ///
     /// [`Error::Program`].
     fn program(name: &str) -> Result<Self, Error> {
-        let child = start(name, Stdio::inherit())?;
+        let child = start(name)?;
         Ok(Self::Program {
             name: name.to_owned(),
             child,
@@ -85,10 +82,7 @@ impl OutputSink {
                 }
                 print(text)
             }
-            Self::File { path, writer } => writer.write_all(text).map_err(|source| Error::Write {
-                path: path.clone(),
-                source,
-            }),
+            Self::File { path, writer } => writer.write_all(text).map_err(Error::writing(path)),
             Self::Program { child, .. } => match child.stdin.as_mut() {
                 Some(stdin) => stdin
                     .write_all(text)
@@ -106,10 +100,7 @@ impl OutputSink {
     /// The same as [`write`](Self::write).
     pub fn flush(&mut self) -> Result<(), Error> {
         match self {
-            Self::File { path, writer } => writer.flush().map_err(|source| Error::Write {
-                path: path.clone(),
-                source,
-            }),
+            Self::File { path, writer } => writer.flush().map_err(Error::writing(path)),
             Self::Stdout | Self::Program { .. } => Ok(()),
         }
     }
@@ -119,12 +110,9 @@ impl OutputSink {
     /// # Errors
     ///
     /// The same as [`write`](Self::write).
-    pub fn finish(self) -> Result<(), Error> {
+    pub fn finish(mut self) -> Result<(), Error> {
         match self {
-            Self::Stdout => Ok(()),
-            Self::File { path, mut writer } => writer
-                .flush()
-                .map_err(|source| Error::Write { path, source }),
+            Self::Stdout | Self::File { .. } => self.flush(),
             Self::Program { name, mut child } => {
                 drop(child.stdin.take());
                 child.wait().map(drop).map_err(|source| Error::Program {
@@ -160,16 +148,18 @@ fn fits_on_screen(text: &[u8]) -> bool {
     text.lines().count() < lines && text.lines().all(|line| line.width() <= columns)
 }
 
+/// Returns the first of the environment variables that is not blank, or else `default`.
+pub fn configured_program(variables: [&str; 2], default: &str) -> String {
+    variables
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok())
+        .find(|program| !program.trim().is_empty())
+        .unwrap_or_else(|| default.to_owned())
+}
+
 fn page(text: &[u8]) -> Result<(), Error> {
-    let from_env = |name| {
-        std::env::var(name)
-            .ok()
-            .filter(|program| !program.trim().is_empty())
-    };
-    let program = from_env("KALAM_PAGER")
-        .or_else(|| from_env("PAGER"))
-        .unwrap_or_else(|| DEFAULT_PAGER.to_owned());
-    let Ok(mut child) = start(&program, Stdio::inherit()) else {
+    let program = configured_program(["KALAM_PAGER", "PAGER"], DEFAULT_PAGER);
+    let Ok(mut child) = start(&program) else {
         return print(text);
     };
     if let Some(mut stdin) = child.stdin.take() {
@@ -184,18 +174,13 @@ fn page(text: &[u8]) -> Result<(), Error> {
 }
 
 fn print(text: &[u8]) -> Result<(), Error> {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(text)
-        .and_then(|()| stdout.flush())
-        .map_err(Error::Output)
+    crate::output::print(text).map_err(Error::Output)
 }
 
-fn start(command: &str, stdout: Stdio) -> Result<Child, Error> {
+fn start(command: &str) -> Result<Child, Error> {
     std::process::Command::new("sh")
         .args(["-c", command])
         .stdin(Stdio::piped())
-        .stdout(stdout)
         .spawn()
         .map_err(|source| Error::Program {
             program: command.to_owned(),

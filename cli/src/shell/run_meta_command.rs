@@ -1,6 +1,6 @@
 //! Executes meta-commands.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use kalam_link::Json;
@@ -8,12 +8,13 @@ use kalam_link::core::value::{DataType, Field};
 
 use crate::connection::{self, ConnectionArgs, ConnectionDefaults};
 use crate::error::Error;
-use crate::import_export;
+use crate::import_export::{self, word_for};
 use crate::output::{Format, Header, Rows};
 use crate::shell::describe_tables::{self, Detail, Listed};
 use crate::shell::live;
 use crate::shell::meta_command::{Expansion, MetaCommand, Setting, Switch};
 use crate::shell::name_pattern::NamePattern;
+use crate::shell::output_sink::configured_program;
 use crate::shell::{
     Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,
 };
@@ -130,7 +131,7 @@ fn change_display(shell: &mut Shell, command: MetaCommand) -> Result<(), Error> 
                 Format::Unaligned => Format::Table,
                 _ => Format::Unaligned,
             };
-            shell.print_message(&format!("Format is {}.", name_of(shell.style.format)));
+            shell.print_message(&format!("Format is {}.", word_for(&shell.style.format)));
         }
         MetaCommand::Timing { state } => {
             let shown = toggled(state, shell.timing == Timing::Shown);
@@ -151,7 +152,7 @@ fn change_display(shell: &mut Shell, command: MetaCommand) -> Result<(), Error> 
             format: Some(format),
         } => shell.style.format = format,
         MetaCommand::Format { format: None } => {
-            shell.print_message(&format!("Format is {}.", name_of(shell.style.format)));
+            shell.print_message(&format!("Format is {}.", word_for(&shell.style.format)));
         }
         MetaCommand::Setting { name: None, .. } => {
             shell.print_message(&format!("null    '{}'", shell.style.null));
@@ -160,7 +161,7 @@ fn change_display(shell: &mut Shell, command: MetaCommand) -> Result<(), Error> 
                 "header  {}",
                 on_off(shell.style.header == Header::Shown)
             ));
-            shell.print_message(&format!("format  {}", name_of(shell.style.format)));
+            shell.print_message(&format!("format  {}", word_for(&shell.style.format)));
         }
         MetaCommand::Setting {
             name: Some(name),
@@ -214,14 +215,6 @@ fn on_off(state: bool) -> &'static str {
     if state { "on" } else { "off" }
 }
 
-fn name_of(format: Format) -> String {
-    use clap::ValueEnum as _;
-    format
-        .to_possible_value()
-        .map(|value| value.get_name().to_owned())
-        .unwrap_or_default()
-}
-
 fn help(shell: &mut Shell, command: Option<&str>) -> Result<(), Error> {
     let text = match command {
         Some(name) => MetaCommand::explanation(name).ok_or_else(|| Error::UnknownCommand {
@@ -263,14 +256,7 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
     if !std::io::stdin().is_terminal() {
         return Err(Error::NoTerminal { name: "e" });
     }
-    let from_env = |name| {
-        std::env::var(name)
-            .ok()
-            .filter(|program| !program.trim().is_empty())
-    };
-    let editor = from_env("VISUAL")
-        .or_else(|| from_env("EDITOR"))
-        .unwrap_or_else(|| "vi".to_owned());
+    let editor = configured_program(["VISUAL", "EDITOR"], "vi");
     let temporary = tempfile::Builder::new()
         .suffix(".sql")
         .tempfile()
@@ -293,11 +279,7 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
     if !status.success() {
         return Ok(Flow::Continue);
     }
-    let read = |source| Error::Read {
-        path: path.to_owned(),
-        source,
-    };
-    let text = std::fs::read_to_string(path).map_err(read)?;
+    let text = std::fs::read_to_string(path).map_err(Error::reading(path))?;
     if text.as_bytes() == before {
         shell.print_message("No changes were made, so nothing was run.");
         return Ok(Flow::Continue);
@@ -433,7 +415,5 @@ fn text_rows(shell: &mut Shell, names: &[&str], rows: &[Vec<String>]) -> Result<
     shell.write_rows(Rows {
         schema: &schema,
         rows: &rows,
-    })?;
-    let _ = std::io::stderr().flush();
-    Ok(())
+    })
 }

@@ -90,10 +90,7 @@ impl<R: BufRead> ArrayElements<R> {
     }
 
     fn buffer(&mut self) -> Result<&[u8], Error> {
-        self.input.fill_buf().map_err(|source| Error::Read {
-            name: self.name.clone(),
-            source,
-        })
+        self.input.fill_buf().map_err(Error::reading(&self.name))
     }
 }
 

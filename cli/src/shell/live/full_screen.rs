@@ -1,7 +1,6 @@
 //! `\live`: a full-screen view of a live query that highlights changed rows.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write as _};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -122,12 +121,9 @@ impl View {
     }
 
     fn update(&mut self, snapshot: LiveSnapshot) {
-        let mut before: BTreeMap<*const Row, ()> = BTreeMap::new();
-        for row in &self.rows {
-            before.insert(Arc::as_ptr(row), ());
-        }
+        let before = BTreeSet::from_iter(self.rows.iter().map(Arc::as_ptr));
         // An unchanged row keeps its allocation, so comparing pointers is enough.
-        let changed = |row: &Arc<Row>| !before.contains_key(&Arc::as_ptr(row));
+        let changed = |row: &Arc<Row>| !before.contains(&Arc::as_ptr(row));
         self.changed = match self.updates {
             0 => BTreeSet::new(),
             _ => {
@@ -194,16 +190,9 @@ impl View {
             .iter()
             .map(|row| cells(row, schema))
             .collect();
-        let mut text = Vec::new();
-        output::write(
-            Rows {
-                schema,
-                rows: &rows,
-            },
-            &self.style,
-            &mut text,
-        )
-        .map_err(Error::Output)?;
+        let rows = rows.as_slice();
+        let text =
+            output::render(Rows { schema, rows }, &self.style, None).map_err(Error::Output)?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
@@ -268,11 +257,7 @@ fn push_line(out: &mut String, line: &str, columns: usize, colors: ColorMode, st
 }
 
 fn write_out(bytes: &[u8]) -> Result<(), Error> {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(bytes)
-        .and_then(|()| stdout.flush())
-        .map_err(Error::Output)
+    output::print(bytes).map_err(Error::Output)
 }
 
 #[cfg(test)]
