@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use chrono::{DateTime, Utc};
 use kalam_engine::Engine;
 use kalam_link_core::http::HealthResponse;
 use kalam_model::member::Member;
@@ -15,6 +16,11 @@ use serde_json::json as object;
 
 use super::openapi;
 use crate::cluster_contact::READY_AGE_MAX;
+
+const BUILD_TIME: DateTime<Utc> = match i64::from_str_radix(env!("KALAMDB_BUILD_TIME"), 10) {
+    Ok(seconds) => DateTime::from_timestamp(seconds, 0).expect("the build time is out of range"),
+    Err(_) => panic!("the build time is not a Unix timestamp"),
+};
 
 /// The state of the health routes.
 #[derive(Clone)]
@@ -87,7 +93,7 @@ fn describe(engine: &Engine) -> Response {
         status: if is_healthy { "healthy" } else { "degraded" }.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         api_version: "v1".to_owned(),
-        build_date: env!("KALAMDB_BUILD_DATE").to_owned(),
+        build_date: BUILD_TIME.date_naive().to_string(),
     };
     json(StatusCode::OK, &body)
 }
