@@ -56,6 +56,7 @@ function compile() {
   run(
     "wasm-pack",
     [
+      ...["--log-level", "error"],
       ...["build", "--target", "web", "--profile", "wasm"],
       // scripts/setup.sh installs wasm-bindgen, and this script optimises and packages the module.
       ...["--mode", "no-install", "--no-opt", "--no-pack"],
