@@ -11,16 +11,19 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser } from "playwright-core";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { TestServer } from "../support/server.js";
+
+const repository = join(import.meta.dirname, "../../..");
 
 let directory: string;
 let server: TestServer;
 let browser: Browser;
 
-const run = (command: string, args: string[]) =>
-  execFileSync(command, args, { cwd: directory, encoding: "utf8" });
+const run = (command: string, args: string[], cwd = directory) =>
+  execFileSync(command, args, { cwd, encoding: "utf8" });
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), "kalam-link-package-"));
@@ -57,11 +60,11 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-/** The README's first program, with the test server's URL and password. */
-function first(): string {
-  const readme = join(import.meta.dirname, "../../README.md");
+/** A README's first program, with the test server's URL and password. */
+function first(path = "link-ts/README.md"): string {
+  const readme = join(repository, path);
   const [, code = ""] =
-    /^```ts first\n(.*?)^```$/ms.exec(readFileSync(readme, "utf8")) ?? [];
+    /^```[jt]s first\n(.*?)^```$/ms.exec(readFileSync(readme, "utf8")) ?? [];
   return code
     .replace("http://localhost:8080", server.url)
     .replace("the password that the server showed", server.password);
@@ -109,6 +112,31 @@ test("the first program of the README, with the package `ws` and with Node's own
       PRINTED,
     );
 });
+
+function checkRepositoryReadme(app: string, table: string): void {
+  const code = first("README.md").replaceAll("messages", table);
+  writeFileSync(join(app, "readme.mjs"), code);
+  expect(run(process.execPath, ["readme.mjs"], app)).toBe(
+    "[]\n[ { body: 'Hello' } ]\n",
+  );
+}
+
+test("the program of the repository's README", () => {
+  checkRepositoryReadme(directory, "from_tarball");
+});
+
+// npm clones the last commit and builds the package, which takes minutes.
+test.runIf(isLong)(
+  "an installation from a git URL",
+  { timeout: 1_800_000 },
+  () => {
+    const app = mkdtempSync(join(tmpdir(), "kalam-link-git-"));
+    onTestFinished(() => rmSync(app, { recursive: true, force: true }));
+    writeFileSync(join(app, "package.json"), "{}");
+    run("npm", ["install", "--no-audit", `git+file://${repository}`], app);
+    checkRepositoryReadme(app, "from_git");
+  },
+);
 
 test("Node, as CommonJS", () => {
   writeFileSync(
