@@ -371,6 +371,36 @@ impl Error {
         }
     }
 
+    pub fn already_exists(kind: &'static str, name: impl ToString) -> Self {
+        let name = name.to_string();
+        Self::AlreadyExists { kind, name }
+    }
+
+    pub fn not_found(kind: &'static str, name: impl ToString) -> Self {
+        let name = name.to_string();
+        Self::Engine(kalam_engine::Error::NotFound { kind, name })
+    }
+
+    pub fn permission_denied(action: impl Into<String>) -> Self {
+        Self::PermissionDenied {
+            action: action.into(),
+        }
+    }
+
+    pub fn duplicate_column(name: &str) -> Self {
+        Self::DuplicateColumn {
+            column: name.to_owned(),
+        }
+    }
+
+    pub fn wrong_table_type(table: &TableDef, expected: &'static str) -> Self {
+        Self::WrongTableType {
+            name: table.id.to_string(),
+            actual: table.kind.as_str(),
+            expected,
+        }
+    }
+
     /// Returns the error for naming the sequence number of a row that gets one only when its transaction commits.
     pub fn pending_seq() -> Self {
         Self::Unsupported {

@@ -175,9 +175,7 @@ fn target(env: &StatementEnv<'_>, reference: &TableRef) -> Result<UploadTarget, 
             )
     };
     if caller.is_subject_to_policies(def) && !def.policies.iter().flatten().any(allows_rows) {
-        return Err(Error::PermissionDenied {
-            action: format!("write to `{}`", def.id),
-        });
+        return Err(Error::permission_denied(format!("write to `{}`", def.id)));
     }
     if !def.has_file_column() {
         return Err(FileError::NoFileColumn {

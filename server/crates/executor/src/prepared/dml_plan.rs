@@ -167,9 +167,7 @@ pub(crate) fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Err
             if seen.insert(index) {
                 Ok(index)
             } else {
-                Err(Error::DuplicateColumn {
-                    column: name.clone(),
-                })
+                Err(Error::duplicate_column(name))
             }
         })
         .collect()
@@ -304,9 +302,7 @@ fn assignments(
         .map(|assignment| {
             let index = column(&assignment.column, table)?;
             if !seen.insert(index) {
-                return Err(Error::DuplicateColumn {
-                    column: assignment.column.clone(),
-                });
+                return Err(Error::duplicate_column(&assignment.column));
             }
             Ok((index, compile(&assignment.value)?))
         })

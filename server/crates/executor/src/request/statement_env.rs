@@ -13,8 +13,8 @@ use kalam_backup::{Backups, Exports, UserRestores};
 use kalam_engine::{
     Catalog, Engine, IdGenerator, Job, JobInfo, JobStatus, Permissions, Presence, ReadView,
 };
-use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
+use kalam_link_core::{BytesEncoding, DataType, Value};
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_planner::context::running_queries::SQL_CHARS_MAX;
 use kalam_planner::context::statement_context::{CteResult, StatementContext};
@@ -242,6 +242,10 @@ impl<'a> StatementEnv<'a> {
 
     pub fn message(&self, text: impl Into<String>) -> StatementResult {
         result::message(&self.caller.user, text)
+    }
+
+    pub fn rows(&self, columns: &[(&str, DataType)], rows: &[Vec<Value>]) -> StatementResult {
+        result::rows(&self.caller.user, result::fields(columns), rows)
     }
 
     /// Returns the result of `DROP … [IF EXISTS]`.

@@ -138,8 +138,10 @@ async fn dry_run(
     let Err(error) = dml::evaluate_step(&step, &mut write_set).await else {
         return Ok(());
     };
-    let denied = |action: String| Error::PermissionDenied {
-        action: format!("{action} (the statement runs with each user's own permissions)"),
+    let denied = |action: String| {
+        Error::permission_denied(format!(
+            "{action} (the statement runs with each user's own permissions)"
+        ))
     };
     let exists = |name: &str| {
         let catalog = env.catalog();

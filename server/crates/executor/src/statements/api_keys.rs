@@ -7,7 +7,7 @@ use kalam_engine::users::NewApiKey;
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
 use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::api_keys;
 use kalam_sql::parse::api_key::ApiKeyStatement;
 
@@ -42,8 +42,7 @@ pub(crate) async fn run(
         }
         ApiKeyStatement::Show => {
             let rows = api_keys::rows(&env.state.engine.snapshot(), env.now)?;
-            let fields = result::fields(api_keys::COLUMNS);
-            Ok(result::rows(&env.caller.user, fields, &rows))
+            Ok(env.rows(api_keys::COLUMNS, &rows))
         }
     }
 }
@@ -77,7 +76,7 @@ async fn create(
     ];
     Ok(StatementResult {
         message: Some(format!("API key '{name}' created: it is only shown once")),
-        ..result::rows(&env.caller.user, result::fields(CREATED), &[row])
+        ..env.rows(CREATED, &[row])
     })
 }
 

@@ -131,8 +131,7 @@ async fn show(
         Ok(Vec::from_iter(rows))
     })
     .await?;
-    let fields = result::fields(&SHOW_COLUMNS);
-    Ok(result::rows(&env.caller.user, fields, &rows))
+    Ok(env.rows(&SHOW_COLUMNS, &rows))
 }
 
 fn row(backup: &ListedBackup, location: &BackupLocation) -> Vec<Value> {

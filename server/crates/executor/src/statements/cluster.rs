@@ -10,7 +10,7 @@ use kalam_link_core::Value;
 use kalam_model::{Member, MemberId, MemberState};
 use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::cluster::{COLUMNS, node_row};
 use kalam_sql::parse::cluster::ClusterStatement;
 use kalam_store::cluster_records::MEMBERS;
@@ -80,7 +80,7 @@ async fn list(
     }
     Ok(StatementResult {
         message: Some(message),
-        ..result::rows(&env.caller.user, result::fields(&columns), &rows)
+        ..env.rows(&columns, &rows)
     })
 }
 
@@ -99,8 +99,5 @@ fn has_left(engine: &Engine, id: MemberId) -> Result<bool, Error> {
 }
 
 fn node_not_found(id: MemberId) -> Error {
-    Error::Engine(kalam_engine::Error::NotFound {
-        kind: "node",
-        name: id.to_string(),
-    })
+    Error::not_found("node", id)
 }

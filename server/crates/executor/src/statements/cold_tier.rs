@@ -95,11 +95,7 @@ fn tables_of(env: &StatementEnv<'_>, target: &Tables) -> Result<Vec<Arc<Table>>,
         Tables::One(reference) => match tables::target_table(env, reference)? {
             table if has_segments(&&table) => vec![table],
             table => {
-                return Err(Error::WrongTableType {
-                    name: table.def.id.to_string(),
-                    actual: table.def.kind.as_str(),
-                    expected: "USER or SHARED",
-                });
+                return Err(Error::wrong_table_type(&table.def, "USER or SHARED"));
             }
         },
         Tables::In(name) => catalog

@@ -60,11 +60,7 @@ pub(crate) async fn run(
             "created"
         }
         (_, None) => {
-            return Err(kalam_engine::Error::NotFound {
-                kind: direction.as_str(),
-                name: id.to_string(),
-            }
-            .into());
+            return Err(Error::not_found(direction.as_str(), id));
         }
         (ConnectorAction::Alter(change), Some(def)) => {
             let altering = alter(env, &def, change);

@@ -35,7 +35,5 @@ fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Erro
         Action::Administer => "manage namespaces",
         Action::Read | Action::Write | Action::Consume => "do this",
     };
-    Err(Error::PermissionDenied {
-        action: action.to_owned(),
-    })
+    Err(Error::permission_denied(action))
 }

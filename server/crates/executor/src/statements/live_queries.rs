@@ -117,9 +117,7 @@ pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementRe
         .ok_or_else(not_found)?;
     let is_own = owner == env.caller.user;
     if !is_own && !env.caller.may(Action::Administer) {
-        return Err(Error::PermissionDenied {
-            action: "kill live queries of other users".to_owned(),
-        });
+        return Err(Error::permission_denied("kill live queries of other users"));
     }
     if !is_own {
         env.audit("KILL_LIVE_QUERY", owner.as_str(), "success")

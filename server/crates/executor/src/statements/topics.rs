@@ -80,8 +80,7 @@ pub(crate) async fn run(
         S::Drop { topic, if_exists } => remove(env, topic, *if_exists).await,
         S::Show => {
             let rows = topics::rows_of_topics(&env.state.engine, &env.catalog())?;
-            let fields = result::fields(topics::TOPIC_COLUMNS);
-            Ok(result::rows(&env.caller.user, fields, &rows))
+            Ok(env.rows(topics::TOPIC_COLUMNS, &rows))
         }
         S::Consume { topic, consume } => {
             consume_messages(env, &*existing(env, topic)?, consume).await
@@ -201,10 +200,10 @@ async fn try_to_alter(
 
 fn check_new_source(def: &TopicDef, table: &TableDef, source: &TopicSource) -> Result<(), Error> {
     if find_source(def, table, source.operation).is_some() {
-        return Err(Error::AlreadyExists {
-            kind: "source",
-            name: source_name(table, source.operation),
-        });
+        return Err(Error::already_exists(
+            "source",
+            source_name(table, source.operation),
+        ));
     }
     if table.kind == TableKind::Stream && source.operation == Operation::Update {
         let reason = "rows of a STREAM table are never updated";

@@ -7,7 +7,7 @@ use kalam_engine::JobStatus;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupSource, UserId, UserRecord};
 use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::unsigned;
 use kalam_sql::parse::user_data::UserDataStatement;
 
@@ -129,7 +129,7 @@ async fn restore(
     let (changes, id) = (&summary.message, &info.id);
     Ok(StatementResult {
         message: Some(format!("Restored user '{name}': {changes}. Job ID: {id}")),
-        ..result::rows(&env.caller.user, result::fields(RESTORE_COLUMNS), &[row])
+        ..env.rows(RESTORE_COLUMNS, &[row])
     })
 }
 
@@ -194,7 +194,7 @@ fn export_rows(
         ]
     };
     let rows = Vec::from_iter(records.into_iter().map(row));
-    result::rows(&env.caller.user, result::fields(EXPORT_COLUMNS), &rows)
+    env.rows(EXPORT_COLUMNS, &rows)
 }
 
 /// Returns the URL of a completed export, or an empty string. The URL is relative if the request's host is unknown.

@@ -159,9 +159,7 @@ pub(crate) async fn impersonate_for_tables(
     user: &str,
     tables: &[String],
 ) -> Result<(Caller, PendingAudit), Error> {
-    let denied = || Error::PermissionDenied {
-        action: format!("execute as user '{user}'"),
-    };
+    let denied = || Error::permission_denied(format!("execute as user '{user}'"));
     let id = user_id(user);
     let account = match &id {
         Ok(id) if env.caller.may_act_as(Role::User) => env.state.engine.users().active(id)?,
@@ -218,9 +216,7 @@ pub(crate) fn require_admin(env: &StatementEnv<'_>, action: &str) -> Result<(), 
     if env.caller.may(Action::Administer) {
         Ok(())
     } else {
-        Err(Error::PermissionDenied {
-            action: action.to_owned(),
-        })
+        Err(Error::permission_denied(action))
     }
 }
 
@@ -228,9 +224,9 @@ pub(crate) fn require_rank(env: &StatementEnv<'_>, role: Role) -> Result<(), Err
     if role <= env.caller.role {
         Ok(())
     } else {
-        Err(Error::PermissionDenied {
-            action: format!("manage accounts of role {role}"),
-        })
+        Err(Error::permission_denied(format!(
+            "manage accounts of role {role}"
+        )))
     }
 }
 

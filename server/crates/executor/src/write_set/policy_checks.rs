@@ -153,11 +153,9 @@ pub(crate) fn check_updatable<T>(
         .map(|(position, _)| &table.columns[*position]);
     match columns.find(|column| !env.caller.may_update(table, column.id)) {
         None => Ok(()),
-        Some(column) => Err(Error::PermissionDenied {
-            action: format!(
-                "users may not update column '{}' of `{}`",
-                column.name, table.id
-            ),
-        }),
+        Some(column) => Err(Error::permission_denied(format!(
+            "users may not update column '{}' of `{}`",
+            column.name, table.id
+        ))),
     }
 }

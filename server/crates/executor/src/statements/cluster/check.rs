@@ -6,7 +6,7 @@ use kalam_model::{MemberCommand, MemberId, RaftGroup};
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::{optional_text, unsigned};
 use kalam_store::raft_groups;
 
@@ -59,7 +59,7 @@ pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error
     }
     Ok(StatementResult {
         message: Some(message.to_owned()),
-        ..result::rows(&env.caller.user, result::fields(COLUMNS), &rows)
+        ..env.rows(COLUMNS, &rows)
     })
 }
 

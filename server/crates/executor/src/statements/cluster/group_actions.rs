@@ -11,7 +11,7 @@ use kalam_model::{AuditRecord, MemberId, Placement, RaftGroup};
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{HandOver, PurgeLog, run_on};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::optional_text;
 use kalam_store::raft_groups;
 
@@ -211,10 +211,6 @@ impl GroupAction {
                 leader.map_or(Value::Null, |leader| Value::BigInt(leader.0.into())),
             ]
         };
-        Ok(result::rows(
-            &env.caller.user,
-            result::fields(COLUMNS),
-            &Vec::from_iter(groups.into_iter().map(row)),
-        ))
+        Ok(env.rows(COLUMNS, &Vec::from_iter(groups.into_iter().map(row))))
     }
 }

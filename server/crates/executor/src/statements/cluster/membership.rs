@@ -9,7 +9,7 @@ use kalam_model::{ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCo
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::overview::{ClusterOverview, NodeStatus};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::optional_text;
 
 use super::group_actions::{confirmed_leader, hand_over};
@@ -148,11 +148,7 @@ async fn wait(
         Value::Text(if detail.is_none() { "done" } else { "waiting" }.to_owned()),
         optional_text(detail),
     ];
-    Ok(result::rows(
-        &env.caller.user,
-        result::fields(COLUMNS),
-        &[row],
-    ))
+    Ok(env.rows(COLUMNS, &[row]))
 }
 
 fn join_progress(overview: &ClusterOverview, id: MemberId, joined: &[MemberId]) -> Progress {

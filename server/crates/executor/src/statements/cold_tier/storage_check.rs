@@ -5,7 +5,7 @@ use std::time::Instant;
 use kalam_engine::JobRequest;
 use kalam_link_core::{DataType, Value};
 use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::{optional_text, unsigned};
 use kalam_sql::parse::cold_tier::Tables;
 
@@ -111,5 +111,5 @@ fn to_result(env: &StatementEnv<'_>, mut rows: Vec<Vec<Value>>) -> StatementResu
     for row in &mut rows {
         row.resize(COLUMNS.len(), Value::Null);
     }
-    result::rows(&env.caller.user, result::fields(COLUMNS), &rows)
+    env.rows(COLUMNS, &rows)
 }

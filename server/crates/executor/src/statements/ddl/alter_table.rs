@@ -197,10 +197,7 @@ fn plan_change(
                         "Column '{}' already exists",
                         column.name
                     ))),
-                    IfExists::Fail => Err(Error::AlreadyExists {
-                        kind: "column",
-                        name: column.name.clone(),
-                    }),
+                    IfExists::Fail => Err(Error::already_exists("column", &column.name)),
                 };
             }
             add_column(env, &mut def, column)?
@@ -228,10 +225,7 @@ fn plan_change(
             check_new_identifier(to)?;
             let index = dml_plan::column(from, table)?;
             if def.column_index(to).is_some() {
-                return Err(Error::AlreadyExists {
-                    kind: "column",
-                    name: to.clone(),
-                });
+                return Err(Error::already_exists("column", to));
             }
             def.columns[index].name.clone_from(to);
             None

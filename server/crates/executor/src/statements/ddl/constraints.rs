@@ -147,8 +147,5 @@ fn check_index_count(def: &TableDef, count: usize) -> Result<(), Error> {
 }
 
 fn not_found(name: &str) -> Error {
-    Error::Engine(kalam_engine::Error::NotFound {
-        kind: "constraint",
-        name: name.to_owned(),
-    })
+    Error::not_found("constraint", name)
 }

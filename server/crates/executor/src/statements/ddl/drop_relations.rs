@@ -95,11 +95,7 @@ fn table_of_kind(
     let table = tables::target_table(env, reference)?;
     match kind.filter(|kind| *kind != table.def.kind) {
         None => Ok(table),
-        Some(expected) => Err(Error::WrongTableType {
-            name: table.def.id.to_string(),
-            actual: table.def.kind.as_str(),
-            expected: expected.as_str(),
-        }),
+        Some(expected) => Err(Error::wrong_table_type(&table.def, expected.as_str())),
     }
 }
 
@@ -110,11 +106,7 @@ fn view_id(
 ) -> Result<TableId, Error> {
     let id = table_lookup::table_id(&env.namespace, reference);
     if let Some(table) = id.as_ref().and_then(|id| catalog.table(id)) {
-        return Err(Error::WrongTableType {
-            name: table.def.id.to_string(),
-            actual: table.def.kind.as_str(),
-            expected: "VIEW",
-        });
+        return Err(Error::wrong_table_type(&table.def, "VIEW"));
     }
     id.filter(|id| catalog.view(id).is_some()).ok_or_else(|| {
         let namespace = reference.namespace.as_deref();

@@ -11,7 +11,7 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::indexes;
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -104,11 +104,7 @@ async fn exists(
     if_exists: IfExists,
 ) -> Result<StatementResult, Error> {
     if if_exists == IfExists::Fail {
-        let name = existing.name.clone();
-        return Err(Error::AlreadyExists {
-            kind: "index",
-            name,
-        });
+        return Err(Error::already_exists("index", &existing.name));
     }
     if existing.state == IndexState::Building {
         wait_for_leader(env, &table.def.id, existing).await?;
@@ -156,11 +152,7 @@ pub(super) fn definition(
 ) -> Result<IndexDef, Error> {
     let def = &table.def;
     if def.kind == TableKind::Stream {
-        return Err(Error::WrongTableType {
-            name: def.id.to_string(),
-            actual: def.kind.as_str(),
-            expected: "USER or SHARED",
-        });
+        return Err(Error::wrong_table_type(def, "USER or SHARED"));
     }
     let name = statement
         .name
@@ -190,9 +182,7 @@ pub(super) fn definition(
             return Err(Error::definition(index.name, reason));
         }
         if index.has_column(column.id) {
-            return Err(Error::DuplicateColumn {
-                column: column.name.clone(),
-            });
+            return Err(Error::duplicate_column(&column.name));
         }
         index.columns.push(IndexColumn {
             id: column.id,
@@ -334,9 +324,5 @@ fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<Statemen
         )?),
         None => indexes::visible_rows(&catalog, env.caller),
     };
-    Ok(result::rows(
-        &env.caller.user,
-        result::fields(indexes::COLUMNS),
-        &rows,
-    ))
+    Ok(env.rows(indexes::COLUMNS, &rows))
 }

@@ -7,7 +7,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{Action, Caller, Namespace};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::IfExists;
 
 use super::require_permission;
@@ -142,13 +142,13 @@ pub(crate) fn show(env: &StatementEnv<'_>) -> StatementResult {
             ]
         })
         .collect();
-    let fields = result::fields(&[
+    let columns = [
         ("namespace_id", DataType::Text),
         ("description", DataType::Text),
         ("table_count", DataType::BigInt),
         ("created_at", DataType::Timestamp),
-    ]);
-    result::rows(&env.caller.user, fields, &rows)
+    ];
+    env.rows(&columns, &rows)
 }
 
 /// Runs USE. Returns the namespace for the rest of the request, and the statement's result.

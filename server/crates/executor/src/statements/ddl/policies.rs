@@ -9,7 +9,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
 use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::policies;
 use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, UpdatePrivilege};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -28,9 +28,7 @@ pub(crate) async fn run(
             PolicyStatement::UpdatePrivilege(_) => "change privileges",
             _ => "manage policies",
         };
-        return Err(Error::PermissionDenied {
-            action: action.to_owned(),
-        });
+        return Err(Error::permission_denied(action));
     }
     match statement {
         PolicyStatement::Create(statement) => create(env, statement).await,
@@ -61,10 +59,7 @@ async fn create(
     match (changed.await?, statement.if_exists) {
         (Some(table), _) => Ok(report(env, "created", name, &table)),
         (None, IfExists::Ignore) => Ok(env.message(format!("Policy '{name}' already exists"))),
-        (None, IfExists::Fail) => Err(Error::AlreadyExists {
-            kind: "policy",
-            name: name.clone(),
-        }),
+        (None, IfExists::Fail) => Err(Error::already_exists("policy", name)),
     }
 }
 
@@ -78,10 +73,7 @@ async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<Statem
             return Ok(false);
         };
         if statement.new_name.is_some() && def.each_policy().any(|policy| policy.name == *name) {
-            return Err(Error::AlreadyExists {
-                kind: "policy",
-                name: name.clone(),
-            });
+            return Err(Error::already_exists("policy", name));
         }
         let new = definition::altered(env, def, old, statement)?;
         let mut policies = def.policies.iter_mut().flatten();
@@ -116,10 +108,7 @@ async fn remove(
 }
 
 fn not_found(name: &str) -> Error {
-    Error::Engine(kalam_engine::Error::NotFound {
-        kind: "policy",
-        name: name.to_owned(),
-    })
+    Error::not_found("policy", name)
 }
 
 /// Runs GRANT UPDATE or REVOKE UPDATE.
@@ -249,6 +238,5 @@ fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<Statemen
         Some(reference) => policies::rows_of(&tables::target_table(env, reference)?.def),
         None => policies::all_rows(&env.catalog()),
     };
-    let fields = result::fields(policies::COLUMNS);
-    Ok(result::rows(&env.caller.user, fields, &rows))
+    Ok(env.rows(policies::COLUMNS, &rows))
 }

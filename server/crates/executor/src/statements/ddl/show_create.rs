@@ -17,7 +17,7 @@ use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
@@ -45,8 +45,7 @@ pub(crate) async fn run(
     }
     let row = |statement: String| vec![Value::Text(statement)];
     let rows = Vec::from_iter(script.statements.into_iter().map(row));
-    let fields = result::fields(&[("create_statement", DataType::Text)]);
-    let mut result = result::rows(&env.caller.user, fields, &rows);
+    let mut result = env.rows(&[("create_statement", DataType::Text)], &rows);
     result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
     result.notices = script.warnings;
     Ok(result)

@@ -5,7 +5,7 @@ use kalam_link_core::quote;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, system};
 use kalam_sql::statement::TableRef;
 use kalam_store::Slice;
@@ -82,7 +82,7 @@ fn with_comments(
             row.resize(columns.len(), Value::Null);
         }
     }
-    result::rows(&env.caller.user, result::fields(&columns), &rows)
+    env.rows(&columns, &rows)
 }
 
 fn table_row(def: &TableDef) -> Vec<Value> {
@@ -209,13 +209,13 @@ fn versions(env: &StatementEnv<'_>, table: &Table) -> StatementResult {
             ]
         })
         .collect();
-    let fields = result::fields(&[
+    let columns = [
         ("schema_version", DataType::Int),
         ("updated_at", DataType::Timestamp),
         ("columns", DataType::Text),
         ("is_latest", DataType::Boolean),
-    ]);
-    result::rows(&env.caller.user, fields, &rows)
+    ];
+    env.rows(&columns, &rows)
 }
 
 /// Returns statistics for the slice of the table that the caller reads.
@@ -275,7 +275,7 @@ pub(crate) async fn stats(
             system::unsigned(number)
         }
     }));
-    let fields = result::fields(&[
+    let columns = [
         ("namespace_id", DataType::Text),
         ("table_name", DataType::Text),
         ("table_type", DataType::Text),
@@ -287,8 +287,8 @@ pub(crate) async fn stats(
         ("cold_rows", DataType::BigInt),
         ("segments", DataType::BigInt),
         ("cold_bytes", DataType::BigInt),
-    ]);
-    Ok(result::rows(&env.caller.user, fields, &[row]))
+    ];
+    Ok(env.rows(&columns, &[row]))
 }
 
 fn text(shown: impl ToString) -> Value {

@@ -61,10 +61,7 @@ pub(crate) async fn create(
     }
     match if_exists {
         IfExists::Ignore => Ok(env.message(format!("Storage '{id}' already exists"))),
-        IfExists::Fail => Err(Error::AlreadyExists {
-            kind: "storage",
-            name: id.to_owned(),
-        }),
+        IfExists::Fail => Err(Error::already_exists("storage", id)),
     }
 }
 

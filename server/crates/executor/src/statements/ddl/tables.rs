@@ -64,10 +64,7 @@ pub(super) fn exists(
 ) -> Result<StatementResult, Error> {
     match if_exists {
         IfExists::Ignore => Ok(env.message(format!("Table '{id}' already exists"))),
-        IfExists::Fail => Err(Error::AlreadyExists {
-            kind: "table",
-            name: id.to_string(),
-        }),
+        IfExists::Fail => Err(Error::already_exists("table", id)),
     }
 }
 
@@ -91,9 +88,7 @@ fn definition(
         check_new_identifier(&new.name)?;
         column_definition::check_table_type(statement.kind, new)?;
         if !names.insert(new.name.as_str()) {
-            return Err(Error::DuplicateColumn {
-                column: new.name.clone(),
-            });
+            return Err(Error::duplicate_column(&new.name));
         }
         columns.push(column_definition::define(env, ColumnId(number), new)?);
     }
@@ -162,9 +157,7 @@ fn primary_key(
             return Err(Error::definition(id, reason));
         }
         if key.contains(&column.id) {
-            return Err(Error::DuplicateColumn {
-                column: name.clone(),
-            });
+            return Err(Error::duplicate_column(name));
         }
         column.nullable = false;
         key.push(column.id);

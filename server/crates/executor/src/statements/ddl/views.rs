@@ -27,16 +27,10 @@ pub(crate) async fn create(
     let catalog = engine.catalog();
     let id = table_lookup::new_table_id(&catalog, &env.namespace, &statement.view)?;
     if catalog.table(&id).is_some() {
-        return Err(Error::AlreadyExists {
-            kind: "table",
-            name: id.to_string(),
-        });
+        return Err(Error::already_exists("table", &id));
     }
     if catalog.view(&id).is_some() && !statement.replace {
-        return Err(Error::AlreadyExists {
-            kind: "view",
-            name: id.to_string(),
-        });
+        return Err(Error::already_exists("view", &id));
     }
     match visibility::sources(&catalog, &statement.query, &id.namespace) {
         Some(sources) if !sources.contains(&id) => {}
@@ -104,10 +98,7 @@ async fn put(
     match stored {
         Ok(()) => {}
         Err(kalam_engine::Error::Exists { .. }) => {
-            return Err(Error::AlreadyExists {
-                kind: "view",
-                name: id.to_string(),
-            });
+            return Err(Error::already_exists("view", &id));
         }
         Err(error) => return Err(error.into()),
     }
@@ -126,9 +117,7 @@ fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Res
             check_new_identifier(name)?;
         }
         if !seen.insert(*name) {
-            return Err(Error::DuplicateColumn {
-                column: (*name).to_owned(),
-            });
+            return Err(Error::duplicate_column(name));
         }
     }
     Ok(())

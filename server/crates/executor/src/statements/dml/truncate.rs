@@ -15,11 +15,9 @@ pub(super) fn evaluate(
 ) -> Result<PendingResult, Error> {
     let name = &table.def.id;
     if env.caller.is_subject_to_policies(&table.def) {
-        return Err(Error::PermissionDenied {
-            action: format!(
-                "TRUNCATE would bypass the policies of `{name}`, so use DELETE instead"
-            ),
-        });
+        return Err(Error::permission_denied(format!(
+            "TRUNCATE would bypass the policies of `{name}`, so use DELETE instead"
+        )));
     }
     if env.catalog().topics().captures_deletes(table.def.number) {
         return Err(Error::Unsupported {

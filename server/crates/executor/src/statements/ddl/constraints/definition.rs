@@ -198,9 +198,7 @@ fn column_ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, Error> {
     for name in names {
         let id = table.def.columns[dml_plan::column(name, table)?].id;
         if ids.contains(&id) {
-            return Err(Error::DuplicateColumn {
-                column: name.clone(),
-            });
+            return Err(Error::duplicate_column(name));
         }
         ids.push(id);
     }
