@@ -44,7 +44,7 @@ impl Output {
         ];
         let fields = required
             .into_iter()
-            .chain(error.fields)
+            .chain(error.details.fields)
             .map(|(kind, text)| (kind, without_zero_bytes(&text)))
             .collect();
         match severity {

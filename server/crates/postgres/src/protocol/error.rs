@@ -13,8 +13,15 @@ pub(crate) struct Error {
     /// A constant of [`sqlstate`].
     pub code: &'static str,
     pub message: String,
+    /// Boxed, because each stack frame of the recursive catalog compiler holds many results.
+    pub details: Box<ErrorDetails>,
+}
+
+/// The optional parts of an [`Error`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ErrorDetails {
     /// The optional fields, each with the byte that identifies it in the protocol.
-    pub(crate) fields: Vec<(u8, String)>,
+    pub fields: Vec<(u8, String)>,
     /// The position in the SQL that the executor received, which can differ from the client's text.
     pub position: Option<Position>,
     /// The 1-based number of the rejected row.
@@ -26,9 +33,7 @@ impl Error {
         Self {
             code,
             message: message.into(),
-            fields: Vec::new(),
-            position: None,
-            row: None,
+            details: Box::default(),
         }
     }
 
@@ -46,25 +51,24 @@ impl Error {
     /// Returns the error for a result that does not fit the columns that the client knows. Drivers recognize its message
     /// and routine, and prepare the statement again.
     pub(crate) fn result_type_changed() -> Self {
-        Self {
-            fields: vec![(b'R', "RevalidateCachedQuery".to_owned())],
-            ..Self::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                "cached plan must not change result type",
-            )
-        }
+        let mut error = Self::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "cached plan must not change result type",
+        );
+        error.details.fields = vec![(b'R', "RevalidateCachedQuery".to_owned())];
+        error
     }
 
     #[must_use]
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
-        self.fields.push((b'H', hint.into()));
+        self.details.fields.push((b'H', hint.into()));
         self
     }
 
     /// Adds the place of the error, such as a line of COPY data.
     #[must_use]
     pub(crate) fn with_context(mut self, context: String) -> Self {
-        self.fields.push((b'W', context));
+        self.details.fields.push((b'W', context));
         self
     }
 }

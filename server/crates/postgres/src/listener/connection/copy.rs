@@ -224,7 +224,7 @@ impl Connection {
             .call(&request, Unit::Transaction)
             .await
             .map_err(|error| {
-                let place = place_of(error.row, &batch.lines);
+                let place = place_of(error.details.row, &batch.lines);
                 error.with_context(format!("COPY {table}, {place}"))
             })?;
         import.inserted += result.row_count;

@@ -2,8 +2,8 @@
 
 use kalam_model::{ErrorCode, ServerError};
 
-use super::Error;
 use super::sqlstate::*;
+use super::{Error, ErrorDetails};
 
 impl From<ServerError> for Error {
     fn from(error: ServerError) -> Self {
@@ -34,9 +34,11 @@ impl From<ServerError> for Error {
         Self {
             code,
             message: error.message,
-            fields,
-            position: error.fields.position,
-            row: error.fields.row,
+            details: Box::new(ErrorDetails {
+                fields,
+                position: error.fields.position,
+                row: error.fields.row,
+            }),
         }
     }
 }

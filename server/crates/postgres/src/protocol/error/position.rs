@@ -10,10 +10,12 @@ impl Error {
     /// Adds the protocol's position field. The server has parsed `parsed` in place of `original`, which follows `start`
     /// characters of the client's message.
     pub(crate) fn located(mut self, parsed: &str, original: &str, start: Option<usize>) -> Self {
-        if let Some((position, start)) = self.position.take().zip(start)
+        if let Some((position, start)) = self.details.position.take().zip(start)
             && let Some(offset) = original_offset(position, parsed, original)
         {
-            self.fields.push((b'P', (start + offset + 1).to_string()));
+            self.details
+                .fields
+                .push((b'P', (start + offset + 1).to_string()));
         }
         self
     }
