@@ -39,7 +39,7 @@ pub fn start(config: &LogConfig) {
         .with_default(level.min(LevelFilter::WARN))
         .with_target("openraft", raft_level)
         // A target matches by prefix, so this covers all crates of the workspace.
-        .with_target("kalam_", level);
+        .with_target("kalam", level);
     let layer = match config.format {
         LogFormat::Text => fmt::layer()
             .with_writer(io::stderr)
