@@ -83,6 +83,16 @@ enum Bug {
 }
 
 impl Bug {
+    /// Returns the seed at which the search for the bug starts. A seed that reveals the bug only saves time.
+    fn first_seed(self) -> u64 {
+        match self {
+            Self::SegmentWithOneCopy => 3,
+            Self::InstallMarkerNotWritten | Self::InApply(InjectedBug::MoveFinishedEarly) => 9,
+            Self::InApply(InjectedBug::RelayNumbersIgnored) => 10,
+            _ => 0,
+        }
+    }
+
     /// Returns the faults that reveal the bug, if they are rare. Runs with the bug prefer them, which shortens the
     /// search. The soak form searches with the same faults as any other run.
     fn revealing_faults(self) -> Option<[Fault; 2]> {
@@ -156,7 +166,7 @@ fn the_same_seed_gives_the_same_run() {
 #[track_caller]
 fn assert_detected(bug: Bug, checks: &[Check]) {
     let simulator = Simulator::new();
-    for seed in 0..SEEDS_PER_BUG {
+    for seed in bug.first_seed()..SEEDS_PER_BUG {
         let violations = simulator.run(seed, Some(bug), checks).violations;
         if let Some((check, text)) = checks
             .iter()
