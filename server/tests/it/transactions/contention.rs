@@ -111,11 +111,11 @@ async fn debit(client: &mut SqlSocket, reads_first: bool) {
 
 async fn debits_never_exceed_the_credits(node: &TestNode, clients: &mut [SqlSocket]) {
     let credits = short_or_long(15, 100);
-    clients[0]
-        .ok(&format!(
-            "UPDATE accounts SET credits = {credits} WHERE id = 1"
-        ))
-        .await;
+    node.sql_ok(
+        "root",
+        &format!("UPDATE accounts SET credits = {credits} WHERE id = 1"),
+    )
+    .await;
     let remaining = &Cell::new(3 * credits);
     join_all(
         clients

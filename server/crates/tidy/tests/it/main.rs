@@ -164,6 +164,7 @@ fn documented(page: &str) -> BTreeMap<&str, &str> {
             let mut cells = line.strip_prefix("| `")?.split(" | ");
             Some((cells.next()?.strip_suffix('`')?, cells.next()?))
         })
+        .filter(|(code, _)| !code.starts_with(char::is_lowercase))
         .collect()
 }
 
