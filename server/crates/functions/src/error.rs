@@ -38,6 +38,8 @@ pub enum Error {
         message: String,
         hint: Option<&'static str>,
     },
+    #[error("column '{column}' is specified more than once")]
+    DuplicateColumn { column: String },
     /// An unknown option in WITH or TBLPROPERTIES.
     #[error("unknown option `{option}` for {of}")]
     UnknownOption { option: String, of: &'static str },
@@ -152,6 +154,7 @@ impl Error {
             | Self::NotRowByRow(_)
             | Self::UnknownColumn { .. }
             | Self::AmbiguousColumn { .. }
+            | Self::DuplicateColumn { .. }
             | Self::NotAssignable { .. }
             | Self::UnknownFunction { .. }
             | Self::ArgumentCount { .. }
@@ -205,6 +208,7 @@ impl Error {
                 (K::SyntaxError, None)
             }
             Self::UnknownColumn { column } => (K::UndefinedColumn, Some(column)),
+            Self::DuplicateColumn { column } => (K::DuplicateColumn, Some(column)),
             Self::AmbiguousColumn { column } => (K::AmbiguousColumn, Some(column)),
             Self::UnknownFunction { function } | Self::ArgumentCount { function, .. } => {
                 (K::UndefinedFunction, Some(function))

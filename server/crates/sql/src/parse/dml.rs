@@ -531,9 +531,9 @@ fn simple_column(parts: &[ast::Ident]) -> Result<String, Error> {
 pub(super) fn check_distinct(columns: &[String]) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     match columns.iter().find(|column| !seen.insert(*column)) {
-        Some(column) => Err(Error::invalid(format!(
-            "column '{column}' is specified more than once"
-        ))),
+        Some(column) => Err(Error::DuplicateColumn {
+            column: column.clone(),
+        }),
         None => Ok(()),
     }
 }

@@ -165,10 +165,9 @@ impl Columns {
             set_primary_key(&mut self.primary_key, vec![column.name.clone()])?;
         }
         if self.columns.iter().any(|other| other.name == column.name) {
-            return Err(Error::invalid(format!(
-                "column '{}' is specified more than once",
-                column.name
-            )));
+            return Err(Error::DuplicateColumn {
+                column: column.name,
+            });
         }
         Error::check_count(self.columns.len() + 1, COLUMNS_MAX, "columns")?;
         self.columns.push(column);
