@@ -45,7 +45,7 @@ ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
 	@npm run --silent --workspace ui build
 
 build: setup-rust ui
-	@echo "Building the server and the shell. The first build takes about 15 minutes on two cores."
+	@echo "Building the server and the shell. The first build takes about 20 minutes on two cores."
 	@$(BUILD)
 
 # Runs a development build.
