@@ -165,12 +165,12 @@ pub fn write(time: Timestamp, writes: Vec<TableWrite>) -> WriteCommand {
     }
 }
 
-/// Opens an in-memory engine.
 pub fn put_setting(name: &str, value: &str) -> Command {
     let (name, value) = (name.to_owned(), value.to_owned());
     Command::Meta(MetaCommand::PutSetting { name, value })
 }
 
+/// Opens an in-memory engine.
 pub fn engine() -> Arc<Engine> {
     engine_on(Store::open_in_memory().unwrap())
 }
