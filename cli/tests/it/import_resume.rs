@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use kalam_link::{Json, json};
-use kalam_testkit::{by_form, short_or_long};
+use kalam_testkit::by_form;
 
 use crate::import_export_harness::{CommandOutput, Node};
 use crate::pseudo_terminal::WAIT_TIMEOUT;
@@ -78,8 +78,9 @@ fn state(node: &Node, file: &str) -> Option<Json> {
     Some(serde_json::from_slice(&bytes).unwrap())
 }
 
+/// Returns a size that gives 1,000 batches, so that the import lasts well beyond its first saved progress, after 200 ms.
 fn batch_rows() -> String {
-    (row_count() / short_or_long(400, 1_000)).to_string()
+    (row_count() / 1_000).to_string()
 }
 
 /// Starts an import and waits until it has written some batches, with many still to go.
