@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use kalam_link_core::quote;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use sqlparser::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, ObjectNamePart,
@@ -76,7 +77,7 @@ impl AliasResolver {
         if !self.public.is_alias(&name) {
             return name;
         }
-        self.record(span, format!("\"{DEFAULT_NAMESPACE}\""));
+        self.record(span, quote::identifier(DEFAULT_NAMESPACE));
         DEFAULT_NAMESPACE.to_owned()
     }
 
@@ -161,8 +162,8 @@ impl VisitorMut for AliasResolver {
             && table.namespace.as_deref() == Some(PUBLIC_SCHEMA)
             && let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(string))) = argument
         {
-            string.value =
-                Value::SingleQuotedString(format!("{DEFAULT_NAMESPACE}.\"{}\"", table.name));
+            let quoted = quote::identifier(&table.name);
+            string.value = Value::SingleQuotedString(format!("{DEFAULT_NAMESPACE}.{quoted}"));
             self.record(string.span, string.value.to_string());
         }
         ControlFlow::Continue(())

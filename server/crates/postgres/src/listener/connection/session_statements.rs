@@ -1,5 +1,6 @@
 //! Runs SET, SHOW, RESET, DISCARD, DEALLOCATE and USE.
 
+use kalam_link_core::quote;
 use kalam_sql::parse::session::SessionStatement;
 
 use super::Connection;
@@ -95,7 +96,7 @@ impl Connection {
                     .contains(|character: char| character.is_ascii_uppercase() || character == '$')
                 && !value.contains([',', '"']);
             if needs_quotes {
-                format!("\"{value}\"")
+                quote::identifier(value)
             } else {
                 value.clone()
             }
