@@ -116,9 +116,7 @@ test("the first program of the README, with the package `ws` and with Node's own
 function checkRepositoryReadme(app: string, table: string): void {
   const code = first("README.md").replaceAll("messages", table);
   writeFileSync(join(app, "readme.mjs"), code);
-  expect(run(process.execPath, ["readme.mjs"], app)).toBe(
-    "[]\n[ { body: 'Hello' } ]\n",
-  );
+  expect(run(process.execPath, ["readme.mjs"], app)).toBe("[]\n[ 'Hello' ]\n");
 }
 
 test("the program of the repository's README", () => {
