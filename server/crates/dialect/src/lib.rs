@@ -52,4 +52,5 @@ pub use semantics::type_resolution::{ResultConsumer, resolve_types};
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
 pub use workarounds::except_intersect_all::number_duplicates;
+pub use workarounds::remove_repeated_sort_keys::remove_repeated_sort_keys;
 pub use workarounds::subqueries::null_aware_predicates::NullAwareSubqueries;

@@ -15,6 +15,7 @@ pub(crate) mod keep_nulls_in_simplifier;
 pub(crate) mod lead_lag_ignore_nulls;
 pub(crate) mod qualify_wildcards;
 pub(crate) mod range_frames;
+pub(crate) mod remove_repeated_sort_keys;
 pub(crate) mod strip_comparison_metadata;
 pub(crate) mod strip_values_metadata;
 pub(crate) mod subqueries;

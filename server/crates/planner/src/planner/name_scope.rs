@@ -27,7 +27,8 @@ use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
     CastTypePlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
     align_recursive_cte_metadata, check_clauses, inherit_subquery_order, normalize_literals,
-    number_duplicates, resolve_types, rewrite_names, rewrite_operators, table_function,
+    number_duplicates, remove_repeated_sort_keys, resolve_types, rewrite_names, rewrite_operators,
+    table_function,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::{
@@ -156,6 +157,7 @@ impl<'a> NameScope<'a> {
             .bind_plan(plan)
             .and_then(|plan| resolve_types(plan, consumer))
             .and_then(inherit_subquery_order)
+            .and_then(remove_repeated_sort_keys)
             .and_then(align_recursive_cte_metadata)
             .map_err(|error| self.convert_error(error))
     }
