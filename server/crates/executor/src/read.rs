@@ -74,9 +74,8 @@ async fn run_direct_or_planned(
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
     pending_seqs::check(env, query)?;
-    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
-        && let Some(result) = plan.result(env, read_view).await?
-    {
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    if let Some(result) = plan.result(env, read_view, query).await? {
         return result::try_reserve_unsent(result, &env.state.unsent);
     }
     Box::pin(async { collect(env, planned(env, read_view.clone(), query).await?).await }).await
@@ -89,8 +88,8 @@ pub(crate) async fn batches(
     query: &ast::Query,
 ) -> Result<QueryStream, Error> {
     let read_view = env.read_view();
-    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
-        && let Some(rows) = plan.values(env, &read_view).await?
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    if let Some(rows) = plan.values(env, &read_view, query).await?
         && rows
             .iter()
             .map(|row| arrow_conversion::row_bytes(row))
@@ -153,10 +152,9 @@ pub(crate) async fn explain(
         .planner
         .explain(env.caller, query, mode, &context_at(env, read_view.clone()))
         .await?;
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
     // Show the plans even if the direct read fails, for example on an unreadable file.
-    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
-        && let Ok(Some(rows)) = plan.run(env, &read_view).await
-    {
+    if let Ok(Some(rows)) = plan.run(env, &read_view, query).await {
         let cells = ["direct_plan".to_owned(), rows.explanation()]
             .map(|text| Arc::new(StringArray::from(vec![text])) as _);
         let last =

@@ -17,20 +17,24 @@ use crate::primary_key_filter::{KeyPart, equal_key};
 pub(crate) fn restrictions(filter: &TypedNode, table: &TableDef) -> Vec<Restriction> {
     RestrictionExtractor {
         table,
-        budget: ScanBudget::new(ScanBudget::TINY),
+        known: RowValues::NONE,
+        budget: &ScanBudget::new(ScanBudget::TINY),
     }
     .condition(filter)
 }
 
-/// A visitor that collects the restrictions of one filter.
-struct RestrictionExtractor<'a> {
-    table: &'a TableDef,
+/// A visitor that collects the restrictions of a filter on one table.
+pub(crate) struct RestrictionExtractor<'a> {
+    pub table: &'a TableDef,
+    /// The values that count as constants: those of the outer query, and of the tables that precede this one in a join.
+    /// The table's columns follow the latter in the filtered rows.
+    pub known: RowValues<'a>,
     /// The budget shared by all constants in the filter.
-    budget: ScanBudget,
+    pub budget: &'a ScanBudget,
 }
 
 impl RestrictionExtractor<'_> {
-    fn condition(&self, condition: &TypedNode) -> Vec<Restriction> {
+    pub fn condition(&self, condition: &TypedNode) -> Vec<Restriction> {
         let is = |input, value| self.restrict(input, |_| Some(AllowedValues::only(value)));
         match &condition.node {
             Node::And(operands) => operands
@@ -50,7 +54,7 @@ impl RestrictionExtractor<'_> {
                 _ => is(input, Value::Boolean(false)),
             },
             Node::Compare { operator, operands } => match &**operands {
-                [left, right] if left.reads_row() => self.comparison(left, *operator, right),
+                [left, right] if !self.is_constant(left) => self.comparison(left, *operator, right),
                 [left, right] => self.comparison(right, swapped(*operator), left),
             },
             Node::Between(operands) => {
@@ -95,10 +99,12 @@ impl RestrictionExtractor<'_> {
         input: &TypedNode,
         allowed: impl FnOnce(DataType) -> A,
     ) -> Vec<Restriction> {
-        let width = self.table.columns.len();
+        let (start, width) = (self.known.current.len(), self.table.columns.len());
         match input.node {
-            Node::Column(column) if column < width => Restriction::all(self.table, column, allowed),
-            Node::Seq => Restriction::all(self.table, width, allowed),
+            Node::Column(position) if (start..start + width).contains(&position) => {
+                Restriction::all(self.table, position - start, allowed)
+            }
+            Node::Seq if start == 0 => Restriction::all(self.table, width, allowed),
             _ => Vec::new(),
         }
     }
@@ -120,15 +126,7 @@ impl RestrictionExtractor<'_> {
     }
 
     fn one_of(&self, list: &[TypedNode], data_type: DataType) -> Option<AllowedValues> {
-        let mut values = Vec::with_capacity(list.len());
-        for item in list {
-            match equal_key(self.constant(item)?, data_type) {
-                KeyPart::Equals(value) => values.push(value),
-                KeyPart::Never => {}
-                KeyPart::NeedsScan => return None,
-            }
-        }
-        Some(AllowedValues::OneOf(values))
+        equal_to_one_of(list.iter().map(|item| self.constant(item)), data_type)
     }
 
     /// Returns `other` as a range bound for a column of `data_type`. A UUID is compared with a string as text, so an
@@ -141,16 +139,41 @@ impl RestrictionExtractor<'_> {
         (compare(&value, &constant) == Ok(Some(Ordering::Equal))).then_some(value)
     }
 
+    fn is_constant(&self, expr: &TypedNode) -> bool {
+        let start = self.known.current.len();
+        !expr.contains(&|node| match node {
+            Node::Column(position) => *position >= start,
+            Node::Seq => start == 0,
+            _ => false,
+        })
+    }
+
     fn constant(&self, expr: &TypedNode) -> Option<Value> {
-        if expr.reads_row() {
+        if !self.is_constant(expr) {
             return None;
         }
         Some(
-            expr.eval(&RowValues::NONE, Context::without_statement(&self.budget))
+            expr.eval(&self.known, Context::without_statement(self.budget))
                 .ok()?
                 .into_owned(),
         )
     }
+}
+
+/// Returns the values of `data_type` that equal an item of a list, or `None` if an item or its equal is unknown.
+pub(crate) fn equal_to_one_of(
+    list: impl ExactSizeIterator<Item = Option<Value>>,
+    data_type: DataType,
+) -> Option<AllowedValues> {
+    let mut values = Vec::with_capacity(list.len());
+    for item in list {
+        match equal_key(item?, data_type) {
+            KeyPart::Equals(value) => values.push(value),
+            KeyPart::Never => {}
+            KeyPart::NeedsScan => return None,
+        }
+    }
+    Some(AllowedValues::OneOf(values))
 }
 
 const fn swapped(operator: Comparison) -> Comparison {

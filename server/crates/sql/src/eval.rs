@@ -66,8 +66,8 @@ impl TypedNode {
                 context.budget.charge_for(value)?;
                 return Ok(Cow::Borrowed(value));
             }
-            Node::Excluded(index) => {
-                let value = rows.excluded.get(*index).unwrap_or(&NULL);
+            Node::Outer(index) => {
+                let value = rows.outer.get(*index).unwrap_or(&NULL);
                 context.budget.charge_for(value)?;
                 return Ok(Cow::Borrowed(value));
             }

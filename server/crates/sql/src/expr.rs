@@ -24,7 +24,7 @@ mod choices;
 pub(crate) mod columns;
 pub(crate) mod compile;
 pub(crate) mod concat;
-mod conditions;
+pub(crate) mod conditions;
 mod interval;
 mod json_operands;
 pub(crate) mod literal;
@@ -49,14 +49,18 @@ pub enum ColumnScope<'a> {
         table: &'a TableDef,
         alias: Option<&'a str>,
     },
-    /// The columns of several joined tables, concatenated into one row. Only the first table has `_seq`.
-    Tables(&'a [(&'a TableDef, Option<&'a str>)]),
+    /// The columns, aggregates and subqueries that a plain query has resolved.
+    Resolved(&'a ResolvedOperands),
     /// The columns of one table, and `excluded.c` for the row that ON CONFLICT prevented from being inserted.
     TableAndExcluded {
         table: &'a TableDef,
         alias: Option<&'a str>,
     },
 }
+
+/// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value.
+#[derive(Debug)]
+pub struct ResolvedOperands(pub(crate) Vec<(ast::Expr, TypedNode)>);
 
 /// The row that an expression is evaluated against.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,8 +69,9 @@ pub struct RowValues<'a> {
     pub current: &'a [Value],
     /// `_seq` of the current row.
     pub seq: SeqId,
-    /// The row proposed for insertion, for ON CONFLICT.
-    pub excluded: &'a [Value],
+    /// The values from outside the row: those that a subquery reads from its outer query, or the row that ON CONFLICT
+    /// prevented from being inserted.
+    pub outer: &'a [Value],
 }
 
 impl<'a> RowValues<'a> {
@@ -74,7 +79,7 @@ impl<'a> RowValues<'a> {
     pub const NONE: Self = Self {
         current: &[],
         seq: SeqId::ZERO,
-        excluded: &[],
+        outer: &[],
     };
 
     #[must_use]
@@ -82,13 +87,13 @@ impl<'a> RowValues<'a> {
         Self {
             current,
             seq,
-            excluded: &[],
+            outer: &[],
         }
     }
 
     #[must_use]
-    pub const fn with_excluded(self, excluded: &'a [Value]) -> Self {
-        Self { excluded, ..self }
+    pub const fn with_outer(self, outer: &'a [Value]) -> Self {
+        Self { outer, ..self }
     }
 }
 
@@ -329,11 +334,16 @@ impl TypedNode {
     }
 
     pub(crate) const fn is_column(&self) -> bool {
-        matches!(self.node, Node::Column(_) | Node::Excluded(_) | Node::Seq)
+        matches!(self.node, Node::Column(_) | Node::Outer(_) | Node::Seq)
     }
 
     pub(crate) fn reads_row(&self) -> bool {
         self.is_column() || self.children().into_iter().any(Self::reads_row)
+    }
+
+    /// Returns whether this node or one of its descendants satisfies `test`.
+    pub(crate) fn contains(&self, test: &impl Fn(&Node) -> bool) -> bool {
+        test(&self.node) || self.children().into_iter().any(|part| part.contains(test))
     }
 
     /// Returns the child nodes in source order.
@@ -343,7 +353,7 @@ impl TypedNode {
             | Node::Parameter { .. }
             | Node::NumberParameter(_)
             | Node::Column(_)
-            | Node::Excluded(_)
+            | Node::Outer(_)
             | Node::Seq => Vec::new(),
             Node::Cast { input, .. }
             | Node::AddInterval { input, .. }
@@ -390,7 +400,8 @@ pub(crate) enum Node {
     /// A parameter next to a decimal literal. It becomes a decimal too, or a DOUBLE if it has too many digits.
     NumberParameter(usize),
     Column(usize),
-    Excluded(usize),
+    /// A position in [`RowValues::outer`].
+    Outer(usize),
     Seq,
     Cast {
         input: Box<TypedNode>,

@@ -1,10 +1,10 @@
-//! Plain queries: SELECT statements that are simple enough to run without the planner.
+//! Plain queries: SELECT statements that can run without the planner.
 //!
-//! A plain query reads one table, and may join each row to single rows of other tables by primary key. It then filters
-//! the rows, and either sorts and limits or aggregates them.
+//! A plain query is a tree of *blocks*, one for each SELECT. A block joins its sources with nested loops, and filters,
+//! groups, sorts and limits the rows. A source is a table or another block.
 //!
 //! ```text
-//! AST ─> QueryShape ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
+//! AST ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
 //! ```
 //!
 //! A query that is not fully supported here, or that fails, falls back to the planner, which reports all errors.
@@ -14,50 +14,81 @@ mod bound_query;
 mod compile;
 mod query_shape;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use kalam_link_core::{DataType, Field};
 use kalam_model::OrderColumn;
 use sqlparser::ast;
 
-pub use bound_query::{BoundQuery, RequiredRows, RowOrder};
-pub use query_shape::{JoinKind, QueryShape, is_plain_wildcard};
+pub use bound_query::{BoundQuery, RequiredRows, RowOrder, Rows};
+pub use compile::{PlainTable, Shapes};
+pub use query_shape::{QueryShape, is_plain_wildcard};
 
 use crate::expr::{Comparison, Node, TypedNode};
 use crate::limit_clause::Limit;
 use crate::scalar_functions::Function;
 use aggregate::Aggregate;
+use query_shape::JoinKind;
 
 /// The maximum length of an expression's text that is used as its column name.
 pub const NAME_CHARS_MAX: usize = 120;
 
 /// A plain query, compiled for one version of its tables. It contains no user, time or parameter value, so it can be
 /// cached (I8).
-///
-/// A working row consists of the columns of all tables, followed by the computed ORDER BY values.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct PlainQuery {
+    /// The result columns. With [`Shapes::All`], only their types are reliable.
     pub fields: Vec<Field>,
-    /// The columns to read from each table, in ascending order.
+    /// The columns to read from each table, in ascending order. The tables are in the order in which they were looked up.
     pub columns: Vec<Arc<[usize]>>,
     /// The total number of expression nodes, which estimates the cost per row.
     pub nodes: usize,
-    /// The total number of columns in all tables.
-    width: usize,
-    /// The expression of each field. For an aggregate, this is its argument.
-    outputs: Vec<CompiledExpr>,
-    /// The aggregate of each field, or empty if the query has no aggregates.
-    aggregates: Vec<Aggregate>,
+    pub shapes: Shapes,
+    /// The number of blocks, which share the budget for scanning text.
+    blocks: usize,
+    root: Block,
+}
+
+/// One SELECT.
+///
+/// Its *working row* consists of the columns of all sources, followed by the *computed columns*: the results of
+/// subqueries, aggregates and ORDER BY expressions. Expressions only read those, and so never wait for storage.
+///
+/// Its *outer row* has the values that are the same for all working rows: the columns of enclosing blocks, and the
+/// results of uncorrelated subqueries.
+#[derive(Debug, Default)]
+struct Block {
+    exprs: Vec<CompiledExpr>,
+    subqueries: Vec<Subquery>,
+    /// The sources, in join order. There is at least one.
+    sources: Vec<Source>,
     /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
     /// columns in the working row.
-    search: Option<(usize, CompiledExpr)>,
-    joins: Vec<Join>,
-    filter: Option<CompiledExpr>,
+    search: Option<(usize, ExprId)>,
+    /// Whether the first table may be read without a key or an index.
+    may_scan: bool,
+    /// The width of the working row, including the computed columns.
+    width: usize,
+    outer_width: usize,
+    /// The positions in the outer row that the enclosing block fills, each with the node that reads the value there.
+    captures: Vec<(usize, TypedNode)>,
+    /// The conditions that read computed columns. The others belong to a source.
+    filter: Vec<ExprId>,
+    grouping: Option<Grouping>,
     order: Vec<OrderColumn>,
-    order_values: Vec<CompiledExpr>,
+    /// The computed columns of `order`.
+    order_values: Vec<(usize, ExprId)>,
+    /// Of the sorted rows that have equal values of these expressions, only the first is kept.
+    distinct: Vec<ExprId>,
     limit: Option<Limit>,
     offset: Option<Limit>,
+    outputs: Vec<ExprId>,
 }
+
+/// The index of an expression in its block.
+#[derive(Clone, Copy, Debug)]
+struct ExprId(usize);
 
 /// A compiled expression with its AST.
 #[derive(Clone, Debug)]
@@ -65,40 +96,121 @@ struct CompiledExpr {
     root: TypedNode,
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
-    /// Whether the result is JSON, which only the planner sorts.
-    holds_json: bool,
+    is_condition: bool,
 }
 
-/// A joined table, whose entire primary key is determined by the join condition.
+/// An item in FROM.
 #[derive(Debug)]
-struct Join {
+pub struct Source {
+    pub relation: Relation,
+    /// The positions of its columns in the working row.
+    columns: Range<usize>,
     kind: JoinKind,
-    on: CompiledExpr,
-    /// The position of the table's first column in the working row.
-    offset: usize,
-    /// The index and type of each primary key column.
+    /// The conditions under which a row of this source matches the preceding ones.
+    on: Vec<ExprId>,
+    /// The conditions of WHERE that read no later source.
+    filter: Vec<ExprId>,
+    /// The index and type of each primary key column, if `on` determines all of them. Otherwise empty.
     key: Vec<(usize, DataType)>,
 }
 
-impl PlainQuery {
-    /// Returns the column of the first table that `text_search` searches.
-    #[must_use]
-    pub fn searched_column(&self) -> Option<usize> {
-        self.search.as_ref().map(|(column, _)| *column)
-    }
+/// The origin of a source's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// An index into [`PlainQuery::columns`].
+    Table(usize),
+    /// An index into the block's subqueries.
+    Subquery(usize),
+    /// The single, empty row of a SELECT without FROM.
+    OneRow,
+}
 
-    /// Returns the EMBEDDING column if the query returns the first rows by their distance to a vector.
+/// A block inside another block.
+#[derive(Debug)]
+struct Subquery {
+    block: Block,
+    kind: SubqueryKind,
+    /// Whether it reads the working row, and so runs once for each row.
+    is_correlated: bool,
+    /// The position of its value: in the outer row if `stage` is [`Stage::Start`], and otherwise in the working row.
+    position: usize,
+    /// The stage that first needs its value. `None` for a source, which has no value.
+    stage: Option<Stage>,
+}
+
+/// The use of a subquery's rows.
+#[derive(Clone, Copy, Debug)]
+enum SubqueryKind {
+    Source,
+    Exists,
+    Scalar,
+    /// `IN`, with its left operand.
+    In(ExprId),
+}
+
+/// The steps of a block, in the order of their execution. Each first computes the subqueries that it reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    Start,
+    Filter,
+    Group,
+    Sort,
+    Output,
+}
+
+/// The aggregation of a block. A group's first row stands for the group, and receives the results of the aggregates.
+/// That is correct because the planner has checked that the block reads only columns that are constant in a group.
+#[derive(Debug, Default)]
+struct Grouping {
+    /// Without keys, there is one group, even if it has no rows.
+    keys: Vec<ExprId>,
+    aggregates: Vec<AggregateCall>,
+    having: Vec<ExprId>,
+}
+
+/// An aggregate, and the position of its result in the working row.
+#[derive(Debug)]
+struct AggregateCall {
+    function: Aggregate,
+    argument: ExprId,
+    is_distinct: bool,
+    filter: Vec<ExprId>,
+    position: usize,
+}
+
+impl PlainQuery {
+    /// Returns the EMBEDDING column if the query returns the first rows of one table by their distance to a vector.
     #[must_use]
     pub fn nearest_column(&self) -> Option<usize> {
-        let first = self
-            .limit
-            .and(self.order.first())?
-            .column
-            .checked_sub(self.width)?;
+        self.root.nearest_column()
+    }
+
+    /// Returns whether every field is an unmodified table column.
+    #[must_use]
+    pub fn has_only_columns(&self) -> bool {
+        let block = &self.root;
+        self.shapes == Shapes::Simple
+            && block.grouping.is_none()
+            && block.outputs.iter().all(|id| block.root(*id).is_column())
+    }
+}
+
+impl Block {
+    fn root(&self, id: ExprId) -> &TypedNode {
+        &self.exprs[id.0].root
+    }
+
+    /// Returns the expression of the first ORDER BY term, unless that is a column.
+    fn first_order_value(&self) -> Option<ExprId> {
+        let (position, value) = self.order_values.first()?;
+        (*position == self.order.first()?.column).then_some(*value)
+    }
+
+    fn nearest_column(&self) -> Option<usize> {
         let Node::Call {
             function: Function::Distance(_),
             arguments,
-        } = &self.order_values[first].root.node
+        } = &self.root(self.limit.and(self.first_order_value())?).node
         else {
             return None;
         };
@@ -108,42 +220,40 @@ impl PlainQuery {
             _ => None,
         })
     }
-
-    /// Returns whether every field is an unmodified table column.
-    #[must_use]
-    pub fn has_only_columns(&self) -> bool {
-        self.aggregates.is_empty() && self.outputs.iter().all(|output| output.root.is_column())
-    }
 }
 
-impl Join {
-    /// Returns the expression that `on` equates with each key column. They may refer only to preceding tables.
-    fn key_values<'a>(&self, on: &'a TypedNode) -> Option<Vec<(&'a TypedNode, DataType)>> {
-        self.key
-            .iter()
-            .map(|(column, data_type)| Some((self.equal_to(on, self.offset + column)?, *data_type)))
-            .collect()
+impl Source {
+    /// Returns whether its matching row is looked up by primary key.
+    #[must_use]
+    pub const fn is_joined_by_key(&self) -> bool {
+        !self.key.is_empty()
     }
 
-    fn equal_to<'a>(&self, condition: &'a TypedNode, column: usize) -> Option<&'a TypedNode> {
-        match &condition.node {
-            Node::And(operands) => operands
-                .iter()
-                .find_map(|operand| self.equal_to(operand, column)),
-            Node::Compare {
-                operator: Comparison::Equal,
-                operands,
-            } => {
-                let own = operands
-                    .iter()
-                    .position(|side| matches!(side.node, Node::Column(found) if found == column))?;
-                let (other, mut is_known) = (&operands[1 - own], true);
-                other.visit(&mut |node| {
-                    is_known &= !matches!(node, Node::Column(found) if *found >= self.offset)
-                });
-                is_known.then_some(other)
-            }
-            _ => None,
-        }
+    /// Returns the expression that a condition in `on` equates with each key column. They may read only the preceding
+    /// sources.
+    fn key_values<'a>(
+        &self,
+        root: impl Fn(ExprId) -> &'a TypedNode,
+    ) -> Option<Vec<(&'a TypedNode, DataType)>> {
+        let value = |(column, data_type): &(usize, DataType)| {
+            let equal = |id: &ExprId| self.equal_to(root(*id), self.columns.start + column);
+            Some((self.on.iter().find_map(equal)?, *data_type))
+        };
+        self.key.iter().map(value).collect()
+    }
+
+    fn equal_to<'a>(&self, condition: &'a TypedNode, position: usize) -> Option<&'a TypedNode> {
+        let Node::Compare {
+            operator: Comparison::Equal,
+            operands,
+        } = &condition.node
+        else {
+            return None;
+        };
+        let is_key = |side: &TypedNode| matches!(side.node, Node::Column(own) if own == position);
+        let is_later =
+            |node: &Node| matches!(node, Node::Column(own) if *own >= self.columns.start);
+        Some(&operands[1 - operands.iter().position(is_key)?])
+            .filter(|other| !other.contains(&is_later))
     }
 }

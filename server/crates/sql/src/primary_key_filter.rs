@@ -132,7 +132,7 @@ pub fn primary_key_lookup(
 }
 
 /// Returns the operands of an AND chain in source order.
-fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
+pub(crate) fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     let mut pending = vec![filter];
     let mut found = Vec::new();
     while let Some(expr) = pending.pop() {

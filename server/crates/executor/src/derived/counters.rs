@@ -2,7 +2,7 @@
 //! every member, and re-executing each of those queries would cost far more than sending the results.
 //!
 //! The query must count the rows of its first table, and may join other tables by primary key. Without `count` and
-//! GROUP BY it is then a plain query, which shows what one row adds to the result. Everything else that this needs, the
+//! GROUP BY it is then a simple query, which shows what one row adds to the result. Everything else that this needs, the
 //! policy filter and the joined rows, is read by the last execution. A change to any of that re-executes the query.
 
 use std::borrow::Cow;
@@ -19,13 +19,12 @@ use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
     SetExpr,
 };
-use kalam_sql::plain_query::BoundQuery;
+use kalam_sql::plain_query::{BoundQuery, QueryShape};
 use kalam_sql::{EvalContext, ScanBudget};
 use kalam_store::Lookup;
 use kalam_store::key_encoding::{encode_key, encode_tuple};
 use serde_json::Value as Json;
 
-use super::plan::direct_plan;
 use super::result_columns::expression_of;
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
@@ -86,15 +85,16 @@ impl Counters {
             let alias = Ident::new(format!("_column_{column}"));
             *item = SelectItem::ExprWithAlias { expr, alias };
         }
-        // Any other aggregate fails to compile, because a plain query cannot mix aggregates with other columns.
-        let rows = direct_plan(catalog, namespace, &query).filter(|_| is_count.contains(&true))?;
-        let is_search = rows.query.as_ref()?.searched_column().is_some();
+        // Any other aggregate fails to compile, because a simple query cannot mix aggregates with other columns.
+        let rows = DirectPlan::compile_simple(catalog, namespace, &query);
+        // This shape excludes a search.
+        let rows = rows.filter(|_| is_count.contains(&true) && QueryShape::of(&query).is_some())?;
         let (first, others) = rows.tables.split_first()?;
         let is_self_join = (others.iter()).any(|table| table.def.number == first.def.number);
         let has_same_types = (rows.fields().iter().zip(fields).zip(&is_count))
             .all(|((own, field), is_count)| *is_count || own.data_type == field.data_type);
         let joined = vec![BTreeMap::new(); others.len()];
-        (has_same_types && !is_self_join && !is_search).then_some(Self {
+        (has_same_types && !is_self_join).then_some(Self {
             rows,
             is_count,
             is_grouped,
@@ -258,15 +258,17 @@ fn versions(change: &Change) -> impl Iterator<Item = (SeqId, &Row, i64)> {
 
 /// Joins and filters a row of the first table. The inner `None` means that the row is not counted. The outer `None`
 /// means that this is unknown, for example because a joined row has not been read. The next execution then reads it.
-fn matching_row<'r>(
+fn matching_row(
     query: &BoundQuery<'_>,
     joined: &mut [BTreeMap<RowKey, Option<Row>>],
     seq: SeqId,
-    row: &'r Row,
-) -> Option<Option<Cow<'r, Row>>> {
-    let mut row = Cow::Borrowed(row);
-    for (join, known) in joined.iter_mut().enumerate() {
-        let values = query.join_key(join, seq, &row).ok()?;
+    row: &Row,
+) -> Option<Option<Row>> {
+    let (mut rows, mut bytes_left) = (vec![(seq, row.clone())], usize::MAX);
+    query.filter_first_source(&mut rows).ok()?;
+    for (source, known) in (1..).zip(joined) {
+        let Some((_, row)) = rows.pop() else { break };
+        let values = query.join_key(source, seq, &row).ok()?;
         let key = values.and_then(|values| encode_key(&Vec::from_iter(&values)));
         if let Some(key) = key.as_ref().filter(|key| !known.contains_key(*key)) {
             if known.len() >= JOINED_KEYS_MAX {
@@ -275,12 +277,10 @@ fn matching_row<'r>(
             known.insert(key.clone(), None);
             return None;
         }
-        let matched = key.and_then(|key| known[&key].as_ref());
-        if !query.join(join, seq, row.to_mut(), matched).ok()? {
-            return Some(None);
-        }
+        let matched = key.and_then(|key| known[&key].as_ref()).into_iter();
+        (query.join(source, (seq, row), matched, &mut rows, &mut bytes_left)).ok()?;
     }
-    Some(query.matches(seq, &row).ok()?.then_some(row))
+    Some(rows.pop().map(|(_, row)| row))
 }
 
 fn fits<'a>(rows: impl Iterator<Item = &'a Row>) -> bool {

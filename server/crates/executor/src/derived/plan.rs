@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use futures::StreamExt as _;
+use kalam_engine::IdGenerator;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
-use kalam_engine::{Catalog, IdGenerator};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Field, Value};
-use kalam_model::{Change, Namespace, Row};
+use kalam_model::{Change, Row};
 use kalam_planner::Error;
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
@@ -21,7 +21,7 @@ use serde_json::Value as Json;
 use super::counters::Counters;
 use super::result_columns::unused_name;
 use super::row_identity::{self, RowIdentity};
-use crate::prepared::direct_plan::{DirectPlan, tables_of};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 
 /// The column that numbers the rows with equal keys.
@@ -30,8 +30,7 @@ const NUMBER_COLUMN: &str = "_row";
 /// A live query, planned for one version of its tables and views.
 pub(super) struct LivePlan {
     query: ast::Query,
-    /// The direct read, if the query is a plain query.
-    direct: Option<DirectPlan>,
+    direct: DirectPlan,
     layout: Arc<ResultLayout>,
     /// Whether the last column, which is also the last of the key, is [`NUMBER_COLUMN`].
     is_numbered: bool,
@@ -41,6 +40,7 @@ pub(super) struct LivePlan {
 /// A query with the description of its result.
 struct Described {
     query: ast::Query,
+    /// The direct read, if the query is simple.
     direct: Option<DirectPlan>,
     fields: Vec<Field>,
     /// The columns of lists, structs and maps.
@@ -62,6 +62,9 @@ impl LivePlan {
             nested,
             ..
         } = described;
+        let compile = || DirectPlan::compile(&env.catalog(), &env.namespace, &query);
+        let direct = direct.unwrap_or_else(compile);
+        direct.set_fields(fields.clone());
         // Without a key, clients identify a row by `_seq`, which must then be the server's.
         identity.is_numbered |=
             identity.key.is_empty() && fields.iter().any(|field| field.name == SEQ_COLUMN);
@@ -96,14 +99,12 @@ impl LivePlan {
     /// Executes the query in the read view of `env`.
     pub(super) async fn run(&mut self, env: &StatementEnv<'_>) -> Result<QueryRows, Error> {
         let view = env.read_view();
-        if (self.direct.as_ref()).is_some_and(|direct| !direct.is_current(&view.catalog)) {
+        if !self.direct.is_current(&view.catalog) {
             // An index was created or dropped.
-            self.direct = direct_plan(&view.catalog, &env.namespace, &self.query);
+            self.direct = DirectPlan::compile(&view.catalog, &env.namespace, &self.query);
         }
-        let mut values = None;
-        if let Some(direct) = &self.direct {
-            values = (direct.run(env, &view).await?).and_then(|rows| rows.values());
-        }
+        let values =
+            (self.direct.run(env, &view, &self.query).await?).and_then(|rows| rows.values());
         let values = match values {
             Some(values) => values,
             None => Box::pin(self.run_planned(env)).await?,
@@ -154,18 +155,8 @@ impl LivePlan {
     }
 }
 
-/// Returns the direct read of a query, if it is a plain query.
-pub(super) fn direct_plan(
-    catalog: &Catalog,
-    namespace: &Namespace,
-    query: &ast::Query,
-) -> Option<DirectPlan> {
-    DirectPlan::compile(catalog, &tables_of(namespace, query), query)
-        .filter(|direct| direct.query.is_some())
-}
-
 async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described, Error> {
-    let direct = direct_plan(&env.catalog(), &env.namespace, &query);
+    let direct = DirectPlan::compile_simple(&env.catalog(), &env.namespace, &query);
     let (mut nested, mut unsortable) = (BTreeSet::new(), BTreeSet::new());
     let fields = if let Some(direct) = &direct {
         direct.fields().to_vec()

@@ -73,7 +73,7 @@ pub(super) fn add_columns(
         (Some(OrderByKind::All(_)), _) | (None, SetExpr::Query(_)) => return None,
         (None, _) => Vec::new(),
     };
-    // A direct read joins each row of its first table to at most one row of each other table.
+    // A simple query joins each row of its first table to at most one row of each other table.
     let keyed_tables = if direct.is_some() { 1 } else { usize::MAX };
     let primary_keys = primary_keys(query, keyed_tables, catalog, namespace);
     let select = match &mut *query.body {
@@ -204,7 +204,7 @@ fn primary_keys(
 }
 
 /// Appends the key to the ORDER BY of a query with LIMIT, so that every execution picks the same rows among ties. The
-/// planner does that itself for a plain query.
+/// planner does that itself for a [`QueryShape`].
 fn break_ties(query: &mut ast::Query, key: &[usize], order_by: &[OrderColumn]) {
     if query.limit_clause.is_none() || QueryShape::of(query).is_some() {
         return;

@@ -12,6 +12,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_planner::names::{query_sources, table_lookup};
 use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
+use kalam_sql::plain_query::QueryShape;
 use kalam_sql::statement::{Statement, StatementKind, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
 use parking_lot::RwLock;
@@ -19,7 +20,7 @@ use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
-use super::direct_plan::{DirectPlan, tables_of};
+use super::direct_plan::DirectPlan;
 use super::dml_plan::TablePlan;
 
 /// The approximate size of a syntax tree per byte of SQL text.
@@ -62,13 +63,12 @@ impl Script {
 /// A parsed statement with its lazily compiled forms.
 pub(crate) struct Prepared {
     pub parsed: Parsed,
-    /// The table that the statement writes. The inner value is `None` if the name is malformed.
+    /// The table that the statement writes, or the only table of a query. The inner value is `None` if the name is
+    /// malformed, or if the query has another shape.
     table: OnceLock<Option<TableId>>,
     /// The plan for one version of the table. It is recompiled when the version changes.
     plan: RwLock<Option<Arc<TablePlan>>>,
-    /// The tables of a plain query. Empty for any other statement.
-    plain_tables: OnceLock<Vec<TableId>>,
-    /// The direct plan for one version of each table in `plain_tables`.
+    /// The direct plan of a query, for one version of its tables.
     direct: RwLock<Option<Arc<DirectPlan>>>,
     /// The sources of a query, and the catalog in which they were resolved.
     sources: RwLock<(Weak<Catalog>, Option<Arc<QuerySources>>)>,
@@ -82,7 +82,6 @@ impl Prepared {
             parsed,
             table: OnceLock::new(),
             plan: RwLock::new(None),
-            plain_tables: OnceLock::new(),
             direct: RwLock::new(None),
             sources: RwLock::default(),
             cte_parts: OnceLock::new(),
@@ -122,31 +121,30 @@ impl Prepared {
             .as_ref()
     }
 
-    /// Returns the tables of a query that might run without the planner, or an empty list for any other query.
-    pub fn plain_tables(&self, namespace: &Namespace, query: &ast::Query) -> &[TableId] {
-        self.plain_tables
-            .get_or_init(|| tables_of(namespace, query))
+    /// Returns the table of a query that reads one table without joins or grouping.
+    pub fn only_table(&self, namespace: &Namespace, query: &ast::Query) -> Option<&TableId> {
+        let find = || match &QueryShape::of(query)?.tables[..] {
+            [(table, _)] => table_lookup::table_id(namespace, table),
+            _ => None,
+        };
+        self.table.get_or_init(find).as_ref()
     }
 
-    /// Returns the direct plan of a plain query, recompiling it if its tables have changed.
+    /// Returns the direct plan of a query, recompiling it if its tables have changed.
     pub fn direct(
         &self,
         catalog: &Catalog,
         namespace: &Namespace,
         query: &ast::Query,
-    ) -> Option<Arc<DirectPlan>> {
+    ) -> Arc<DirectPlan> {
         if let Some(plan) = &*self.direct.read()
             && plan.is_current(catalog)
         {
-            return Some(Arc::clone(plan));
+            return Arc::clone(plan);
         }
-        let plan = Arc::new(DirectPlan::compile(
-            catalog,
-            self.plain_tables(namespace, query),
-            query,
-        )?);
+        let plan = Arc::new(DirectPlan::compile(catalog, namespace, query));
         *self.direct.write() = Some(Arc::clone(&plan));
-        Some(plan)
+        plan
     }
 
     /// Returns the tables and views of a query, or `None` if its result can change without a write to them.

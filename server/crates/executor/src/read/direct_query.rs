@@ -3,27 +3,34 @@
 //! Nothing is sent until the result is complete. A query that reads too much, or whose expressions fail, can therefore
 //! fall back to the planner with the same snapshot and time. The client cannot tell which path produced the result.
 
+mod block_runner;
 mod column_scan;
+mod nested_loop;
 mod row_fetching;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use kalam_engine::ReadView;
+use kalam_engine::{ReadView, Table};
+use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
-use kalam_sql::plain_query::{BoundQuery, PlainQuery};
+use kalam_sql::ast;
+use kalam_sql::plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
 use kalam_store::SliceReader;
 
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
-use row_fetching::{FetchError, RowFetcher, Trace};
+use block_runner::{Access, BYTES_MAX, BlockRunner, FetchError};
 
 /// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
 const NODES_MAX: usize = 500_000;
+
+/// The steps that nested loops may take, for each row that a query may read.
+const STEPS_PER_ROW: usize = 2;
 
 /// The maximum number of rows whose distances are computed here if the planner could use a vector index instead.
 const NEAREST_ROWS_MAX: usize = 128;
@@ -32,8 +39,9 @@ const NEAREST_ROWS_MAX: usize = 128;
 pub(crate) struct DirectRows<'a> {
     plan: &'a DirectPlan,
     query: BoundQuery<'a>,
-    rows: Vec<(SeqId, Row)>,
-    trace: Trace,
+    rows: Rows,
+    accesses: Vec<Access>,
+    rows_read: usize,
 }
 
 /// A direct read that is ready to fetch its rows.
@@ -47,14 +55,15 @@ struct BoundRead<'a> {
 }
 
 impl DirectPlan {
-    /// Reads the rows. Returns `None` if the query must fall back to the planner, which includes the case of a hidden
-    /// table.
+    /// Reads the rows of `query`, which this plan was compiled from. Returns `None` if the query must fall back to the
+    /// planner, which includes the case of a hidden table.
     pub async fn run(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
+        query: &ast::Query,
     ) -> Result<Option<DirectRows<'_>>, Error> {
-        let read = async { self.bind(env, read_view).await?.fetch().await };
+        let read = async { self.bind(env, read_view).await?.fetch(env, query).await };
         env.read_with_deadline(read.map(unless_planned)).await
     }
 
@@ -63,13 +72,14 @@ impl DirectPlan {
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
+        query: &ast::Query,
     ) -> Result<Option<StatementResult>, Error> {
         let read = async {
             let read = self.bind(env, read_view).await?;
             if let Some(result) = column_scan::try_encode(&read, env)? {
                 return Ok(result);
             }
-            read.fetch()
+            read.fetch(env, query)
                 .await?
                 .into_result(env)?
                 .ok_or(FetchError::NeedsPlanner)
@@ -83,6 +93,7 @@ impl DirectPlan {
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
+        query: &ast::Query,
     ) -> Result<Option<Vec<Vec<Value>>>, Error> {
         if !self
             .query
@@ -92,7 +103,7 @@ impl DirectPlan {
             return Ok(None);
         }
         Ok(self
-            .run(env, read_view)
+            .run(env, read_view, query)
             .await?
             .and_then(|rows| rows.values()))
     }
@@ -106,8 +117,13 @@ impl DirectPlan {
         let plain = self
             .query
             .as_ref()
-            .filter(|_| rows_max > 0)
+            .filter(|_| rows_max > 0 && !self.has_other_types())
             .ok_or(FetchError::NeedsPlanner)?;
+        // Each probe of a slice on another node would block the thread for a round trip.
+        let store = env.state.engine.store();
+        if plain.shapes == Shapes::All && store.remote_group_of(&env.caller.user).is_some() {
+            return Err(FetchError::NeedsPlanner);
+        }
         if plain
             .nearest_column()
             .is_some_and(|column| self.tables[0].search_index(column).is_some())
@@ -129,8 +145,25 @@ impl DirectPlan {
             plain,
             query,
             readers,
-            rows_max: rows_max.min(NODES_MAX / plain.nodes),
+            rows_max: rows_max.min(NODES_MAX / plain.nodes).max(1),
         })
+    }
+
+    /// Has the planner validate the query and supply its fields. A query that the planner rejects must not succeed here, or
+    /// it would start failing once its tables are large enough to need the planner.
+    async fn describe(&self, env: &StatementEnv<'_>, query: &ast::Query) -> Result<(), FetchError> {
+        // The planner reads keys to choose a plan, and those reads must not become dependencies of a transaction.
+        let read_view = ReadView::now(&env.state.engine);
+        if !self.is_current(&read_view.catalog) {
+            return Err(FetchError::NeedsPlanner);
+        }
+        let context = super::context_at(env, read_view);
+        match env.state.planner.fields(env.caller, query, &context).await {
+            Ok(fields) => self.set_fields(fields),
+            Err(error @ Error::Killed) => return Err(error.into()),
+            Err(_) => return Err(FetchError::NeedsPlanner),
+        }
+        Ok(())
     }
 }
 
@@ -144,23 +177,36 @@ fn unless_planned<T>(outcome: Result<T, FetchError>) -> Result<Option<T>, Error>
 }
 
 impl<'a> BoundRead<'a> {
-    async fn fetch(mut self) -> Result<DirectRows<'a>, FetchError> {
-        let fetcher = RowFetcher::new(
-            &mut self.query,
-            &self.readers,
-            self.rows_max,
-            self.plan.row_caching,
-        );
-        let table = &self.plan.tables[0];
-        let (rows, trace) = match self.plain.searched_column() {
-            Some(column) => Box::pin(fetcher.fetch_ranked(table, column)).await?,
-            None => fetcher.fetch(table, &self.plain.columns[0]).await?,
+    async fn fetch(
+        mut self,
+        env: &StatementEnv<'_>,
+        query: &ast::Query,
+    ) -> Result<DirectRows<'a>, FetchError> {
+        let mut runner = BlockRunner {
+            tables: &self.plan.tables,
+            columns: &self.plain.columns,
+            readers: &self.readers,
+            row_caching: self.plan.row_caching,
+            rows_max: self.rows_max,
+            rows_read: 0,
+            bytes_left: BYTES_MAX,
+            steps_left: (self.plain.shapes == Shapes::All).then_some(self.rows_max * STEPS_PER_ROW),
+            accesses: vec![Access::Unread; self.readers.len()],
         };
+        let rows = runner.run(&mut self.query).await?;
+        // This comes last, so that a query that falls back is planned only once.
+        if !self.plan.is_described() {
+            Box::pin(self.plan.describe(env, query)).await?;
+        }
+        if self.plan.has_other_types() {
+            return Err(FetchError::NeedsPlanner);
+        }
         Ok(DirectRows {
             plan: self.plan,
-            rows: self.query.finish(rows)?,
             query: self.query,
-            trace,
+            rows,
+            accesses: runner.accesses,
+            rows_read: runner.rows_read,
         })
     }
 }
@@ -169,7 +215,7 @@ impl DirectRows<'_> {
     /// Encodes the result. Returns `None` if an expression fails, so that the query falls back to the planner.
     fn into_result(self, env: &StatementEnv<'_>) -> Result<Option<StatementResult>, Error> {
         const CELL_BYTES: usize = 32;
-        let (count, fields) = (self.rows.len() as u64, self.plan.columns.len());
+        let (count, fields) = (self.rows.len() as u64, self.plan.fields().len());
         let mut encoded = Vec::with_capacity(self.rows.len() * fields * CELL_BYTES);
         env.result_budget.check(count, 0)?;
         for (seq, row) in &self.rows {
@@ -177,6 +223,14 @@ impl DirectRows<'_> {
                 let Ok(cell) = self.query.cell(field, *seq, row) else {
                     return Ok(None);
                 };
+                // The planner may have derived the flag from the parameters of the execution that it described.
+                if cell.is_null()
+                    && self.plan.fields()[field]
+                        .flags
+                        .contains(&FieldFlag::NotNull)
+                {
+                    return Ok(None);
+                }
                 encoded.push(if field == 0 { b'[' } else { b',' });
                 append_cell(&env.meta.bytes.apply(&cell), &mut encoded);
                 env.result_budget.check_bytes(encoded.len())?;
@@ -186,7 +240,7 @@ impl DirectRows<'_> {
         encoded.pop();
         Ok(Some(result::encoded_rows(
             &env.caller.user,
-            self.plan.columns.clone(),
+            self.plan.columns(),
             encoded,
             count,
         )))
@@ -195,7 +249,7 @@ impl DirectRows<'_> {
     /// Computes the result. Returns `None` if an expression fails.
     pub fn values(&self) -> Option<Vec<Vec<Value>>> {
         let cells = |(seq, row): &(SeqId, Row)| {
-            (0..self.plan.columns.len())
+            (0..self.plan.fields().len())
                 .map(|field| self.query.cell(field, *seq, row).map(Cow::into_owned).ok())
                 .collect()
         };
@@ -204,22 +258,21 @@ impl DirectRows<'_> {
 
     /// Describes how the rows were found, for EXPLAIN.
     pub fn explanation(&self) -> String {
-        let Trace {
-            via,
-            is_sorted,
-            rows_read,
-        } = &self.trace;
-        let mut parts = vec![format!("DirectRead: table={}", self.plan.tables[0].def.id)];
-        parts.push(
-            via.as_ref()
-                .map_or_else(|| "scan".to_owned(), ToString::to_string),
-        );
-        parts.extend(is_sorted.then(|| "in order".to_owned()));
-        parts.extend(
-            self.plan.tables[1..]
-                .iter()
-                .map(|table| format!("joined_by_key={}", table.def.id)),
-        );
-        format!("{}, rows_read={rows_read}", parts.join(", "))
+        let describe = |(table, access): (&Arc<Table>, &Access)| {
+            let id = &table.def.id;
+            match access {
+                Access::Unread => format!("table={id}, not read"),
+                Access::Scan => format!("table={id}, scan"),
+                Access::Listed(via) => format!("table={id}, {via}"),
+                Access::Sorted(via) => format!("table={id}, {via}, in order"),
+                Access::JoinedByKey => format!("joined_by_key={id}"),
+            }
+        };
+        let tables = Vec::from_iter(self.plan.tables.iter().zip(&self.accesses).map(describe));
+        format!(
+            "DirectRead: {}, rows_read={}",
+            tables.join(", "),
+            self.rows_read
+        )
     }
 }

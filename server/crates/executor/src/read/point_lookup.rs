@@ -56,7 +56,7 @@ impl PointRead {
         prepared: &Prepared,
         query: &ast::Query,
     ) -> Result<Option<Self>, Error> {
-        let [id] = prepared.plain_tables(&env.namespace, query) else {
+        let Some(id) = prepared.only_table(&env.namespace, query) else {
             return Ok(None);
         };
         let Some((table, _)) = table_lookup::readable(catalog, env.caller, id) else {

@@ -9,7 +9,7 @@ use kalam_planner::{Error, OutputMemory, QueryStream};
 use kalam_sql::ast;
 
 use super::pending_seqs;
-use crate::prepared::direct_plan::{DirectPlan, tables_of};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 
 /// The number of rows from which other tasks may run before a batch is processed.
@@ -38,9 +38,11 @@ impl SourceRows {
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
         pending_seqs::check(env, query)?;
         let read_view = env.read_view();
-        if let Some(plan) =
-            DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
-            && let Some(rows) = plan.without_row_cache().values(env, &read_view).await?
+        if let Some(plan) = DirectPlan::compile_simple(&read_view.catalog, &env.namespace, query)
+            && let Some(rows) = plan
+                .without_row_cache()
+                .values(env, &read_view, query)
+                .await?
         {
             return Ok(Self::Direct(Some(rows)));
         }

@@ -197,7 +197,7 @@ pub(crate) fn apply_assignments(
         // Generated upserts assign every column, including those of the key.
         if table.def.is_key(column.id)
             && value != row[*index]
-            && !(values.excluded.is_empty() && update_delete::may_change_key(env, table))
+            && !(values.outer.is_empty() && update_delete::may_change_key(env, table))
         {
             return Err(Error::KeyColumn {
                 column: column.name.clone(),

@@ -18,7 +18,7 @@ const PER_DATABASE: u64 = 250;
 const PER_WRITE: u64 = 10;
 
 /// The short form stops after this many queries, as soon as they have covered every case.
-const SHORT_QUERIES_MIN: u64 = 50;
+const SHORT_QUERIES_MIN: u64 = 75;
 
 /// The namespace without indexes. `INDEXED` has the same rows.
 const UNINDEXED: &str = "bare";
@@ -56,6 +56,7 @@ struct Counts {
     explained: u64,
     direct: u64,
     direct_by_index: u64,
+    direct_with_probes: u64,
     planned_by_index: u64,
     planned_by_partner: u64,
 }
@@ -64,6 +65,7 @@ impl Counts {
     fn has_every_case(&self) -> bool {
         self.errors > 0
             && self.direct_by_index > 0
+            && self.direct_with_probes > 0
             && self.planned_by_index > 0
             && self.planned_by_partner > 0
     }
@@ -75,8 +77,8 @@ impl Counts {
 )]
 async fn check(first_seed: u64, rows: Rows) {
     let databases = match rows {
-        Rows::Hot | Rows::HotAndCold => by_form(1, 6, 200),
-        Rows::HalfUncommitted => by_form(1, 2, 66),
+        Rows::Hot | Rows::HotAndCold => by_form(1, 9, 300),
+        Rows::HalfUncommitted => by_form(1, 3, 100),
     };
     let mut queries = 0;
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
@@ -268,6 +270,7 @@ impl Executors {
         counts.planned_by_partner += has(1, " for ");
         counts.direct += has(2, "DirectRead");
         counts.direct_by_index += has(2, "index=");
+        counts.direct_with_probes += has(2, ", table=");
     }
 }
 

@@ -12,7 +12,7 @@ use kalam_sql::plain_query::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
 
-/// Appends the primary key of the first table to the ORDER BY of a plain query that has a LIMIT. `key_of` returns the
+/// Appends the primary key of the first table to the ORDER BY of a [`QueryShape`] that has a LIMIT. `key_of` returns the
 /// primary key columns of a table.
 pub(crate) fn break_ties<'a>(
     query: &mut Query,

@@ -36,7 +36,7 @@ impl Binder<'_> {
     pub(crate) fn expr(&self, typed: TypedNode) -> Result<TypedNode, Error> {
         let TypedNode { node, ty } = typed;
         let (node, ty) = match node {
-            Node::Constant(_) | Node::Column(_) | Node::Excluded(_) | Node::Seq => (node, ty),
+            Node::Constant(_) | Node::Column(_) | Node::Outer(_) | Node::Seq => (node, ty),
             Node::Parameter { index, data_type } => {
                 return params::read(self.params, index, data_type).map(constant);
             }

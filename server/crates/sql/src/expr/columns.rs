@@ -14,7 +14,7 @@ const EXCLUDED: &str = "excluded";
 /// The name of the sequence number column, which every table has.
 pub(crate) const SEQ: &str = "_seq";
 
-const SEQ_COLUMN: TypedNode = TypedNode {
+pub(crate) const SEQ_COLUMN: TypedNode = TypedNode {
     node: Node::Seq,
     ty: Ty::Known(DataType::BigInt),
 };
@@ -27,16 +27,13 @@ impl Compiler<'_> {
         };
         let (name, qualifier) = names.split_last().ok_or_else(unknown)?;
         let (table, alias, has_excluded) = match *self.scope {
-            ColumnScope::None => return Err(unknown()),
-            ColumnScope::Tables(tables) => {
-                return joined_column(tables, qualifier, name).ok_or_else(unknown);
-            }
+            ColumnScope::None | ColumnScope::Resolved(_) => return Err(unknown()),
             ColumnScope::Table { table, alias } => (table, alias, false),
             ColumnScope::TableAndExcluded { table, alias } => (table, alias, true),
         };
         if has_excluded && qualifier == [EXCLUDED] {
             let index = table.column_index(name).ok_or_else(unknown)?;
-            return Ok(column_of(table, index, Node::Excluded(index)));
+            return Ok(column_of(table, index, Node::Outer(index)));
         }
         if !qualifies(qualifier, table, alias) {
             return Err(unknown());
@@ -83,29 +80,6 @@ pub(crate) fn qualifies(qualifier: &[String], table: &TableDef, alias: Option<&s
         }
         _ => false,
     }
-}
-
-/// Resolves a column of a join. Returns `None` if the name is unknown or ambiguous.
-fn joined_column(
-    tables: &[(&TableDef, Option<&str>)],
-    qualifier: &[String],
-    name: &str,
-) -> Option<TypedNode> {
-    let (mut found, mut offset) = (Vec::new(), 0);
-    for (table, alias) in tables {
-        if qualifies(qualifier, table, *alias) {
-            if name == SEQ {
-                found.push((offset == 0).then_some(SEQ_COLUMN)?);
-            }
-            found.extend(
-                table
-                    .column_index(name)
-                    .map(|index| column_of(table, index, Node::Column(offset + index))),
-            );
-        }
-        offset += table.columns.len();
-    }
-    found.pop().filter(|_| found.is_empty())
 }
 
 fn column_of(table: &TableDef, index: usize, node: Node) -> TypedNode {

@@ -160,7 +160,7 @@ impl Compiler<'_> {
         self.depth -= 1;
         let compiled = compiled?;
         self.origin = self.origin.of_result(&compiled, ast).max(earlier_origin);
-        let declares = matches!(compiled.node, Node::Column(_) | Node::Excluded(_))
+        let declares = matches!(compiled.node, Node::Column(_) | Node::Outer(_))
             || matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
         match compiled.ty {
             Ty::Known(DataType::Decimal { .. }) => {
@@ -181,6 +181,11 @@ impl Compiler<'_> {
 
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
+        if let ColumnScope::Resolved(operands) = self.scope
+            && let Some((_, value)) = operands.0.iter().find(|(operand, _)| operand == ast)
+        {
+            return Ok(value.clone());
+        }
         match ast {
             E::Nested(inner) => self.operand(inner),
             E::Value(value) => self.value(&value.value, ast),

@@ -264,6 +264,6 @@ fn boolean(node: Node) -> TypedNode {
     }
 }
 
-pub(super) fn negate(input: TypedNode) -> TypedNode {
+pub(crate) fn negate(input: TypedNode) -> TypedNode {
     fold(boolean(Node::Not(Box::new(input))))
 }

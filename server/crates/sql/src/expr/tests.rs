@@ -425,7 +425,7 @@ fn excluded_refers_to_the_proposed_row() {
     let compiled = compile(&crate::parse_expr("big + excluded.big").unwrap(), &scope).unwrap();
     let (current, mut excluded) = (crate::testing::row(), crate::testing::row());
     excluded[3] = V::BigInt(1);
-    let rows = RowValues::new(&current, SeqId(1)).with_excluded(&excluded);
+    let rows = RowValues::new(&current, SeqId(1)).with_outer(&excluded);
     let value = crate::testing::with_context(&[], |context| compiled.eval(&rows, context));
     assert_eq!(value, Ok(V::BigInt(1_001)));
 }

@@ -1,15 +1,15 @@
-//! The aggregates of plain queries: count, min, max and sum over all rows.
+//! The aggregates of plain queries: count, min, max and sum.
 
 use std::cmp::Ordering;
 
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
-use sqlparser::ast;
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use crate::error::Error;
 use crate::eval::arithmetic;
 use crate::expr::{Arithmetic, Ty};
-use crate::scalar_functions::simple_call;
+use crate::token_reader::fold;
 
 /// The precision that DataFusion adds to a decimal type for its sum.
 const SUM_DIGITS: u8 = 10;
@@ -23,28 +23,63 @@ pub(super) enum Aggregate {
     Sum,
 }
 
-impl Aggregate {
-    /// Returns the aggregate that `expr` calls, and its argument. `count(*)` has none.
-    pub fn of(expr: &ast::Expr) -> Option<(Self, Option<&ast::Expr>)> {
-        let ast::Expr::Function(function) = expr else {
+/// A call of an aggregate function, as it is written.
+pub(super) struct AggregateSyntax<'a> {
+    pub function: Aggregate,
+    /// `None` for `count(*)`.
+    pub argument: Option<&'a ast::Expr>,
+    pub is_distinct: bool,
+    pub filter: Option<&'a ast::Expr>,
+}
+
+impl<'a> AggregateSyntax<'a> {
+    pub fn of(expr: &'a ast::Expr) -> Option<Self> {
+        let ast::Expr::Function(ast::Function {
+            name,
+            uses_odbc_syntax: false,
+            parameters: FunctionArguments::None,
+            args: FunctionArguments::List(list),
+            filter,
+            null_treatment: None,
+            over: None,
+            within_group,
+        }) = expr
+        else {
             return None;
         };
-        let Some((name, arguments)) = simple_call(function) else {
-            return function
-                .to_string()
-                .eq_ignore_ascii_case("count(*)")
-                .then_some((Self::Count, None));
+        let ([name], [FunctionArg::Unnamed(argument)], [], []) = (
+            &name.0[..],
+            &list.args[..],
+            &list.clauses[..],
+            &within_group[..],
+        ) else {
+            return None;
         };
-        let aggregate = match name.as_str() {
-            "count" => Self::Count,
-            "min" => Self::Min,
-            "max" => Self::Max,
-            "sum" => Self::Sum,
+        let function = match fold(name.as_ident()?).as_str() {
+            "count" => Aggregate::Count,
+            "min" => Aggregate::Min,
+            "max" => Aggregate::Max,
+            "sum" => Aggregate::Sum,
             _ => return None,
         };
-        (arguments.len() == 1).then(|| (aggregate, Some(arguments[0])))
+        let (argument, is_distinct) = match (argument, list.duplicate_treatment) {
+            (FunctionArgExpr::Wildcard, None) if function == Aggregate::Count => (None, false),
+            (FunctionArgExpr::Expr(argument), None) => (Some(argument), false),
+            (FunctionArgExpr::Expr(argument), Some(ast::DuplicateTreatment::Distinct)) => {
+                (Some(argument), true)
+            }
+            _ => return None,
+        };
+        Some(Self {
+            function,
+            argument,
+            is_distinct,
+            filter: filter.as_deref(),
+        })
     }
+}
 
+impl Aggregate {
     /// Returns the result type, or `None` if the aggregate needs the planner. A sum of floats does, because its last
     /// digits depend on the order in which the planner adds them.
     pub fn result_type(self, argument: DataType) -> Option<DataType> {

@@ -1,324 +1,168 @@
-//! Compiles a [`QueryShape`] and its tables into a [`PlainQuery`], whose columns have the same names, types and flags
-//! as the planner's.
+//! Compiles a query into a [`PlainQuery`]. This file assembles the blocks, and the submodules compile their clauses.
+//!
+//! Every function returns `None` if the query needs the planner.
+
+mod expressions;
+mod from_clause;
+mod join_order;
+mod names;
+mod select_list;
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
 
-use kalam_functions::result_types::is_decimal;
-use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, Field, Value};
-use kalam_model::{OrderColumn, TableDef, TableKind};
-use sqlparser::ast::{self, LimitClause, OrderByKind, SelectItem, SelectItemQualifiedWildcardKind};
+use kalam_link_core::Field;
+use kalam_model::{IndexDef, OrderColumn, TableDef};
+use sqlparser::ast::{self, LimitClause};
 
-use super::{
-    Aggregate, CompiledExpr, Join, JoinKind, NAME_CHARS_MAX, PlainQuery, QueryShape,
-    is_plain_wildcard,
-};
-use crate::expr::columns::{SEQ, qualifies};
-use crate::expr::compile::constant;
-use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
-use crate::functions::operators::INTERVAL_TEXT;
-use crate::functions::text_search::TEXT_HIGHLIGHTS;
+use super::query_shape::{plain_alias, plain_select};
+use super::{Block, ExprId, PlainQuery, QueryShape, Relation, Stage, SubqueryKind};
+use crate::expr::Node;
 use crate::limit_clause::Limit;
-use crate::parse::ddl::COLUMNS_MAX;
-use crate::text_search_call::with_score_column;
-use crate::token_reader::fold;
-use crate::walk;
+use crate::statement::TableRef;
+use crate::text_search_call::TextSearchCall;
+use expressions::Operand;
+use names::BlockNames;
 
-/// The maximum number of ORDER BY terms. Each may copy an expression and is evaluated in every comparison.
-const ORDER_TERMS_MAX: usize = 16;
+/// The maximum number of blocks. A CTE is compiled once for each reference, so their number could grow exponentially.
+const BLOCKS_MAX: usize = 32;
 
-/// The state of compiling one plain query.
-struct Compiler<'a> {
-    /// The tables and their aliases.
-    tables: Vec<(&'a TableDef, Option<&'a str>)>,
-    /// The columns of the working row, each with the index of its table.
-    columns: Vec<(usize, Field)>,
-    query: PlainQuery,
+/// The number of expression nodes after which no further block is compiled, for the same reason.
+const COMPILED_NODES_MAX: usize = 10_000;
+
+/// The maximum number of blocks that enclose a block. Compiling and running them is recursive.
+const NESTING_MAX: usize = 5;
+
+/// The queries that a compilation accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shapes {
+    /// One table, which may be joined to single rows by primary key, and then be sorted or aggregated into one row. The
+    /// compiler validates such a query, and gives its fields the same names and flags as the planner does.
+    Simple,
+    /// Also other joins, subqueries, grouping and DISTINCT. The planner must validate such a query, and supply its fields.
+    All,
+}
+
+/// A table with its indexes, which determine the join order.
+#[derive(Clone, Copy)]
+pub struct PlainTable<'a> {
+    pub def: &'a TableDef,
+    pub indexes: &'a [Arc<IndexDef>],
+}
+
+/// The state of compiling one statement.
+struct Compiler<'a, 't> {
+    shapes: Shapes,
+    lookup: &'a mut dyn FnMut(&TableRef) -> Option<PlainTable<'t>>,
+    search: Option<TextSearchCall<'a>>,
+    /// The CTEs in scope, innermost last.
+    ctes: Vec<(String, Rc<ast::Query>)>,
+    /// The blocks around `current`, innermost last.
+    enclosing: Vec<PendingBlock<'t>>,
+    current: PendingBlock<'t>,
+    columns: Vec<Arc<[usize]>>,
+    nodes: usize,
+    blocks: usize,
+}
+
+/// A block that is being compiled.
+#[derive(Default)]
+struct PendingBlock<'t> {
+    block: Block,
+    names: BlockNames<'t>,
+    outputs: Vec<(Field, Operand)>,
+    /// Whether the clause that is being compiled may call aggregates.
+    allows_aggregates: bool,
 }
 
 impl PlainQuery {
-    /// Compiles a query, given the definitions of the tables in `shape`. Returns `None` if the query needs the planner.
+    /// Compiles a query. `lookup` is called once for each reference to a table.
     #[must_use]
-    pub fn compile(shape: &QueryShape<'_>, tables: &[&TableDef]) -> Option<Self> {
-        let scored = shape.search.as_ref().map(|_| with_score_column(tables[0]));
+    pub fn compile<'t>(
+        query: &ast::Query,
+        shapes: Shapes,
+        lookup: &mut dyn FnMut(&TableRef) -> Option<PlainTable<'t>>,
+    ) -> Option<Self> {
         let mut compiler = Compiler {
-            tables: Vec::new(),
+            shapes,
+            lookup,
+            search: match shapes {
+                Shapes::Simple => QueryShape::allowing_search(query)?.search,
+                Shapes::All => None,
+            },
+            ctes: Vec::new(),
+            enclosing: Vec::new(),
+            current: PendingBlock::default(),
             columns: Vec::new(),
-            query: Self::default(),
+            nodes: 0,
+            blocks: 0,
         };
-        if let Some(call) = &shape.search {
-            compiler.query.search = Some((
-                tables[0].column_index(&call.column)?,
-                compiler.expr(call.query)?,
-            ));
-        }
-        for (table_index, (table, (_, alias))) in tables.iter().zip(&shape.tables).enumerate() {
-            compiler.table(
-                scored
-                    .as_ref()
-                    .filter(|_| table_index == 0)
-                    .unwrap_or(table),
-                alias.as_deref(),
-                table_index.checked_sub(1).map(|join| shape.joins[join]),
-            )?;
-        }
-        shape
-            .select
-            .projection
-            .iter()
-            .try_for_each(|item| compiler.item(item))?;
-        if let Some(filter) = &shape.select.selection {
-            compiler.query.filter = Some(compiler.condition(filter)?);
-        }
-        if let Some(order_by) = &shape.query.order_by {
-            let (OrderByKind::Expressions(terms), None) = (&order_by.kind, &order_by.interpolate)
-            else {
-                return None;
-            };
-            terms
-                .iter()
-                .try_for_each(|term| compiler.order_term(term))?;
-        }
-        if let Some(clause) = &shape.query.limit_clause {
-            compiler.limit(clause)?;
-        }
-        // Ties are broken by primary key, so that pages are stable and a search has the same order as in the planner.
-        if !compiler.query.order.is_empty()
-            && (shape.query.limit_clause.is_some() || scored.is_some())
-        {
-            compiler
-                .query
-                .order
-                .extend(tables[0].key_indexes().map(OrderColumn::ascending));
-        }
-        compiler.finish()
+        compiler.current.block.may_scan = true;
+        compiler.block(query)?;
+        let PendingBlock { block, outputs, .. } = compiler.current;
+        (!compiler.columns.is_empty()).then(|| Self {
+            fields: outputs.into_iter().map(|(field, _)| field).collect(),
+            columns: compiler.columns,
+            nodes: compiler.nodes,
+            shapes,
+            blocks: compiler.blocks,
+            root: block,
+        })
     }
 }
 
-impl<'a> Compiler<'a> {
-    fn table(
+impl<'t> Compiler<'_, 't> {
+    /// Marks a feature that a simple query cannot have.
+    fn beyond_simple(&self) -> Option<()> {
+        (self.shapes == Shapes::All).then_some(())
+    }
+
+    /// Compiles a subquery into `inner`, and returns that.
+    fn inner_block(
         &mut self,
-        table: &'a TableDef,
-        alias: Option<&'a str>,
-        join: Option<(JoinKind, &ast::Expr)>,
-    ) -> Option<()> {
-        let name = alias.unwrap_or(&table.id.name);
-        if self
-            .tables
-            .iter()
-            .any(|(other, alias)| alias.unwrap_or(&other.id.name) == name)
+        query: &ast::Query,
+        inner: PendingBlock<'t>,
+    ) -> Option<PendingBlock<'t>> {
+        self.beyond_simple()?;
+        if self.enclosing.len() == NESTING_MAX
+            || self.blocks == BLOCKS_MAX
+            || self.nodes > COMPILED_NODES_MAX
         {
             return None;
         }
-        let (offset, is_optional) = (
-            self.columns.len(),
-            matches!(join, Some((JoinKind::Left, _))),
-        );
-        for (index, column) in table.columns.iter().enumerate() {
-            let flags = [
-                table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
-                (!column.nullable && !is_optional).then_some(FieldFlag::NotNull),
-            ];
-            let field = Field {
-                name: column.name.clone(),
-                data_type: column.data_type,
-                index,
-                flags: flags.into_iter().flatten().collect(),
-            };
-            self.columns.push((self.tables.len(), field));
-        }
-        self.tables.push((table, alias));
-        if let Some((kind, on)) = join {
-            let key = table
-                .key_indexes()
-                .map(|index| (index, table.columns[index].data_type))
-                .collect();
-            let join = Join {
-                kind,
-                on: self.condition(on)?,
-                offset,
-                key,
-            };
-            join.key_values(&join.on.root)
-                .filter(|_| table.kind != TableKind::Stream)?;
-            self.query.joins.push(join);
-        }
-        Some(())
+        let outer = std::mem::replace(&mut self.current, inner);
+        self.enclosing.push(outer);
+        self.block(query)?;
+        Some(std::mem::replace(&mut self.current, self.enclosing.pop()?))
     }
 
-    fn expr(&self, ast: &ast::Expr) -> Option<CompiledExpr> {
-        let expr = compile(ast, &ColumnScope::Tables(&self.tables))
-            .ok()
-            .filter(|expr| !expr.is_volatile() && !planner_rejects(&expr.root))?;
-        Some(CompiledExpr {
-            ast: (!expr.root.is_column()).then(|| Box::new(ast.clone())),
-            holds_json: expr.holds_json,
-            root: expr.root,
-        })
-    }
-
-    fn condition(&self, ast: &ast::Expr) -> Option<CompiledExpr> {
-        self.expr(ast)
-            .filter(|condition| condition.root.ty.may_be_boolean())
-    }
-
-    /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
-    /// where the result is used.
-    fn value(&self, ast: &ast::Expr) -> Option<(CompiledExpr, DataType)> {
-        let value = self.expr(ast)?;
-        let data_type = value
-            .root
-            .ty
-            .known()
-            .filter(|data_type| value.root.is_column() || !is_decimal(*data_type))?;
-        Some((value, data_type))
-    }
-
-    fn item(&mut self, item: &SelectItem) -> Option<()> {
-        match item {
-            SelectItem::Wildcard(options) if is_plain_wildcard(options) => self.wildcard(&[]),
-            SelectItem::QualifiedWildcard(
-                SelectItemQualifiedWildcardKind::ObjectName(name),
-                options,
-            ) if is_plain_wildcard(options) => {
-                self.wildcard(&crate::query_allowlist::folded_parts(name).ok()?)
-            }
-            SelectItem::UnnamedExpr(expr) => {
-                let name = column_name(expr).unwrap_or_else(|| expr.to_string());
-                self.output(
-                    expr,
-                    Some(name).filter(|name| name.chars().count() <= NAME_CHARS_MAX)?,
-                )
-            }
-            SelectItem::ExprWithAlias { expr, alias } => self.output(expr, fold(alias)),
-            _ => None,
-        }
-    }
-
-    fn wildcard(&mut self, qualifier: &[String]) -> Option<()> {
-        let before = self.query.fields.len();
-        for position in 0..self.columns.len() {
-            let (table_index, field) = &self.columns[position];
-            let (table, alias) = self.tables[*table_index];
-            if qualifies(qualifier, table, alias) {
-                let root = TypedNode {
-                    node: Node::Column(position),
-                    ty: Ty::Known(field.data_type.value_type()),
-                };
-                let value = CompiledExpr {
-                    holds_json: root.ty == Ty::Known(DataType::Json),
-                    root,
-                    ast: None,
-                };
-                self.push(field.name.clone(), field.data_type, value)?;
+    /// Compiles a query into the current block.
+    fn block(&mut self, query: &ast::Query) -> Option<()> {
+        let (select, groups) = plain_select(query)?;
+        let outer_ctes = self.ctes.len();
+        self.blocks += 1;
+        if let Some(with) = &query.with {
+            for cte in Some(&with.cte_tables).filter(|_| !with.recursive)? {
+                let body = Rc::new((*cte.query).clone());
+                self.ctes.push((plain_alias(&cte.alias)?, body));
             }
         }
-        (self.query.fields.len() > before).then_some(())
-    }
-
-    fn output(&mut self, expr: &ast::Expr, name: String) -> Option<()> {
-        let Some((aggregate, argument)) = Aggregate::of(expr) else {
-            let (value, data_type) = self
-                .value(expr)
-                .filter(|(value, _)| has_predictable_flags(value, expr))?;
-            return self.push(name, data_type, value);
-        };
-        let (value, data_type) = match argument {
-            // The planner rejects two aggregates that differ only in a cast.
-            Some(ast::Expr::Cast { .. }) => return None,
-            Some(argument) => self.value(argument)?,
-            None => (
-                CompiledExpr {
-                    root: constant(Value::Boolean(true)),
-                    holds_json: false,
-                    ast: None,
-                },
-                DataType::Boolean,
-            ),
-        };
-        if is_interval_text(&value.root) {
-            return None;
+        self.sources_and_filter(select)?;
+        self.select_list(select, groups, query.order_by.as_ref())?;
+        if let Some(clause) = &query.limit_clause {
+            self.limit(clause)?;
         }
-        self.query.aggregates.push(aggregate);
-        self.push(name, aggregate.result_type(data_type)?, value)
-    }
-
-    fn push(&mut self, name: String, data_type: DataType, value: CompiledExpr) -> Option<()> {
-        let (data_type, flags) = match value.root.node {
-            _ if !self.query.aggregates.is_empty() => (data_type, Vec::new()),
-            Node::Column(position) => {
-                let (_, column) = &self.columns[position];
-                (column.data_type, column.flags.clone())
-            }
-            Node::Seq => (data_type, vec![FieldFlag::NotNull]),
-            _ => (data_type, Vec::new()),
-        };
-        let index = self.query.fields.len();
-        self.query.fields.push(Field {
-            name,
-            data_type,
-            index,
-            flags,
-        });
-        self.query.outputs.push(value);
-        (index <= COLUMNS_MAX).then_some(())
-    }
-
-    /// Compiles an ORDER BY term. A number or an unqualified name refers to an output column first.
-    fn order_term(&mut self, term: &ast::OrderByExpr) -> Option<()> {
-        let output = match &term.expr {
-            ast::Expr::Identifier(name) => self.field(&fold(name)),
-            ast::Expr::Value(number) => {
-                Some(number.to_string().parse::<usize>().ok()?.checked_sub(1)?)
-            }
-            _ => None,
-        };
-        let value = match output {
-            Some(output) => self.query.outputs.get(output)?.clone(),
-            None if self.uses_shadowed_name(&term.expr) => return None,
-            None => self.value(&term.expr)?.0,
-        };
-        if term.with_fill.is_some()
-            || !value.root.reads_row()
-            || value.holds_json
-            || is_interval_text(&value.root)
-            || matches!(value.root.ty, Ty::Known(DataType::Embedding(_)))
-        {
-            return None;
-        }
-        let column = if let Node::Column(position) = value.root.node {
-            position
-        } else {
-            self.query.order_values.push(value);
-            self.columns.len() + self.query.order_values.len() - 1
-        };
-        let is_descending = term.options.asc == Some(false);
-        self.query.order.push(OrderColumn {
-            column,
-            is_descending,
-            nulls_first: term.options.nulls_first.unwrap_or(is_descending),
-        });
-        (self.query.order.len() <= ORDER_TERMS_MAX).then_some(())
-    }
-
-    fn field(&self, name: &str) -> Option<usize> {
-        self.query
-            .fields
-            .iter()
-            .position(|field| field.name == name)
-    }
-
-    /// Returns whether a column name in `expr` is also the name of a different output column.
-    fn uses_shadowed_name(&self, expr: &ast::Expr) -> bool {
-        let is_renamed = |name: String| {
-            self.field(&name)
-                .is_some_and(|output| match self.query.outputs[output].root.node {
-                    Node::Column(position) => self.columns[position].1.name != name,
-                    Node::Seq => name != SEQ,
-                    _ => true,
-                })
-        };
-        walk::any_expression(expr, |inner| column_name(inner).is_some_and(is_renamed))
+        self.ctes.truncate(outer_ctes);
+        self.break_ties(query.limit_clause.is_some());
+        self.list_columns();
+        let block = &mut self.current.block;
+        block.schedule_subqueries();
+        // The planner reads a table once for all outer rows, and may look up its rows by the values of a subquery.
+        block.may_scan &= block.captures.is_empty() && block.filter.is_empty();
+        // The planner can use a vector index.
+        let is_nearest = self.shapes == Shapes::All && block.nearest_column().is_some();
+        (!is_nearest).then_some(())
     }
 
     /// Compiles LIMIT and OFFSET.
@@ -331,142 +175,110 @@ impl<'a> Compiler<'a> {
         else {
             return None;
         };
+        if self.current.block.grouping.is_some() {
+            self.beyond_simple()?;
+        }
         if let Some(limit) = limit {
-            self.query.limit = Some(Limit::read(limit).ok()??);
+            self.current.block.limit = Some(Limit::read(limit).ok()??);
         }
         if let Some(offset) = offset {
-            self.query.offset = Some(Limit::read(&offset.value).ok()??);
+            self.current.block.offset = Some(Limit::read(&offset.value).ok()??);
         }
-        (limit_by.is_empty() && self.query.aggregates.is_empty()).then_some(())
+        limit_by.is_empty().then_some(())
     }
 
-    /// Returns whether the planner might turn a left join into an inner join, which would restore an output column's
-    /// NOT NULL flag.
-    fn may_regain_flags(&self) -> bool {
-        let PlainQuery {
-            outputs,
-            fields,
-            filter,
-            joins,
-            ..
-        } = &self.query;
-        outputs.iter().zip(fields).any(|(output, field)| {
-            let Node::Column(position) = output.root.node else {
-                return false;
-            };
-            let (table, column) = &self.columns[position];
-            if *table == 0
-                || field.flags.contains(&FieldFlag::NotNull)
-                || self.tables[*table].0.columns[column.index].nullable
-            {
-                return false;
-            }
-            let mut is_named = false;
-            for condition in joins[*table..].iter().map(|join| &join.on).chain(filter) {
-                condition.root.visit(&mut |node| {
-                    is_named |=
-                        matches!(node, Node::Column(named) if self.columns[*named].0 == *table);
-                });
-            }
-            is_named
-        })
-    }
-
-    fn finish(self) -> Option<PlainQuery> {
-        if self.may_regain_flags() {
-            return None;
-        }
-        let Self {
-            tables,
-            columns,
-            mut query,
-        } = self;
-        let names: BTreeSet<_> = query.fields.iter().map(|field| &field.name).collect();
-        let is_one_row = query.aggregates.len() == query.fields.len() && query.order.is_empty();
-        if names.is_empty()
-            || names.len() < query.fields.len()
-            || !(query.aggregates.is_empty() || is_one_row)
+    /// Sorts ties by the primary key of the first table in FROM, so that pages are stable and a search has the same order
+    /// as in the planner.
+    fn break_ties(&mut self, has_limit: bool) {
+        let PendingBlock { block, names, .. } = &mut self.current;
+        if let Some(first) = names.sources.first()
+            && let Some(table) = first.table
+            && !block.order.is_empty()
+            && (has_limit || block.search.is_some())
         {
-            return None;
+            let key = table.def.key_indexes().map(|column| first.offset + column);
+            block.order.extend(key.map(OrderColumn::ascending));
         }
-        let mut read: BTreeSet<_> = query.order.iter().map(|term| term.column).collect();
-        let conditions = query
-            .filter
-            .iter()
-            .chain(query.joins.iter().map(|join| &join.on));
-        for expr in conditions.chain(&query.outputs).chain(&query.order_values) {
-            expr.root.visit(&mut |node| {
-                query.nodes += 1;
+    }
+
+    /// Records the columns that the current block reads from its tables, and counts its expression nodes.
+    fn list_columns(&mut self) {
+        let block = &self.current.block;
+        let mut read = BTreeSet::from_iter(block.order.iter().map(|term| term.column));
+        read.extend(block.search.map(|(column, _)| column));
+        let sorted = block.order_values.iter().map(|(_, id)| block.root(*id));
+        let captured = (block.subqueries.iter()).flat_map(|subquery| &subquery.block.captures);
+        let exprs = block.exprs.iter().map(|expr| &expr.root).chain(sorted);
+        for expr in exprs.chain(captured.map(|(_, value)| value)) {
+            expr.visit(&mut |node| {
+                self.nodes += 1;
                 if let Node::Column(position) = node {
                     read.insert(*position);
                 }
             });
         }
-        if let Some(column) = query.searched_column() {
-            read.insert(column);
-            // `_score` is not stored.
-            read.remove(&(tables[0].0.columns.len() - 1));
-        }
-        let read: Vec<_> = read
-            .into_iter()
-            .filter_map(|position| columns.get(position))
-            .collect();
-        query.columns = (0..tables.len())
-            .map(|table| {
-                read.iter()
-                    .filter(|(table_index, _)| *table_index == table)
-                    .map(|(_, field)| field.index)
-                    .collect()
-            })
-            .collect();
-        query.width = columns.len();
-        Some(query)
-    }
-}
-
-fn column_name(expr: &ast::Expr) -> Option<String> {
-    match expr {
-        ast::Expr::Identifier(name) => Some(fold(name)),
-        ast::Expr::CompoundIdentifier(parts) => parts.last().map(fold),
-        _ => None,
-    }
-}
-
-/// Returns whether the planner is certain to report the same flags and type. It propagates column flags through some
-/// casts and signs, and its own types through some functions.
-fn has_predictable_flags(value: &CompiledExpr, expr: &ast::Expr) -> bool {
-    match expr {
-        ast::Expr::Nested(inner) => has_predictable_flags(value, inner),
-        ast::Expr::Cast { .. } | ast::Expr::TypedString(_) => false,
-        ast::Expr::UnaryOp { op, .. } => *op == ast::UnaryOperator::Not,
-        _ => {
-            value.root.is_column()
-                || matches!(&value.root.node, Node::Shared(call) if call.function.name() == TEXT_HIGHLIGHTS)
-                || !matches!(
-                    value.root.ty,
-                    Ty::Known(DataType::Json | DataType::Uuid | DataType::Embedding(_))
-                )
+        for source in &self.current.names.sources {
+            if let (Relation::Table(index), Some(table)) = (source.relation, source.table) {
+                // This leaves out `_score`, which is not stored.
+                let stored = source.offset..source.offset + table.def.columns.len();
+                let columns = read.range(stored).map(|position| position - source.offset);
+                self.columns[index] = columns.collect();
+            }
         }
     }
 }
 
-/// Returns whether `expr` is an interval in the form that clients receive, whose order is not that of the intervals.
-fn is_interval_text(expr: &TypedNode) -> bool {
-    matches!(&expr.node, Node::Shared(call) if *call.function == INTERVAL_TEXT)
-}
+impl Block {
+    /// Appends a computed column to the working row, and returns its position.
+    const fn add_column(&mut self) -> usize {
+        self.width += 1;
+        self.width - 1
+    }
 
-/// Returns whether the planner would reject `expr`. It is then rejected here too, so that a query does not start
-/// failing once its table is large enough to need the planner.
-fn planner_rejects(expr: &TypedNode) -> bool {
-    let mut rejects = false;
-    expr.visit(&mut |node| {
-        if let Node::Like {
-            operands, escape, ..
-        } = node
-        {
-            rejects |= *escape != '\\'
-                && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. });
+    /// Appends a value to the outer row, and returns its position.
+    const fn add_outer_column(&mut self) -> usize {
+        self.outer_width += 1;
+        self.outer_width - 1
+    }
+
+    /// Assigns each subquery to the first stage that reads it, so that it runs for as few rows as possible.
+    fn schedule_subqueries(&mut self) {
+        if self.subqueries.is_empty() {
+            return;
         }
-    });
-    rejects
+        let (mut grouped, mut sorted) = (Vec::new(), self.distinct.clone());
+        sorted.extend(self.order_values.iter().map(|(_, value)| *value));
+        if let Some(grouping) = &self.grouping {
+            grouped.extend(&grouping.keys);
+            for call in &grouping.aggregates {
+                grouped.extend(call.filter.iter().chain([&call.argument]));
+            }
+            sorted.extend(&grouping.having);
+        }
+        for (stage, exprs) in [
+            (Stage::Filter, self.filter.clone()),
+            (Stage::Group, grouped),
+            (Stage::Sort, sorted),
+            (Stage::Output, self.outputs.clone()),
+        ] {
+            self.schedule(stage, exprs);
+        }
+    }
+
+    fn schedule(&mut self, stage: Stage, mut exprs: Vec<ExprId>) {
+        // The left operand of IN may read an earlier subquery.
+        for subquery in self.subqueries.iter_mut().rev() {
+            let position = subquery.position;
+            let is_value = |node: &Node| matches!(node, Node::Column(own) if *own == position);
+            let is_read = (exprs.iter()).any(|id| self.exprs[id.0].root.contains(&is_value))
+                || (stage == Stage::Sort && self.order.iter().any(|term| term.column == position));
+            match subquery.kind {
+                SubqueryKind::Source => continue,
+                _ if subquery.stage.is_some() || !is_read => continue,
+                SubqueryKind::In(operand) => exprs.push(operand),
+                SubqueryKind::Exists | SubqueryKind::Scalar => {}
+            }
+            subquery.stage = Some(stage);
+        }
+    }
 }

@@ -11,19 +11,15 @@ use crate::token_reader::fold;
 
 /// A query that consists only of tables, a projection, a filter, an order and a limit.
 pub struct QueryShape<'a> {
-    pub(super) query: &'a ast::Query,
-    pub(super) select: &'a ast::Select,
     /// The tables and their aliases.
     pub tables: Vec<(TableRef, Option<String>)>,
-    /// The join type and condition of each table after the first.
-    pub(super) joins: Vec<(JoinKind, &'a ast::Expr)>,
     /// The call that searches the first table.
     pub(super) search: Option<TextSearchCall<'a>>,
 }
 
 /// The type of a join, which determines what happens to a row without a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JoinKind {
+pub(super) enum JoinKind {
     /// The row is dropped.
     Inner,
     /// The row is padded with NULLs.
@@ -39,43 +35,23 @@ impl<'a> QueryShape<'a> {
     /// Like [`of`](Self::of), but the first table may be a call of `text_search`.
     #[must_use]
     pub fn allowing_search(query: &'a ast::Query) -> Option<Self> {
-        let select = plain_select(query)?;
-        let [from] = select.from.as_slice() else {
+        let (select, groups) = plain_select(query)?;
+        let ([from], [], None, None, None) = (
+            select.from.as_slice(),
+            groups,
+            &query.with,
+            &select.distinct,
+            &select.having,
+        ) else {
             return None;
         };
         let search = TextSearchCall::of(&from.relation);
-        let mut shape = Self {
-            query,
-            select,
-            tables: vec![plain_table(&from.relation, search.as_ref())?],
-            search,
-            joins: Vec::new(),
-        };
+        let mut tables = vec![plain_table(&from.relation, search.as_ref())?];
         for join in &from.joins {
-            let ast::Join {
-                relation,
-                global: false,
-                join_operator,
-            } = join
-            else {
-                return None;
-            };
-            let (kind, constraint) = match join_operator {
-                JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) => {
-                    (JoinKind::Inner, constraint)
-                }
-                JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => {
-                    (JoinKind::Left, constraint)
-                }
-                _ => return None,
-            };
-            let JoinConstraint::On(on) = constraint else {
-                return None;
-            };
-            shape.tables.push(plain_table(relation, None)?);
-            shape.joins.push((kind, on));
+            plain_join(join)?.1?;
+            tables.push(plain_table(&join.relation, None)?);
         }
-        Some(shape)
+        Some(Self { tables, search })
     }
 }
 
@@ -85,9 +61,10 @@ pub fn is_plain_wildcard(options: &ast::WildcardAdditionalOptions) -> bool {
     *options == ast::WildcardAdditionalOptions::default()
 }
 
-fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
+/// Returns the SELECT of a query and its GROUP BY list, if a plain query can have all its clauses.
+pub(super) fn plain_select(query: &ast::Query) -> Option<(&ast::Select, &[ast::Expr])> {
     let ast::Query {
-        with: None,
+        with: _,
         body,
         order_by: _,
         limit_clause: _,
@@ -110,7 +87,7 @@ fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
     let ast::Select {
         select_token: _,
         optimizer_hints,
-        distinct: None,
+        distinct: _,
         select_modifiers: None,
         top: None,
         top_before_distinct: _,
@@ -126,7 +103,7 @@ fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
         cluster_by,
         distribute_by,
         sort_by,
-        having: None,
+        having: _,
         named_window,
         qualify: None,
         window_before_qualify: _,
@@ -139,16 +116,41 @@ fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
     let plain = optimizer_hints.is_empty()
         && lateral_views.is_empty()
         && connect_by.is_empty()
-        && groups.is_empty()
         && modifiers.is_empty()
         && cluster_by.is_empty()
         && distribute_by.is_empty()
         && sort_by.is_empty()
         && named_window.is_empty();
-    plain.then_some(select)
+    plain.then_some((select, groups))
 }
 
-fn plain_table(
+/// Returns the type of a join and its condition, which a cross join lacks.
+pub(super) fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Expr>)> {
+    use JoinConstraint::On;
+    use JoinOperator as J;
+    let ast::Join {
+        relation: _,
+        global: false,
+        join_operator,
+    } = join
+    else {
+        return None;
+    };
+    match join_operator {
+        J::Join(On(on)) | J::Inner(On(on)) => Some((JoinKind::Inner, Some(on))),
+        J::Left(On(on)) | J::LeftOuter(On(on)) => Some((JoinKind::Left, Some(on))),
+        J::CrossJoin(JoinConstraint::None) => Some((JoinKind::Inner, None)),
+        _ => None,
+    }
+}
+
+/// Returns the name that an alias gives to a relation, unless the alias also renames columns.
+pub(super) fn plain_alias(alias: &ast::TableAlias) -> Option<String> {
+    (alias.columns.is_empty() && alias.at.is_none()).then(|| fold(&alias.name))
+}
+
+/// Returns the name and the alias of a table, a view or a CTE.
+pub(super) fn plain_table(
     relation: &TableFactor,
     search: Option<&TextSearchCall<'_>>,
 ) -> Option<(TableRef, Option<String>)> {
@@ -167,13 +169,13 @@ fn plain_table(
     else {
         return None;
     };
-    let renames = alias
-        .as_ref()
-        .is_some_and(|alias| !alias.columns.is_empty() || alias.at.is_some());
-    if renames || !with_hints.is_empty() || !partitions.is_empty() || !index_hints.is_empty() {
+    if !with_hints.is_empty() || !partitions.is_empty() || !index_hints.is_empty() {
         return None;
     }
-    let alias = alias.as_ref().map(|alias| fold(&alias.name));
+    let alias = match alias {
+        Some(alias) => Some(plain_alias(alias)?),
+        None => None,
+    };
     if args.is_some() {
         return Some((
             search?.table.clone(),

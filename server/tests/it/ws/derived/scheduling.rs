@@ -49,6 +49,27 @@ async fn a_query_is_not_executed_until_something_that_it_read_changes() {
 }
 
 #[tokio::test]
+async fn a_room_list_is_not_executed_for_a_message_in_another_room() {
+    let node = chat().await;
+    wait_for_router(&node).await;
+    // No policy narrows the reads of root.
+    let mut root = Client::open(&node, "root").await;
+    let rooms = "SELECT room, (SELECT id FROM app.messages m WHERE m.room = r.room ORDER BY id DESC LIMIT 1) AS last
+        FROM app.members r WHERE user_id = 'alice'";
+    root.subscribe("rooms", rooms).await;
+    let before = executions(&node).await;
+    post(&node, 2, 9).await;
+    wait_for_router(&node).await;
+    // This waits for the user's turn behind any execution that the message has caused.
+    root.subscribe("last", "SELECT 1").await;
+    assert_eq!(executions(&node).await, before + 1);
+    post(&node, 1, 9).await;
+    let change = next_change(&mut root, "rooms", &["room", "last"]).await;
+    assert_eq!(change, json!(["update", [1, 9]]));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn unread_counters_are_updated_without_an_execution() {
     let node = chat().await;
     wait_for_router(&node).await;

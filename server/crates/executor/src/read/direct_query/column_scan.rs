@@ -5,7 +5,8 @@ use kalam_model::SeqRange;
 use kalam_planner::output::result::{self, StatementResult};
 
 use super::BoundRead;
-use super::row_fetching::{BYTES_MAX, FetchError, SCAN_BATCH_ROWS};
+use super::block_runner::{BYTES_MAX, FetchError};
+use super::row_fetching::SCAN_BATCH_ROWS;
 use crate::request::statement_env::StatementEnv;
 
 /// The initial capacity of the result.
@@ -17,7 +18,11 @@ pub(super) fn try_encode(
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
     let reader = &read.readers[0];
-    let Some((columns, limit)) = read.query.as_column_scan() else {
+    let is_simple = read.plain.has_only_columns();
+    let Some((columns, limit)) = (is_simple.then(|| read.query.as_column_scan()).flatten())
+        // The scan cannot repeat a column.
+        .filter(|(columns, _)| columns.len() == read.plain.columns[0].len())
+    else {
         return Ok(None);
     };
     let Some(mut scan) = reader.json_rows()? else {
@@ -43,7 +48,7 @@ pub(super) fn try_encode(
     encoded.pop();
     Ok(Some(result::encoded_rows(
         &env.caller.user,
-        read.plan.columns.clone(),
+        read.plan.columns(),
         encoded,
         count as u64,
     )))

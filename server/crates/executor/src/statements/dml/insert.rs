@@ -234,7 +234,7 @@ fn merged(
     };
     let context = env.eval();
     let seq = found.seq_for(*uses_seq)?;
-    let values = RowValues::new(&found.row.0, seq).with_excluded(&excluded.0);
+    let values = RowValues::new(&found.row.0, seq).with_outer(&excluded.0);
     if let Some(filter) = filter
         && !filter.is_true(&values, &context)?
     {

@@ -97,10 +97,11 @@ async fn explain_names_the_index_and_the_rows_that_are_read() {
         let plans: Vec<[String; 2]> =
             serde_json::from_str(&db.rows(&root(), &format!("EXPLAIN SELECT {sql}")).await)
                 .unwrap();
-        let [_, last] = plans.last().unwrap();
+        // The physical plan precedes that of a direct read.
+        let [_, plan] = &plans[1 + usize::from(expected.contains("rows_read"))];
         assert!(
-            last.lines().any(|line| line.ends_with(expected)),
-            "{sql}: {last}"
+            plan.lines().any(|line| line.ends_with(expected)),
+            "{sql}: {plan}"
         );
     }
     let large = db.rows(&root(), "EXPLAIN SELECT sum(sent) FROM m").await;

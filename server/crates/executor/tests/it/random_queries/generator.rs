@@ -1,6 +1,8 @@
 //! Generates two tables and random statements for them. The tables have a column of each type and few distinct values,
 //! so that ties are common and filters match.
 
+mod nested;
+
 use proptest::prelude::Rng as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use serde_json::Value as Json;
@@ -192,7 +194,7 @@ impl Generator {
     }
 
     pub fn query(&mut self) -> Query {
-        let (sql, has_order) = match self.below(24) {
+        let (sql, has_order) = match self.below(36) {
             0 if self.below(2) == 0 => (format!("SELECT {} FROM t", self.pick(&FAILING)), true),
             0 => (
                 format!("SELECT id FROM t WHERE {} > 1", self.pick(&FAILING)),
@@ -209,6 +211,7 @@ impl Generator {
             4..7 => self.join_by_key(),
             7..9 => (self.other_join(), false),
             9..13 => (self.conditions_on_one_column(), false),
+            13..25 => self.nested(),
             _ => self.one_table(),
         };
         self.finish(sql, has_order)

@@ -2,24 +2,20 @@
 
 use std::sync::Arc;
 
-use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_store::{AccessMethod, RankedRows};
 
-use super::{FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS, Trace};
+use super::{Access, FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS};
 
 /// The maximum number of postings, which take about as much memory as the rows of a direct read.
 const POSTINGS_MAX: usize = 131_072;
 
-impl RowFetcher<'_, '_> {
+impl RowFetcher<'_, '_, '_> {
     /// Fetches matching rows by descending score, until the result needs no more.
-    pub async fn fetch_ranked(
-        mut self,
-        table: &Table,
-        column: usize,
-    ) -> Result<(Rows, Trace), FetchError> {
+    pub(super) async fn fetch_ranked(mut self, column: usize) -> Result<Rows, FetchError> {
+        let table = &self.runner.tables[self.table];
         let index = table.search_index(column).ok_or(FetchError::NeedsPlanner)?;
-        if !self.readers[0].can_read(index)? {
+        if !self.reader.can_read(index)? {
             return Err(FetchError::NeedsPlanner);
         }
         let query = self
@@ -27,8 +23,7 @@ impl RowFetcher<'_, '_> {
             .search_query(index.method.analyzer().ok_or(FetchError::NeedsPlanner)?)?;
         let restrictions = self.query.required_rows(&table.def).restrictions;
         let mut ranked =
-            match RankedRows::search(&self.readers[0], index, &query, &restrictions, POSTINGS_MAX)
-                .await
+            match RankedRows::search(self.reader, index, &query, &restrictions, POSTINGS_MAX).await
             {
                 Err(kalam_store::Error::SearchTooBroad { .. }) => {
                     return Err(FetchError::NeedsPlanner);
@@ -43,8 +38,7 @@ impl RowFetcher<'_, '_> {
             }
             ranked.advance(seqs.len());
             let mut rows = Vec::with_capacity(seqs.len());
-            for ((row, seq), score) in self.read(0, &seqs).await?.into_iter().zip(seqs).zip(scores)
-            {
+            for ((row, seq), score) in self.read(&seqs).await?.into_iter().zip(seqs).zip(scores) {
                 if let Some(mut row) = row
                     && self.query.passes_recheck(&query, &row)?
                 {
@@ -54,8 +48,11 @@ impl RowFetcher<'_, '_> {
             }
             self.keep_matching(rows).await?;
         }
-        self.trace.via = Some(AccessMethod::Index(Arc::clone(index)));
-        self.trace.is_sorted = rows_needed < usize::MAX;
-        Ok((self.matching, self.trace))
+        let via = AccessMethod::Index(Arc::clone(index));
+        self.runner.accesses[self.table] = match rows_needed {
+            usize::MAX => Access::Listed(via),
+            _ => Access::Sorted(via),
+        };
+        Ok(self.matching)
     }
 }

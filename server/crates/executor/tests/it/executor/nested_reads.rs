@@ -1,0 +1,206 @@
+//! Tests that a chat's joins, subqueries and groups run as direct reads, and how many rows they read.
+//! `random_queries` compares many more of their results with the planner's.
+
+use kalam_model::Caller;
+
+use crate::support::database::Db;
+use crate::support::requests::{alice, root};
+
+/// Alice is a member of the rooms 1 to 3, out of 40. Each room has 10 posts.
+const CHAT: &str = "CREATE SHARED TABLE members (person TEXT, room INT, last_read INT, PRIMARY KEY (person, room));
+    CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT NOT NULL) WITH (ACCESS_LEVEL='PUBLIC');
+    CREATE SHARED TABLE posts (room INT, id INT, author INT, likes BIGINT, body TEXT, PRIMARY KEY (room, id));
+    CREATE POLICY own ON members FOR SELECT USING (person = CURRENT_USER());
+    CREATE POLICY joined ON posts FOR SELECT USING (room IN (SELECT room FROM members WHERE person = CURRENT_USER()));
+    INSERT INTO rooms SELECT value, 'room ' || value FROM generate_series(1, 40);
+    INSERT INTO members VALUES ('alice', 1, 8), ('alice', 2, 10), ('alice', 3, 7), ('bob', 4, 0);
+    INSERT INTO posts SELECT value / 10 + 1, value % 10 + 1, value % 2, value % 3, 'post ' || value FROM generate_series(0, 399)";
+
+const MORE_POSTS_ELSEWHERE: &str =
+    "INSERT INTO posts SELECT value % 37 + 4, value + 100, 0, 0, '' FROM generate_series(1, 4000)";
+
+/// Queries, each with its result and the number of rows that it reads.
+const QUERIES: [(&str, &str, usize); 11] = [
+    (
+        "SELECT room, (SELECT body FROM posts p WHERE p.room = m.room ORDER BY id DESC LIMIT 1) AS last
+         FROM members m WHERE person = 'alice' ORDER BY room",
+        r#"[[1,"post 9"],[2,"post 19"],[3,"post 29"]]"#,
+        6,
+    ),
+    (
+        "SELECT room, (SELECT max(id) FROM posts p WHERE p.room = m.room) AS last
+         FROM members m WHERE person = 'alice' ORDER BY last_read LIMIT 1",
+        "[[3,10]]",
+        4,
+    ),
+    (
+        "SELECT m.room, count(p.id) FROM members m LEFT JOIN posts p ON p.room = m.room AND p.id > m.last_read
+         WHERE m.person = 'alice' GROUP BY m.room ORDER BY 1",
+        r#"[[1,"2"],[2,"0"],[3,"3"]]"#,
+        8,
+    ),
+    (
+        "SELECT EXISTS (SELECT 1 FROM members WHERE person = 'alice' AND room = 2)",
+        "[[true]]",
+        1,
+    ),
+    (
+        "SELECT author, count(*) FILTER (WHERE likes > 0), count(DISTINCT likes) FROM posts WHERE room = 1
+         GROUP BY author HAVING sum(likes) > 4",
+        r#"[[0,"3","3"]]"#,
+        10,
+    ),
+    (
+        "SELECT DISTINCT author FROM posts WHERE room = 2 ORDER BY 1 DESC",
+        "[[1],[0]]",
+        10,
+    ),
+    (
+        "SELECT DISTINCT ON (author) author, id FROM posts WHERE room = 2 ORDER BY author, id DESC",
+        "[[0,9],[1,10]]",
+        10,
+    ),
+    (
+        "SELECT id FROM rooms WHERE id IN (SELECT room FROM members WHERE person = 'alice') ORDER BY id",
+        "[[1],[2],[3]]",
+        6,
+    ),
+    (
+        "SELECT r.name FROM rooms r JOIN members m ON m.room = r.id WHERE m.person = 'alice'
+         AND NOT EXISTS (SELECT 1 FROM posts p WHERE p.room = r.id AND p.id > m.last_read)",
+        r#"[["room 2"]]"#,
+        8,
+    ),
+    (
+        "SELECT id FROM (SELECT * FROM posts WHERE room = 3 ORDER BY id DESC LIMIT 3) page ORDER BY id",
+        "[[8],[9],[10]]",
+        3,
+    ),
+    (
+        "WITH mine AS (SELECT room FROM members WHERE person = 'alice' AND last_read < 9)
+         SELECT r.id, p.id FROM mine JOIN rooms r ON r.id = mine.room JOIN posts p ON p.room = r.id AND p.id > 8
+         ORDER BY 1, 2 DESC LIMIT 3",
+        "[[1,10],[1,9],[3,10]]",
+        9,
+    ),
+];
+
+async fn chat() -> Db {
+    let db = Db::on_disk();
+    db.run(&root(), CHAT).await;
+    db
+}
+
+/// Returns the number of rows that a query reads, or `None` if it needs the planner.
+async fn rows_read(db: &Db, caller: &Caller, sql: &str) -> Option<usize> {
+    let plans = db.rows(caller, &format!("EXPLAIN {sql}")).await;
+    let plans: Vec<[String; 2]> = serde_json::from_str(&plans).unwrap();
+    let (_, direct) = plans.last().unwrap()[1].split_once("DirectRead: ")?;
+    Some(direct.split_once("rows_read=").unwrap().1.parse().unwrap())
+}
+
+#[tokio::test]
+async fn i16_the_rows_that_are_read_do_not_depend_on_other_rooms_or_on_the_tier() {
+    let db = chat().await;
+    let planner = db.with_direct_rows(0);
+    for (sql, result, _) in QUERIES {
+        assert_eq!(planner.rows(&alice(), sql).await, result, "{sql}");
+    }
+    for change in ["SELECT 1", MORE_POSTS_ELSEWHERE, "STORAGE FLUSH ALL"] {
+        db.run(&root(), change).await;
+        for (sql, result, rows) in QUERIES {
+            for caller in [root(), alice()] {
+                assert_eq!(db.rows(&caller, sql).await, result, "{sql}");
+                assert_eq!(rows_read(&db, &caller, sql).await, Some(rows), "{sql}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn i16_a_probe_finds_no_hidden_rows() {
+    let db = chat().await;
+    for sql in [
+        "SELECT (SELECT count(*) FROM posts p WHERE p.room = r.id) AS n FROM rooms r WHERE id IN (3, 4) ORDER BY id",
+        "SELECT count(p.id) FROM rooms r LEFT JOIN posts p ON p.room = r.id WHERE r.id IN (3, 4) GROUP BY r.id ORDER BY r.id",
+    ] {
+        assert_eq!(db.rows(&root(), sql).await, r#"[["10"],["10"]]"#);
+        assert_eq!(db.rows(&alice(), sql).await, r#"[["10"],["0"]]"#);
+        assert_eq!(rows_read(&db, &alice(), sql).await, Some(12), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_limit_counts_the_joined_rows_of_a_table_that_is_read_in_order() {
+    let db = chat().await;
+    let sql =
+        "SELECT r.id, p.id AS post FROM rooms r LEFT JOIN posts p ON p.room = r.id AND p.id < 3
+        ORDER BY r.id, p.id DESC LIMIT 3";
+    assert_eq!(db.rows(&root(), sql).await, "[[1,2],[1,1],[2,2]]");
+    assert_eq!(rows_read(&db, &root(), sql).await, Some(9));
+}
+
+#[tokio::test]
+async fn errors_and_invalid_queries_are_left_to_the_planner() {
+    let db = chat().await;
+    let planner = db.with_direct_rows(0);
+    for sql in [
+        "SELECT body FROM posts WHERE room = 1 GROUP BY author",
+        "SELECT DISTINCT author FROM posts WHERE room = 1 ORDER BY id",
+        "SELECT (SELECT id FROM posts p WHERE p.room = r.id) FROM rooms r WHERE id < 3",
+        "SELECT author FROM posts WHERE room = 1 GROUP BY author HAVING 1 / min(likes) > 0",
+    ] {
+        let expected = planner.error(&root(), sql).await;
+        assert_eq!(db.error(&root(), sql).await, expected, "{sql}");
+    }
+    // As in PostgreSQL, the quotient of a sum keeps its fraction.
+    let mean = "SELECT author FROM posts WHERE room = 1 GROUP BY author HAVING sum(likes) / count(*) > 0 ORDER BY 1";
+    assert_eq!(db.rows(&root(), mean).await, "[[0],[1]]");
+}
+
+#[tokio::test]
+async fn a_position_in_parentheses_is_not_a_constant() {
+    let db = chat().await;
+    for select in [
+        "author FROM posts WHERE room = 1 GROUP BY (1)",
+        "DISTINCT ON ((1)) author FROM posts WHERE room = 1",
+    ] {
+        let sql = format!("SELECT {select} ORDER BY 1");
+        assert_eq!(db.rows(&root(), &sql).await, "[[0],[1]]", "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn copied_constants_and_listed_keys_count_towards_the_limits() {
+    let db = chat().await;
+    let copies = |bytes| {
+        format!(
+            "SELECT count(*) FROM (SELECT '{}' AS x FROM posts) s",
+            "x".repeat(bytes)
+        )
+    };
+    assert_eq!(rows_read(&db, &root(), &copies(10)).await, Some(400));
+    assert_eq!(rows_read(&db, &root(), &copies(50_000)).await, None);
+
+    db.run(&root(), MORE_POSTS_ELSEWHERE).await;
+    let probes = |probe| format!("SELECT {probe} FROM posts a WHERE room = 4");
+    let first = probes("(SELECT id FROM posts b WHERE b.room = a.room AND b.likes >= 0 LIMIT 1)");
+    assert_eq!(rows_read(&db, &root(), &first).await, None);
+    // EXISTS lists no keys, but stops at the first.
+    let exists = probes("EXISTS (SELECT 1 FROM posts b WHERE b.room = a.room)");
+    assert_eq!(rows_read(&db, &root(), &exists).await, Some(2 * 118));
+}
+
+#[tokio::test]
+async fn a_plan_follows_the_tables_and_indexes_that_are_created_later() {
+    let db = chat().await;
+    let sql = "SELECT count(*) FROM rooms r JOIN pins p ON p.room = r.id WHERE r.id = 1";
+    db.error(&root(), sql).await;
+    let pins = "CREATE SHARED TABLE pins (id INT PRIMARY KEY, room INT); INSERT INTO pins VALUES (1, 1), (2, 1), (3, 2)";
+    db.run(&root(), pins).await;
+    assert_eq!(db.rows(&root(), sql).await, r#"[["2"]]"#);
+    assert_eq!(rows_read(&db, &root(), sql).await, None);
+    db.run(&root(), "CREATE INDEX ON pins (room)").await;
+    assert_eq!(db.rows(&root(), sql).await, r#"[["2"]]"#);
+    assert_eq!(rows_read(&db, &root(), sql).await, Some(3));
+}

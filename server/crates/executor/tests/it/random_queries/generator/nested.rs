@@ -1,0 +1,156 @@
+//! Generates queries with groups, subqueries and joins that match several rows.
+
+use super::{COLUMNS, Generator};
+
+impl Generator {
+    /// Returns a query, and whether its row order is guaranteed.
+    pub(super) fn nested(&mut self) -> (String, bool) {
+        match self.below(12) {
+            0..2 => (self.grouped(), false),
+            2 => self.distinct(),
+            3..6 => {
+                let (value, filter) = (self.subquery(), self.filter(&["u"]));
+                let limit = self.limit();
+                let sql =
+                    format!("SELECT id, {value} AS inner_value FROM u{filter} ORDER BY id{limit}");
+                (sql, true)
+            }
+            6..8 => {
+                let (not, test) = (self.pick(&["", "", "NOT "]), self.subquery_condition());
+                (
+                    format!("SELECT id FROM u WHERE id < 7 AND {not}{test}"),
+                    false,
+                )
+            }
+            8..10 => self.join_by_range(),
+            _ => self.derived_table(),
+        }
+    }
+
+    fn grouped(&mut self) -> String {
+        let (key, term) = (self.value("t"), self.pick(&["1", "grouped"]));
+        let (aggregate, filter) = (self.any_aggregate(), self.filter(&["t"]));
+        let having = self.pick(&[
+            "",
+            "",
+            " HAVING count(*) > 3",
+            " HAVING max(t.n) IS NULL OR sum(t.small) > 0",
+            " HAVING sum(t.id) / count(*) > 99",
+        ]);
+        format!(
+            "SELECT {key} AS grouped, {aggregate} AS result FROM t{filter} GROUP BY {term}{having}"
+        )
+    }
+
+    fn any_aggregate(&mut self) -> String {
+        match self.below(6) {
+            0 => format!("count(DISTINCT {})", self.value("t")),
+            1 => format!("count(*) FILTER (WHERE {})", self.condition("t")),
+            2 => "coalesce(sum(t.small), 0) + count(t.n)".to_owned(),
+            _ => self.aggregate(),
+        }
+    }
+
+    fn distinct(&mut self) -> (String, bool) {
+        let (value, filter) = (self.value("t"), self.filter(&["t"]));
+        let sql = match self.below(2) {
+            0 => format!("SELECT DISTINCT {value} AS shown, t.room FROM t{filter} ORDER BY 1, 2"),
+            _ => format!(
+                "SELECT DISTINCT ON ({value}) t.id, t.room FROM t{filter} ORDER BY {value}, t.id DESC, t.room"
+            ),
+        };
+        (sql + &self.limit(), true)
+    }
+
+    /// Generates a condition that relates `t` to `u`. It often restricts the first key column of `t`.
+    fn correlation(&mut self) -> String {
+        let column = self.pick(&[COLUMNS[0], COLUMNS[1], COLUMNS[1]]).0;
+        let related = match self.below(4) {
+            0 => format!("t.{0} = u.{0}", self.column().0),
+            _ => format!("t.{column} = u.{}", self.pick(&COLUMNS[..4]).0),
+        };
+        match self.below(4) {
+            0 => format!("{related} AND {}", self.condition("t")),
+            1 => format!("{related} AND t.id > u.id"),
+            _ => related,
+        }
+    }
+
+    /// Generates a subquery for one value of each row of `u`.
+    fn subquery(&mut self) -> String {
+        let related = self.correlation();
+        match self.below(6) {
+            0..2 => format!("(SELECT {} FROM t WHERE {related})", self.any_aggregate()),
+            2..4 => format!(
+                "(SELECT {} FROM t WHERE {related} ORDER BY t.id{}, t.room LIMIT 1)",
+                self.value("t"),
+                self.pick(&["", " DESC"])
+            ),
+            4 => format!(
+                "(SELECT {} FROM t{})",
+                self.aggregate(),
+                self.filter(&["t"])
+            ),
+            _ => self.subquery_condition(),
+        }
+    }
+
+    fn subquery_condition(&mut self) -> String {
+        let (related, column) = (self.correlation(), self.column().0);
+        match self.below(5) {
+            0 => format!("EXISTS (SELECT 1 FROM t WHERE {related})"),
+            1 => format!("(u.{column} IN (SELECT t.{column} FROM t WHERE {related}))"),
+            2 => format!("(u.small < (SELECT count(*) FROM t WHERE {related}))"),
+            3 => format!("(u.id = (SELECT min(room) FROM t{}))", self.filter(&["t"])),
+            _ => format!(
+                "(u.{} IN (SELECT t.{} FROM t WHERE t.id < 30 AND t.room < 2))",
+                self.pick(&COLUMNS[..4]).0,
+                self.pick(&COLUMNS[..4]).0
+            ),
+        }
+    }
+
+    fn join_by_range(&mut self) -> (String, bool) {
+        let related = self.correlation();
+        let from = self.pick(&["u JOIN t", "t JOIN u", "u LEFT JOIN t"]);
+        let filter = self.filter(&["t", "u", "u"]);
+        if self.below(2) == 0 {
+            let sql = format!(
+                "SELECT u.id, count(t.id), max(t.body) FROM {from} ON {related}{filter} GROUP BY u.id"
+            );
+            return (sql, false);
+        }
+        let order = self.pick(&["u.id", "u.id DESC", "u.room", "t.room DESC"]);
+        let sql = format!(
+            "SELECT u.id, t.id, t.room FROM {from} ON {related}{filter} ORDER BY {order}, t.id DESC, t.room, u.id"
+        );
+        (sql + &self.limit(), true)
+    }
+
+    fn derived_table(&mut self) -> (String, bool) {
+        let (value, filter, limit) = (self.value("t"), self.filter(&["t"]), self.limit());
+        let page = format!(
+            "(SELECT id, room, {value} AS shown FROM t{filter} ORDER BY id DESC, room{limit})"
+        );
+        match self.below(4) {
+            0 => (
+                format!("SELECT * FROM {page} page WHERE room > 0 LIMIT 4"),
+                true,
+            ),
+            1 => (
+                format!("SELECT shown, count(*) FROM {page} page GROUP BY shown"),
+                false,
+            ),
+            2 => (
+                format!(
+                    "WITH page AS {page} SELECT page.*, u.body FROM page LEFT JOIN u ON u.id = page.room"
+                ),
+                true,
+            ),
+            _ => (
+                format!("SELECT u.id, shown FROM u LEFT JOIN {page} page ON page.room = u.id"),
+                false,
+            ),
+        }
+    }
+}

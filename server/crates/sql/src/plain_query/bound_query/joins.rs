@@ -1,0 +1,113 @@
+//! Joins and filters working rows. A source is identified by its position in the join order.
+
+use kalam_link_core::{DataType, SeqId, Value};
+use kalam_model::{Restriction, Row, TableDef};
+
+use super::{BoundQuery, Rows, needs_planner};
+use crate::column_restrictions::RestrictionExtractor;
+use crate::error::Error;
+use crate::expr::TypedNode;
+use crate::plain_query::query_shape::JoinKind;
+use crate::primary_key_filter::{KeyPart, equal_key};
+
+impl BoundQuery<'_> {
+    /// Applies the conditions that read only the first source to its rows.
+    pub fn filter_first_source(&self, rows: &mut Rows) -> Result<(), Error> {
+        self.retain(&self.block.sources[0].filter, rows)
+    }
+
+    /// Applies the conditions that read subqueries to fully joined rows.
+    pub fn filter_joined(&self, rows: &mut Rows) -> Result<(), Error> {
+        self.retain(&self.block.filter, rows)
+    }
+
+    /// Returns the restrictions on a source's table. `row` contains the columns of the preceding sources.
+    #[must_use]
+    pub fn restrictions(
+        &self,
+        source: usize,
+        table: &TableDef,
+        seq: SeqId,
+        row: &Row,
+    ) -> Vec<Restriction> {
+        let extractor = RestrictionExtractor {
+            table,
+            known: self.row_values(seq, row),
+            budget: &self.budget,
+        };
+        let (own, mut found) = (&self.block.sources[source], Vec::new());
+        let mut conditions = vec![&own.on];
+        // A row that a later condition discards still keeps a left join from padding.
+        if own.kind == JoinKind::Inner {
+            conditions.extend(
+                self.block.sources[source..]
+                    .iter()
+                    .map(|later| &later.filter),
+            );
+            conditions.push(&self.block.filter);
+        }
+        for id in conditions.into_iter().flatten() {
+            found.extend(extractor.condition(&self.exprs[id.0]));
+        }
+        found
+    }
+
+    /// Returns the primary key to look up in a source that is joined by key, or `None` if no row can match. `row`
+    /// contains the columns of the preceding sources.
+    pub fn join_key(
+        &self,
+        source: usize,
+        seq: SeqId,
+        row: &Row,
+    ) -> Result<Option<Vec<Value>>, Error> {
+        let part = |(value, data_type): &(TypedNode, DataType)| match equal_key(
+            self.eval(value, seq, row)?.into_owned(),
+            *data_type,
+        ) {
+            KeyPart::Equals(value) => Ok(Some(value)),
+            KeyPart::Never => Ok(None),
+            KeyPart::NeedsScan => Err(needs_planner("the key")),
+        };
+        self.join_keys[source - 1].iter().map(part).collect()
+    }
+
+    /// Joins `row` to each of a source's `candidates` that matches it, and appends the results to `joined`. Their memory is
+    /// subtracted from `bytes_left`.
+    pub fn join<'c>(
+        &self,
+        source: usize,
+        (seq, mut row): (SeqId, Row),
+        candidates: impl Iterator<Item = &'c Row>,
+        joined: &mut Rows,
+        bytes_left: &mut usize,
+    ) -> Result<(), Error> {
+        let source = &self.block.sources[source];
+        let mut keep = |row: Row| {
+            let left = bytes_left.checked_sub(row.memory_bytes());
+            *bytes_left = left.ok_or_else(|| needs_planner("this many joined rows"))?;
+            joined.push((seq, row));
+            Ok(())
+        };
+        let (mut candidates, mut has_match) = (candidates.peekable(), false);
+        while let Some(candidate) = candidates.next() {
+            self.budget.spend(candidate.memory_bytes())?;
+            row.0.extend_from_slice(&candidate.0);
+            if self.holds(&source.on, seq, &row)? {
+                has_match = true;
+                match self.holds(&source.filter, seq, &row)? {
+                    true if candidates.peek().is_none() => return keep(row),
+                    true => keep(row.clone())?,
+                    false => {}
+                }
+            }
+            row.0.truncate(source.columns.start);
+        }
+        if source.kind == JoinKind::Left && !has_match {
+            row.0.resize(source.columns.end, Value::Null);
+            if self.holds(&source.filter, seq, &row)? {
+                keep(row)?;
+            }
+        }
+        Ok(())
+    }
+}

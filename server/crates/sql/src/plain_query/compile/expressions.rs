@@ -1,0 +1,298 @@
+//! Compiles the expressions of a block. Their aggregates and subqueries become computed columns.
+
+use std::ops::ControlFlow;
+
+use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
+use kalam_link_core::{DataType, Value};
+use sqlparser::ast::{self, Visitor};
+
+use super::names::reference;
+use super::{Compiler, PendingBlock};
+use crate::expr::compile::constant;
+use crate::expr::conditions::negate;
+use crate::expr::{Arithmetic, ColumnScope, Node, ResolvedOperands, Ty, TypedNode, compile};
+use crate::functions::operators::INTERVAL_TEXT;
+use crate::plain_query::aggregate::{Aggregate, AggregateSyntax};
+use crate::plain_query::{
+    AggregateCall, Block, CompiledExpr, ExprId, Stage, Subquery, SubqueryKind,
+};
+use crate::primary_key_filter::conjuncts;
+use crate::walk;
+
+/// A compiled expression whose type is certain, with the properties that limit its use.
+#[derive(Clone, Copy)]
+pub(super) struct Operand {
+    pub id: ExprId,
+    pub data_type: DataType,
+    /// Whether it is JSON, even if its type is TEXT.
+    pub holds_json: bool,
+    /// Whether it is an interval in the form that clients receive, whose order is not that of the intervals.
+    pub is_interval: bool,
+    /// Whether it may be a decimal in PostgreSQL, as a sum is. The planner divides and rounds such a number as a decimal,
+    /// which the evaluator can do only within the expression that computes the number.
+    pub is_computed_number: bool,
+}
+
+impl Operand {
+    pub const fn is_sortable(self) -> bool {
+        !self.holds_json && !self.is_interval && !matches!(self.data_type, DataType::Embedding(_))
+    }
+
+    /// Returns whether equal values are identical, so that any of them can stand for its group.
+    pub const fn is_groupable(self) -> bool {
+        self.is_sortable() && !matches!(self.data_type, DataType::Float | DataType::Double)
+    }
+
+    /// Returns whether its type tells another expression how to treat it.
+    pub fn is_storable(self) -> bool {
+        !self.is_interval && (!self.holds_json || self.data_type.value_type() == DataType::Json)
+    }
+}
+
+impl Block {
+    pub(super) fn add_expr(&mut self, root: TypedNode, ast: Option<&ast::Expr>) -> ExprId {
+        self.exprs.push(CompiledExpr {
+            ast: ast.filter(|_| !root.is_column()).cloned().map(Box::new),
+            root,
+            is_condition: false,
+        });
+        ExprId(self.exprs.len() - 1)
+    }
+
+    /// Adds a subquery, and returns its index.
+    pub(super) fn add_subquery(&mut self, block: Self, kind: SubqueryKind) -> usize {
+        let reads_row = |(_, value): &(_, TypedNode)| !matches!(value.node, Node::Outer(_));
+        let is_correlated = block.captures.iter().any(reads_row);
+        let (position, stage) = match kind {
+            SubqueryKind::Source => (0, None),
+            SubqueryKind::Exists | SubqueryKind::Scalar if !is_correlated => {
+                (self.add_outer_column(), Some(Stage::Start))
+            }
+            _ => (self.add_column(), None),
+        };
+        self.subqueries.push(Subquery {
+            block,
+            kind,
+            is_correlated,
+            position,
+            stage,
+        });
+        self.subqueries.len() - 1
+    }
+}
+
+impl Compiler<'_, '_> {
+    /// Compiles a condition into one expression for each of its conjuncts.
+    pub(super) fn condition(&mut self, condition: &ast::Expr) -> Option<Vec<ExprId>> {
+        let compile = |ast| {
+            let (id, ..) = self.expr(ast)?;
+            let compiled = &mut self.current.block.exprs[id.0];
+            compiled.is_condition = true;
+            compiled.root.ty.may_be_boolean().then_some(id)
+        };
+        conjuncts(condition).into_iter().map(compile).collect()
+    }
+
+    /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
+    /// where the result is used.
+    pub(super) fn value(&mut self, ast: &ast::Expr) -> Option<Operand> {
+        let (id, holds_json, reads_computed_number) = self.expr(ast)?;
+        let root = self.current.block.root(id);
+        let data_type = root.ty.known();
+        let data_type = data_type.filter(|own| root.is_column() || !is_decimal(*own))?;
+        let computes_number = !root.is_column()
+            && (!is_integer(data_type) || root.contains(&|node| matches!(node, Node::Shared(_))));
+        Some(Operand {
+            id,
+            data_type,
+            holds_json,
+            is_interval: matches!(&root.node, Node::Shared(call) if *call.function == INTERVAL_TEXT),
+            is_computed_number: is_numeric(data_type) && (reads_computed_number || computes_number),
+        })
+    }
+
+    /// Compiles any expression. Also returns whether it holds JSON, and whether it reads a computed number.
+    pub(super) fn expr(&mut self, ast: &ast::Expr) -> Option<(ExprId, bool, bool)> {
+        let (mut resolved, mut reads_computed_number) = (Vec::new(), false);
+        for operand in unresolved_operands(ast) {
+            let (value, is_computed_number) = match reference(&operand) {
+                Some(parts) => self.column(&parts)?,
+                None => self.computed_column(&operand)?,
+            };
+            reads_computed_number |= is_computed_number;
+            resolved.push((operand, value));
+        }
+        let expr = compile(ast, &ColumnScope::Resolved(&ResolvedOperands(resolved))).ok()?;
+        if expr.is_volatile()
+            || expr.root.contains(&planner_rejects)
+            || (reads_computed_number && expr.root.contains(&may_divide_or_round))
+        {
+            return None;
+        }
+        let id = self.current.block.add_expr(expr.root, Some(ast));
+        Some((id, expr.holds_json, reads_computed_number))
+    }
+
+    /// Compiles a subquery or an aggregate. Returns the node that reads it, and whether it is a computed number.
+    fn computed_column(&mut self, ast: &ast::Expr) -> Option<(TypedNode, bool)> {
+        let (query, kind, is_negated) = match ast {
+            ast::Expr::Subquery(query) => (query, SubqueryKind::Scalar, false),
+            ast::Expr::Exists { subquery, negated } => (subquery, SubqueryKind::Exists, *negated),
+            ast::Expr::InSubquery {
+                expr,
+                subquery,
+                negated,
+            } => {
+                let operand = self.value(expr).filter(|operand| operand.is_groupable())?;
+                (subquery, SubqueryKind::In(operand.id), *negated)
+            }
+            _ => return self.aggregate(&AggregateSyntax::of(ast)?),
+        };
+        let (value, is_computed_number) = self.subquery(query, kind)?;
+        let value = if is_negated { negate(value) } else { value };
+        Some((value, is_computed_number))
+    }
+
+    fn subquery(&mut self, query: &ast::Query, kind: SubqueryKind) -> Option<(TypedNode, bool)> {
+        let mut inner = PendingBlock::default();
+        // For IN, the planner may look up the subquery's rows by the values of the outer query.
+        inner.block.may_scan = !matches!(kind, SubqueryKind::In(_));
+        let inner = self.inner_block(query, inner)?;
+        let block = &mut self.current.block;
+        let (data_type, is_computed_number) = match (kind, &inner.outputs[..]) {
+            (SubqueryKind::Exists, _) => (DataType::Boolean, false),
+            (SubqueryKind::Scalar, [(_, output)]) if output.is_storable() => {
+                (output.data_type, output.is_computed_number)
+            }
+            (SubqueryKind::In(operand), [(_, output)]) if output.is_groupable() => {
+                let types = [block.root(operand).ty.known()?, output.data_type];
+                let are_comparable = types[0] == types[1] || types.into_iter().all(is_integer);
+                are_comparable.then_some((DataType::Boolean, false))?
+            }
+            _ => return None,
+        };
+        let index = block.add_subquery(inner.block, kind);
+        let node = match &block.subqueries[index] {
+            subquery if subquery.stage == Some(Stage::Start) => Node::Outer(subquery.position),
+            subquery => Node::Column(subquery.position),
+        };
+        let ty = Ty::Known(data_type);
+        Some((TypedNode { node, ty }, is_computed_number))
+    }
+
+    fn aggregate(&mut self, call: &AggregateSyntax<'_>) -> Option<(TypedNode, bool)> {
+        if call.is_distinct || call.filter.is_some() {
+            self.beyond_simple()?;
+        }
+        std::mem::take(&mut self.current.allows_aggregates).then_some(())?;
+        let captures = self.current.block.captures.len();
+        let (argument, data_type, is_computed_number) = self.aggregate_argument(call)?;
+        let filter = (call.filter).map_or(Some(Vec::new()), |filter| self.condition(filter))?;
+        self.current.allows_aggregates = true;
+        let block = &mut self.current.block;
+        // An aggregate over the columns of an outer query belongs to that query.
+        if block.captures.len() > captures {
+            return None;
+        }
+        let (function, position) = (call.function, block.add_column());
+        let aggregates = &mut block.grouping.get_or_insert_default().aggregates;
+        aggregates.push(AggregateCall {
+            function,
+            argument,
+            is_distinct: call.is_distinct,
+            filter,
+            position,
+        });
+        let result = TypedNode {
+            node: Node::Column(position),
+            ty: Ty::Known(function.result_type(data_type)?),
+        };
+        let is_computed_number = match function {
+            Aggregate::Count => false,
+            Aggregate::Min | Aggregate::Max => is_computed_number,
+            Aggregate::Sum => true,
+        };
+        Some((result, is_computed_number))
+    }
+
+    fn aggregate_argument(
+        &mut self,
+        call: &AggregateSyntax<'_>,
+    ) -> Option<(ExprId, DataType, bool)> {
+        let Some(argument) = call.argument else {
+            let id = (self.current.block).add_expr(constant(Value::Boolean(true)), None);
+            return Some((id, DataType::Boolean, false));
+        };
+        // The planner rejects two aggregates that differ only in a cast.
+        if matches!(argument, ast::Expr::Cast { .. }) {
+            self.beyond_simple()?;
+        }
+        let value = self.value(argument)?;
+        let is_supported = value.is_storable() && (!call.is_distinct || value.is_groupable());
+        is_supported.then_some((value.id, value.data_type, value.is_computed_number))
+    }
+}
+
+/// Returns the distinct column references, aggregates and subqueries of an expression, apart from those inside the last
+/// two.
+fn unresolved_operands(ast: &ast::Expr) -> Vec<ast::Expr> {
+    #[derive(Default)]
+    struct Operands {
+        found: Vec<ast::Expr>,
+        /// The depth inside the operand that was found last.
+        depth: usize,
+    }
+    impl Visitor for Operands {
+        type Break = ();
+
+        fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+            use ast::Expr as E;
+            let is_operand = || match expr {
+                E::Identifier(_) | E::CompoundIdentifier(_) => true,
+                E::Subquery(_) | E::Exists { .. } | E::InSubquery { .. } => true,
+                _ => AggregateSyntax::of(expr).is_some(),
+            };
+            if self.depth > 0 {
+                self.depth += 1;
+            } else if is_operand() {
+                self.depth = 1;
+                if !self.found.contains(expr) {
+                    self.found.push(expr.clone());
+                }
+            }
+            if self.found.len() > OPERANDS_MAX {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_expr(&mut self, _: &ast::Expr) -> ControlFlow<()> {
+            self.depth = self.depth.saturating_sub(1);
+            ControlFlow::Continue(())
+        }
+    }
+    /// Each node is compared with each operand. The compiler rejects the operands that are left out.
+    const OPERANDS_MAX: usize = 128;
+    let mut operands = Operands::default();
+    let _ = walk::visit(ast, &mut operands);
+    operands.found
+}
+
+/// Returns whether the planner would reject a node. It is then rejected here too, so that a query does not start
+/// failing once its table is large enough to need the planner.
+fn planner_rejects(node: &Node) -> bool {
+    matches!(node, Node::Like { operands, escape, .. }
+        if *escape != '\\' && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. }))
+}
+
+const fn may_divide_or_round(node: &Node) -> bool {
+    matches!(
+        node,
+        Node::Shared(_)
+            | Node::Cast { .. }
+            | Node::Arithmetic {
+                operator: Arithmetic::Divide,
+                ..
+            }
+    )
+}
