@@ -356,13 +356,15 @@ impl ClusterOverview {
             Some(RaftRole::Leader | RaftRole::Candidate) => RaftRole::Candidate,
             _ => RaftRole::Follower,
         };
+        let is_pending =
+            newest.pending_voters.contains(&id) || self.is_needed_by_user_group(id, joined);
         Some(NodeOverview {
             id,
             role,
             status,
             rpc_address: Some(member.address),
             api_address: member.api_address,
-            is_voter: is_voter && (has_left || !self.is_needed_by_user_group(id, joined)),
+            is_voter: is_voter && (has_left || !is_pending),
             is_leaving: has_left,
             lag,
             clock_offset_ms,

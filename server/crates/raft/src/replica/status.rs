@@ -41,6 +41,8 @@ impl<E: Environment> ReplicaState<E> {
                 )
             });
             let membership = metrics.membership_config.membership();
+            let committed = metrics.committed_membership_config.get_joint_config();
+            let is_pending = |id: &_| committed.iter().any(|voters| !voters.contains(id));
             ReplicaStatus {
                 role: match metrics.state {
                     ServerState::Leader => RaftRole::Leader,
@@ -57,6 +59,11 @@ impl<E: Environment> ReplicaState<E> {
                 purged: metrics.purged.index(),
                 quorum_silence_ms: metrics.last_quorum_acked.as_ref().map(silence_ms),
                 voters: membership.voter_ids().map(member_id).collect(),
+                pending_voters: membership
+                    .voter_ids()
+                    .filter(is_pending)
+                    .map(member_id)
+                    .collect(),
                 learners: membership.learner_ids().map(member_id).collect(),
                 followers: followers.collect(),
                 leader_changes: self.leader_changes.load(Ordering::Relaxed),

@@ -21,6 +21,10 @@ pub struct ReplicaStatus {
     /// On the leader, the time since a majority last confirmed its leadership.
     pub quorum_silence_ms: Option<u64>,
     pub voters: BTreeSet<MemberId>,
+    /// The voters whose addition has not been committed. Until it has, every decision also needs a majority of the former
+    /// voters, so they do not protect against the loss of a node.
+    #[serde(default)]
+    pub pending_voters: BTreeSet<MemberId>,
     pub learners: BTreeSet<MemberId>,
     /// On the leader, the progress of every other voter and learner.
     pub followers: BTreeMap<MemberId, FollowerProgress>,

@@ -26,6 +26,7 @@ fn healthy() -> Reports {
             purged: None,
             quorum_silence_ms: None,
             voters: [1, 2, 3].map(MemberId).into(),
+            pending_voters: [].into(),
             learners: [].into(),
             followers: followers.into_iter().filter(|_| is_leader).collect(),
             leader_changes: 1,
@@ -105,6 +106,17 @@ fn a_status_combines_the_report_of_a_node_with_that_of_the_leader() {
         &reports,
         "unhealthy: candidate active, follower offline, follower offline",
     );
+}
+
+#[test]
+fn a_node_is_shown_as_a_voter_only_when_its_addition_is_committed() {
+    let mut reports = healthy();
+    let voters = |reports: &Reports| {
+        Vec::from_iter(overview(reports).nodes.iter().map(|node| node.is_voter))
+    };
+    assert_eq!(voters(&reports), [true, true, true]);
+    replica(&mut reports, 1).pending_voters = [2, 3].map(MemberId).into();
+    assert_eq!(voters(&reports), [true, false, false]);
 }
 
 #[test]
