@@ -25,34 +25,70 @@ pub(crate) fn next_row<'a>(
     offset: &mut usize,
     fields: &[Field],
 ) -> Result<TextRow<'a>, Error> {
-    let rest = json[*offset..].trim_start_matches(',');
-    let mut rows = serde_json::Deserializer::from_str(rest).into_iter::<Vec<&RawValue>>();
-    let cells = rows.next().and_then(Result::ok).ok_or_else(|| {
+    let malformed = || {
         Error::new(
             sqlstate::INTERNAL_ERROR,
             "internal error: a result row is malformed",
         )
-    })?;
-    *offset = json.len() - rest.len() + rows.byte_offset();
-    let convert = |(cell, field): (&'a RawValue, &Field)| match cell.get() {
-        "null" => Ok(None),
-        cell => to_text(cell, field.data_type).map(Some).ok_or_else(|| {
-            Error::new(
-                sqlstate::DATA_EXCEPTION,
-                format!(
-                    "a value of column '{}' is out of range for the PostgreSQL protocol",
-                    field.name
-                ),
-            )
-        }),
     };
-    cells.into_iter().zip(fields).map(convert).collect()
+    let (mut rest, mut row) = (&json[*offset..], Vec::with_capacity(fields.len()));
+    for field in fields {
+        rest = skip(rest, if row.is_empty() { b'[' } else { b',' }).ok_or_else(malformed)?;
+        let (cell, is_escaped) = first_value(rest).ok_or_else(malformed)?;
+        rest = &rest[cell.len()..];
+        row.push(match cell {
+            "null" => None,
+            _ => Some(
+                to_text(cell, is_escaped, field.data_type).ok_or_else(|| out_of_range(field))?,
+            ),
+        });
+    }
+    *offset = json.len() - skip(rest, b']').ok_or_else(malformed)?.len();
+    Ok(row)
 }
 
-fn to_text(cell: &str, data_type: DataType) -> Option<Cow<'_, str>> {
+/// Returns the text after the next `delimiter`.
+fn skip(json: &str, delimiter: u8) -> Option<&str> {
+    json.get(json.bytes().position(|byte| byte == delimiter)? + 1..)
+}
+
+/// Returns the first JSON value, and whether it is a string with escapes. Scalars need no parser, because the server has
+/// written them.
+fn first_value(json: &str) -> Option<(&str, bool)> {
+    let bytes = json.as_bytes();
+    let (length, is_escaped) = match bytes.first()? {
+        b'"' => {
+            let (mut end, mut is_escaped) = (1, false);
+            loop {
+                end += memchr::memchr2(b'"', b'\\', bytes.get(end..)?)?;
+                if bytes[end] == b'"' {
+                    break (end + 1, is_escaped);
+                }
+                (end, is_escaped) = (end + 2, true);
+            }
+        }
+        b'[' | b'{' => {
+            let mut values = serde_json::Deserializer::from_str(json).into_iter::<&RawValue>();
+            (values.next()?.ok()?.get().len(), false)
+        }
+        _ => (
+            bytes.iter().position(|byte| matches!(byte, b',' | b']'))?,
+            false,
+        ),
+    };
+    Some((json.get(..length)?, is_escaped))
+}
+
+fn out_of_range(field: &Field) -> Error {
+    let name = &field.name;
+    let message = format!("a value of column '{name}' is out of range for the PostgreSQL protocol");
+    Error::new(sqlstate::DATA_EXCEPTION, message)
+}
+
+fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, str>> {
     let text: Cow<'_, str> = match cell.strip_prefix('"') {
         None => cell.into(),
-        Some(quoted) if !quoted.contains('\\') => quoted.strip_suffix('"')?.into(),
+        Some(quoted) if !is_escaped => quoted.strip_suffix('"')?.into(),
         Some(_) => serde_json::from_str::<String>(cell).ok()?.into(),
     };
     Some(match data_type {

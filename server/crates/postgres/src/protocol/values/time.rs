@@ -1,7 +1,5 @@
 //! The text format of dates and times, with `DateStyle` ISO in the time zone UTC.
 
-use std::fmt::Write as _;
-
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use postgres_types::Type;
 
@@ -14,27 +12,27 @@ pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
     } else {
         number
     };
-    let time = DateTime::from_timestamp_micros(micros)?;
+    let time = DateTime::from_timestamp_micros(micros)?.naive_utc();
     let ((is_common_era, year), mut text) = (time.year_ce(), String::with_capacity(32));
     if *pg_type != Type::TIME {
-        write!(text, "{year:04}-{:02}-{:02} ", time.month(), time.day()).ok()?;
+        push_digits(&mut text, "", year, 4);
+        push_digits(&mut text, "-", time.month(), 2);
+        push_digits(&mut text, "-", time.day(), 2);
     }
     if *pg_type != Type::DATE {
-        write!(
-            text,
-            "{:02}:{:02}:{:02}.{:06}",
+        push_digits(
+            &mut text,
+            if *pg_type == Type::TIME { "" } else { " " },
             time.hour(),
-            time.minute(),
-            time.second(),
-            time.timestamp_subsec_micros()
-        )
-        .ok()?;
+            2,
+        );
+        push_digits(&mut text, ":", time.minute(), 2);
+        push_digits(&mut text, ":", time.second(), 2);
+        if time.nanosecond() > 0 {
+            push_digits(&mut text, ".", time.nanosecond() / 1_000, 6);
+            text.truncate(text.trim_end_matches('0').len());
+        }
     }
-    text.truncate(
-        text.trim_end_matches('0')
-            .trim_end_matches(['.', ' '])
-            .len(),
-    );
     text.push_str(if *pg_type == Type::TIMESTAMPTZ {
         "+00"
     } else {
@@ -42,6 +40,20 @@ pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
     });
     text.push_str(if is_common_era { "" } else { " BC" });
     Some(text)
+}
+
+/// Appends a separator, and a number with at least `width` digits. It is several times as fast as `write!`.
+#[inline]
+fn push_digits(text: &mut String, separator: &str, number: u32, width: u32) {
+    text.push_str(separator);
+    let digits = number
+        .checked_ilog10()
+        .map_or(width, |last| width.max(last + 1));
+    for position in (0..digits).rev() {
+        text.push(char::from(
+            b'0' + (number / 10_u32.pow(position) % 10) as u8,
+        ));
+    }
 }
 
 /// Parses a date or timestamp that [`format`] has returned, as microseconds since 1970.
