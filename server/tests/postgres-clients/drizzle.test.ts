@@ -1,6 +1,15 @@
 // Tests Drizzle's migrator and queries.
 import { join } from "node:path";
-import { count, eq, inArray, lte, sql, sum } from "drizzle-orm";
+import {
+  count,
+  desc,
+  eq,
+  inArray,
+  lte,
+  relations,
+  sql,
+  sum,
+} from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { migrate } from "drizzle-orm/node-postgres/migrator";
 import { expect, test } from "vitest";
@@ -9,9 +18,18 @@ import { useListener } from "./listener.js";
 
 const { connect } = useListener();
 
+const authorRelations = relations(authors, ({ many }) => ({
+  books: many(books),
+}));
+const bookRelations = relations(books, ({ one }) => ({
+  author: one(authors, { fields: [books.authorId], references: [authors.id] }),
+}));
+
 async function migrated() {
   const pool = connect({ options: "-c kalam.table_type=shared" });
-  const db = drizzle(pool, { schema: { authors, books } });
+  const db = drizzle(pool, {
+    schema: { authors, books, authorRelations, bookRelations },
+  });
   await migrate(db, {
     migrationsFolder: join(import.meta.dirname, "drizzle/migrations"),
   });
@@ -94,6 +112,27 @@ test("writes, joins and transactions return their results", async () => {
   expect(totals).toEqual([
     { name: "ada", books: 2, total: "11.50" },
     { name: "bob", books: 0, total: null },
+  ]);
+
+  const nested = await db.query.authors.findMany({
+    orderBy: authors.id,
+    with: {
+      books: { orderBy: desc(books.title), limit: 1, with: { author: true } },
+    },
+  });
+  expect(nested).toMatchObject([
+    {
+      name: "ada",
+      books: [
+        {
+          title: "Notes",
+          price: "10.5",
+          publishedAt,
+          author: { name: "ada", profile },
+        },
+      ],
+    },
+    { name: "bob", books: [] },
   ]);
 
   await db.delete(authors).where(inArray(authors.id, [1, 404]));

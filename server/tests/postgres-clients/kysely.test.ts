@@ -7,6 +7,7 @@ import {
   PostgresDialect,
   sql,
 } from "kysely";
+import { jsonArrayFrom, jsonObjectFrom } from "kysely/helpers/postgres";
 import { expect, test } from "vitest";
 import { useListener } from "./listener.js";
 
@@ -132,6 +133,25 @@ test("writes, joins and transactions return their results", async () => {
   expect(joined).toEqual([
     { name: "ada", age: 7 },
     { name: "bob", age: null },
+  ]);
+
+  const nested = await db
+    .selectFrom("person")
+    .select((eb) => {
+      const pets = eb
+        .selectFrom("pet")
+        .select("pet.name")
+        .whereRef("owner_id", "=", "person.id");
+      return [
+        jsonArrayFrom(pets.orderBy("pet.name")).as("pets"),
+        jsonObjectFrom(pets.orderBy("age").limit(1)).as("youngest"),
+      ];
+    })
+    .orderBy("person.id")
+    .execute();
+  expect(nested).toEqual([
+    { pets: [{ name: "cat" }], youngest: { name: "cat" } },
+    { pets: [], youngest: null },
   ]);
 
   await db.deleteFrom("person").where("name", "like", "a%").execute();

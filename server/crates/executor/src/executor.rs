@@ -43,7 +43,9 @@ use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::impersonation_audit::RecentImpersonations;
 use crate::request::long_polls;
-use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
+use crate::request::statement_env::{
+    ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
+};
 use crate::request::transaction_counters::{TransactionCounters, TransactionUsage};
 use crate::session::{Autocommit, OpenTransactions, Session};
 use crate::statements::{
@@ -181,8 +183,8 @@ impl Executor {
         let (request, expanded) = self
             .normalize(request)
             .map_err(|error| error.to_server_error())?;
-        let log = &self.slow_queries;
-        let mut timer = log.start_stream(&caller.user, meta.x_request_id, &request.sql);
+        let (log, note) = (&self.slow_queries, FallbackNote::default());
+        let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
         match self.open_stream(caller, &request, meta, &mut timer).await {
             Ok(rows) => Ok(RowStream {
                 batches: timer.time_stream(rows.batches),
@@ -395,12 +397,13 @@ impl Executor {
             users::unwrap_execute_as(&env, &prepared.parsed.statement).await?;
         let env = StatementEnv {
             caller: impersonated.as_ref().unwrap_or(caller),
+            fallback_note: timer.fallback_note(),
             ..env
         };
         prepared.check_params(env.params)?;
         let selection = match statement {
             Statement::Select(query) => read::batches(&env, prepared, query).await?,
-            Statement::Explain { .. } => read::explain(&env, prepared, statement).await?,
+            Statement::Explain { .. } => read::explain::run(&env, prepared, statement).await?,
             _ => return Err(Error::NotStreamable),
         };
         let QueryStream {

@@ -6,3 +6,4 @@ pub(crate) mod on_conflict;
 pub(crate) mod primary_key_filter;
 pub(crate) mod row_projection;
 pub(crate) mod statement_cache;
+pub(crate) mod target_cache;

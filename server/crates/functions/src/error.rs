@@ -97,6 +97,8 @@ pub enum Error {
     Overflow,
     #[error("division by zero")]
     DivisionByZero,
+    #[error("more than one row returned by a subquery used as an expression")]
+    SeveralRows,
     #[error("the result of {operation} exceeds {bytes_max} bytes")]
     TextBytes {
         operation: &'static str,
@@ -173,6 +175,7 @@ impl Error {
             | Self::ResultTooLarge { .. }
             | Self::Overflow
             | Self::DivisionByZero
+            | Self::SeveralRows
             | Self::TextBytes { .. }
             | Self::TooMuchText
             | Self::InvalidValue { .. }
@@ -217,6 +220,7 @@ impl Error {
             Self::DateTimeField { .. } => (K::DatetimeFieldOverflow, None),
             Self::OutOfRange { .. } | Self::Overflow => (K::NumericValueOutOfRange, None),
             Self::DivisionByZero => (K::DivisionByZero, None),
+            Self::SeveralRows => (K::CardinalityViolation, None),
             Self::InvalidValue { shown, .. } => (K::InvalidTextRepresentation, Some(shown)),
             Self::TextTooLong { column, .. } => (K::StringDataRightTruncation, Some(column)),
             _ => return,

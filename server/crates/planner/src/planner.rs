@@ -11,6 +11,7 @@
 mod datafusion_session;
 mod describe;
 mod execution;
+mod external_query;
 mod filter_pushdown;
 mod name_scope;
 mod parallelize_scans;
@@ -181,14 +182,10 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
+        consumer: ResultConsumer,
     ) -> Result<QueryStream, Error> {
-        self.run(
-            caller,
-            query,
-            context,
-            PlanTarget::Rows(ResultConsumer::Client),
-        )
-        .await
+        self.run(caller, query, context, PlanTarget::Rows(consumer))
+            .await
     }
 
     pub async fn explain(
@@ -200,17 +197,6 @@ impl Planner {
     ) -> Result<QueryStream, Error> {
         self.run(caller, query, context, PlanTarget::Explanation(mode))
             .await
-    }
-
-    /// Works like [`select`](Self::select), for a query whose rows another statement consumes.
-    pub async fn select_for_statement(
-        &self,
-        caller: &Caller,
-        query: &ast::Query,
-        context: &StatementContext,
-    ) -> Result<QueryStream, Error> {
-        let target = PlanTarget::Rows(ResultConsumer::Statement);
-        self.run(caller, query, context, target).await
     }
 
     /// Returns an empty reservation for the output of one of the caller's queries.
@@ -463,8 +449,18 @@ impl PlanningTask {
     }
 
     fn start(&self, executable: Executable) -> BatchStream {
-        let limit_ms = self.shared.limits.statement_timeout_ms;
-        executable.start(&self.engine.handle(), self.context.deadline, limit_ms)
+        let (resources, handle) = (executable.resources.clone(), self.engine.handle());
+        let (deadline, limit_ms) = (
+            self.context.deadline,
+            self.shared.limits.statement_timeout_ms,
+        );
+        execution::start(
+            executable.into_batches(),
+            resources,
+            &handle,
+            deadline,
+            limit_ms,
+        )
     }
 
     /// Returns the batches of `in_memory`. If it runs out of memory before its first batch, returns those of a second

@@ -398,7 +398,7 @@ settings! {
         /// Size of the cache of query results; 0 turns it off.
         result_cache_bytes: u64 = kalam_executor::Limits::default().result_cache_bytes,
         /// Maximum number of rows that a simple query reads on the fast path before it falls back to the query planner.
-        /// With 0, everything except primary key lookups uses the planner.
+        /// With 0, all queries that the planner supports use it, except primary key lookups.
         direct_rows_max: usize = kalam_executor::Limits::default().direct_rows_max,
         /// Maximum statements per second per user; 0 means no limit. Not enforced while the server listens on a
         /// loopback address.

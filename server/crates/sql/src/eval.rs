@@ -23,6 +23,10 @@ use compare::compare;
 
 static NULL: Value = Value::Null;
 
+/// The content of a computed column whose computation has failed. Reading it is an error, so a subquery in a branch of CASE
+/// fails only for the rows that take the branch. No stored embedding is empty.
+pub(crate) const FAILED: Value = Value::Embedding(Vec::new());
+
 /// The inputs of an evaluation other than the row.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'c> {
@@ -61,16 +65,8 @@ impl TypedNode {
     ) -> Result<Cow<'a, Value>, Error> {
         let value = match &self.node {
             Node::Constant(value) => return Ok(Cow::Borrowed(value)),
-            Node::Column(index) => {
-                let value = rows.current.get(*index).unwrap_or(&NULL);
-                context.budget.charge_for(value)?;
-                return Ok(Cow::Borrowed(value));
-            }
-            Node::Outer(index) => {
-                let value = rows.outer.get(*index).unwrap_or(&NULL);
-                context.budget.charge_for(value)?;
-                return Ok(Cow::Borrowed(value));
-            }
+            Node::Column(index) => return read_column(rows.current, *index, context.budget),
+            Node::Outer(index) => return read_column(rows.outer, *index, context.budget),
             Node::Seq => Value::BigInt(i64::try_from(rows.seq.0).map_err(|_| Error::Overflow)?),
             Node::Parameter { index, data_type } => {
                 params::read_checked(context.statement()?, *index, *data_type)?
@@ -87,6 +83,10 @@ impl TypedNode {
                     params::check_unit(context.statement()?.params, index, *target)?;
                 }
                 let value = input.eval(rows, context)?;
+                // A distance casts both operands, and a copy would cost more than the distance.
+                if matches!(target, DataType::Embedding(_)) && value.data_type() == Some(*target) {
+                    return Ok(value);
+                }
                 // Topic filters must keep rejecting such a string, because `apply` evaluates them (I2).
                 let completed = context.statement.and_then(|_| {
                     cast::completed_time(&value, *target)
@@ -165,6 +165,20 @@ impl TypedNode {
                 other => return Err(not_boolean(other)),
             },
         })
+    }
+}
+
+#[inline]
+pub(crate) fn read_column<'a>(
+    row: &'a [Value],
+    index: usize,
+    budget: &ScanBudget,
+) -> Result<Cow<'a, Value>, Error> {
+    match row.get(index).unwrap_or(&NULL) {
+        Value::Embedding(numbers) if numbers.is_empty() => {
+            Err(Error::NeedsPlanner("a failed subquery".to_owned()))
+        }
+        value => budget.charge_for(value).map(|()| Cow::Borrowed(value)),
     }
 }
 

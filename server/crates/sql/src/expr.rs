@@ -337,6 +337,22 @@ impl TypedNode {
         matches!(self.node, Node::Column(_) | Node::Outer(_) | Node::Seq)
     }
 
+    /// Returns whether this is the column at a position of the row.
+    pub(crate) const fn is_at(&self, position: usize) -> bool {
+        matches!(self.node, Node::Column(own) if own == position)
+    }
+
+    /// Returns the positions of the columns that it reads.
+    pub(crate) fn positions(&self) -> Vec<usize> {
+        let mut positions = Vec::new();
+        self.visit(&mut |node| {
+            if let Node::Column(position) = node {
+                positions.push(*position);
+            }
+        });
+        positions
+    }
+
     pub(crate) fn reads_row(&self) -> bool {
         self.is_column() || self.children().into_iter().any(Self::reads_row)
     }

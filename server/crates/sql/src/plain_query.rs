@@ -1,13 +1,13 @@
 //! Plain queries: SELECT statements that can run without the planner.
 //!
 //! A plain query is a tree of *blocks*, one for each SELECT. A block joins its sources with nested loops, and filters,
-//! groups, sorts and limits the rows. A source is a table or another block.
+//! groups, sorts and limits the rows. A source is a table, another block or a UNION of blocks.
 //!
 //! ```text
 //! AST ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
 //! ```
 //!
-//! A query that is not fully supported here, or that fails, falls back to the planner, which reports all errors.
+//! A query that is not fully supported here, or that fails, falls back to the planner.
 
 mod aggregate;
 mod bound_query;
@@ -21,8 +21,8 @@ use kalam_link_core::{DataType, Field};
 use kalam_model::OrderColumn;
 use sqlparser::ast;
 
-pub use bound_query::{BoundQuery, RequiredRows, RowOrder, Rows};
-pub use compile::{PlainTable, Shapes};
+pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
+pub use compile::{Obstacle, PlainRelation, PlainTable, Shapes};
 pub use query_shape::{QueryShape, is_plain_wildcard};
 
 use crate::expr::{Comparison, Node, TypedNode};
@@ -53,7 +53,8 @@ pub struct PlainQuery {
 /// One SELECT.
 ///
 /// Its *working row* consists of the columns of all sources, followed by the *computed columns*: the results of
-/// subqueries, aggregates and ORDER BY expressions. Expressions only read those, and so never wait for storage.
+/// subqueries, aggregates, sort expressions and the select list of a merged block. Expressions only read those, and so
+/// never wait for storage.
 ///
 /// Its *outer row* has the values that are the same for all working rows: the columns of enclosing blocks, and the
 /// results of uncorrelated subqueries.
@@ -61,6 +62,8 @@ pub struct PlainQuery {
 struct Block {
     exprs: Vec<CompiledExpr>,
     subqueries: Vec<Subquery>,
+    /// The values of subqueries and of a merged block's outputs. Each reads only those before it.
+    computed: Vec<ComputedValue>,
     /// The sources, in join order. There is at least one.
     sources: Vec<Source>,
     /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
@@ -110,7 +113,8 @@ pub struct Source {
     on: Vec<ExprId>,
     /// The conditions of WHERE that read no later source.
     filter: Vec<ExprId>,
-    /// The index and type of each primary key column, if `on` determines all of them. Otherwise empty.
+    /// The index and type of the columns by which its matching rows are looked up: a table's primary key, or one column of
+    /// an uncorrelated subquery. Empty unless `on` determines them.
     key: Vec<(usize, DataType)>,
 }
 
@@ -121,6 +125,8 @@ pub enum Relation {
     Table(usize),
     /// An index into the block's subqueries.
     Subquery(usize),
+    /// The rows of the block's first subqueries, whose number this is.
+    Union(usize),
     /// The single, empty row of a SELECT without FROM.
     OneRow,
 }
@@ -132,10 +138,24 @@ struct Subquery {
     kind: SubqueryKind,
     /// Whether it reads the working row, and so runs once for each row.
     is_correlated: bool,
-    /// The position of its value: in the outer row if `stage` is [`Stage::Start`], and otherwise in the working row.
+}
+
+/// A value that is computed just before the first stage that reads it.
+#[derive(Debug)]
+struct ComputedValue {
+    formula: Formula,
+    /// Its position: in the outer row if `stage` is [`Stage::Start`], and otherwise in the working row.
     position: usize,
-    /// The stage that first needs its value. `None` for a source, which has no value.
+    /// `None` if no stage reads it.
     stage: Option<Stage>,
+}
+
+/// The origin of a computed value.
+#[derive(Clone, Copy, Debug)]
+enum Formula {
+    /// An index into the block's subqueries.
+    Subquery(usize),
+    Expr(ExprId),
 }
 
 /// The use of a subquery's rows.
@@ -148,7 +168,7 @@ enum SubqueryKind {
     In(ExprId),
 }
 
-/// The steps of a block, in the order of their execution. Each first computes the subqueries that it reads.
+/// The steps of a block, in the order of their execution. Each first computes the values that it reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     Start,
@@ -159,7 +179,7 @@ pub enum Stage {
 }
 
 /// The aggregation of a block. A group's first row stands for the group, and receives the results of the aggregates.
-/// That is correct because the planner has checked that the block reads only columns that are constant in a group.
+/// That is correct because a valid block reads only columns that are constant in a group.
 #[derive(Debug, Default)]
 struct Grouping {
     /// Without keys, there is one group, even if it has no rows.
@@ -173,7 +193,12 @@ struct Grouping {
 struct AggregateCall {
     function: Aggregate,
     argument: ExprId,
+    /// The second argument of `string_agg`.
+    separator: Option<ExprId>,
     is_distinct: bool,
+    order: Vec<OrderColumn>,
+    /// The values by which `order` sorts the rows.
+    order_values: Vec<ExprId>,
     filter: Vec<ExprId>,
     position: usize,
 }
@@ -189,15 +214,40 @@ impl PlainQuery {
     #[must_use]
     pub fn has_only_columns(&self) -> bool {
         let block = &self.root;
-        self.shapes == Shapes::Simple
-            && block.grouping.is_none()
-            && block.outputs.iter().all(|id| block.root(*id).is_column())
+        let is_column = |id: &ExprId| match block.root(*id).node {
+            Node::Column(position) => block.table_at(position).is_some(),
+            Node::Seq => true,
+            _ => false,
+        };
+        block.grouping.is_none() && block.outputs.iter().all(is_column)
+    }
+
+    /// Returns whether a subquery runs for each row of an enclosing block.
+    #[must_use]
+    pub fn is_correlated(&self) -> bool {
+        self.root.has_correlated_subquery()
     }
 }
 
 impl Block {
     fn root(&self, id: ExprId) -> &TypedNode {
         &self.exprs[id.0].root
+    }
+
+    /// Returns the table to which a position of the working row belongs, and the position of its first column.
+    fn table_at(&self, position: usize) -> Option<(usize, usize)> {
+        self.sources
+            .iter()
+            .find_map(|source| match source.relation {
+                Relation::Table(table) if source.columns.contains(&position) => {
+                    Some((table, source.columns.start))
+                }
+                _ => None,
+            })
+    }
+
+    fn has_correlated_subquery(&self) -> bool {
+        (self.subqueries.iter()).any(|own| own.is_correlated || own.block.has_correlated_subquery())
     }
 
     /// Returns the expression of the first ORDER BY term, unless that is a column.
@@ -222,8 +272,16 @@ impl Block {
     }
 }
 
+impl AggregateCall {
+    /// Returns the expressions that it evaluates for each row.
+    fn inputs(&self) -> impl Iterator<Item = &ExprId> {
+        let arguments = std::iter::once(&self.argument).chain(&self.separator);
+        arguments.chain(&self.order_values).chain(&self.filter)
+    }
+}
+
 impl Source {
-    /// Returns whether its matching row is looked up by primary key.
+    /// Returns whether its matching rows are looked up by key.
     #[must_use]
     pub const fn is_joined_by_key(&self) -> bool {
         !self.key.is_empty()
@@ -250,7 +308,7 @@ impl Source {
         else {
             return None;
         };
-        let is_key = |side: &TypedNode| matches!(side.node, Node::Column(own) if own == position);
+        let is_key = |side: &TypedNode| side.is_at(position);
         let is_later =
             |node: &Node| matches!(node, Node::Column(own) if *own >= self.columns.start);
         Some(&operands[1 - operands.iter().position(is_key)?])

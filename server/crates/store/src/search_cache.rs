@@ -132,6 +132,10 @@ impl CodeList {
         Arc::new(self)
     }
 
+    pub const fn rows(&self) -> usize {
+        self.seqs.len()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (SeqId, &[u8])> {
         self.seqs
             .iter()

@@ -31,10 +31,11 @@ mod top_n;
 mod verify_candidates;
 
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kalam_model::{
-    PolicyFilter, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
+    IndexNumber, PolicyFilter, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions,
+    Timestamp,
 };
 
 pub use alter_table_check::RowSearch;
@@ -89,6 +90,9 @@ pub struct SliceReader {
     /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
     policy_check: Option<PolicyCheck>,
+    /// An index that is known to be readable. This and the next field save a lookup for each probe of a nested loop.
+    readable_index: OnceLock<IndexNumber>,
+    has_only_live_entries: OnceLock<bool>,
 }
 
 impl SliceReader {
@@ -104,6 +108,8 @@ impl SliceReader {
                 .then(|| stream_table::floor_of(&table.options, now)),
             columns: None,
             policy_check: None,
+            readable_index: OnceLock::new(),
+            has_only_live_entries: OnceLock::new(),
         }
     }
 
@@ -346,8 +352,12 @@ impl SliceReader {
         let Self {
             snapshot, slice, ..
         } = self;
+        if let Some(known) = self.has_only_live_entries.get() {
+            return Ok(*known);
+        }
         let awaits_sweep = snapshot.may_have_segments() && SWEEPS.get(snapshot, slice)?.is_some();
-        Ok(!awaits_sweep && !snapshot.has_pending_writes(slice))
+        Ok(*(self.has_only_live_entries)
+            .get_or_init(|| !awaits_sweep && !snapshot.has_pending_writes(slice)))
     }
 
     /// Returns the policy check if it can be applied to keys and index entries.

@@ -68,6 +68,14 @@ async fn slow_queries_are_logged_on_every_transport() {
     for id in ["http", "stream", "query-1"] {
         assert_eq!(entry(&server, id).await, json!([LOGGED, 6, "OK"]));
     }
+    let planned = entries(&server)
+        .into_iter()
+        .filter(|entry| entry["sql"] == LOGGED);
+    let reasons = Vec::from_iter(planned.map(|entry| entry["fallback_reason"].clone()));
+    assert_eq!(
+        reasons,
+        ["direct reads do not support one of the items in FROM"; 3]
+    );
 
     let endless = json!({"sql": "SELECT max(value % 7) FROM range(1000000000000000)"});
     let in_flight = tokio::spawn(request(&server, "gone", &endless).send());

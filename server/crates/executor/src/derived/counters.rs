@@ -112,7 +112,13 @@ impl Counters {
         result: &[Row],
     ) -> Result<(), Error> {
         self.current = None;
-        let Some(plain) = self.rows.query.as_ref().filter(|_| fits(result.iter())) else {
+        let Some(plain) = self
+            .rows
+            .query
+            .as_ref()
+            .ok()
+            .filter(|_| fits(result.iter()))
+        else {
             return Ok(());
         };
         let permissions = env.permissions(view);
@@ -159,7 +165,7 @@ impl Counters {
         ids: &IdGenerator,
     ) -> Option<Vec<Row>> {
         let mut current = self.current.take()?;
-        let (plain, table) = (self.rows.query.as_ref()?, &self.rows.tables[0].def);
+        let (plain, table) = (self.rows.query.as_ref().ok()?, &self.rows.tables[0].def);
         let is_counted = |change: &Arc<Change>| {
             change.table.number == table.number
                 && change.table.schema_version == table.schema_version

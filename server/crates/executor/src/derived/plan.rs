@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use futures::StreamExt as _;
-use kalam_engine::IdGenerator;
+use kalam_dialect::ResultConsumer;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
+use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Field, Value};
 use kalam_model::{Change, Row};
@@ -21,7 +22,8 @@ use serde_json::Value as Json;
 use super::counters::Counters;
 use super::result_columns::unused_name;
 use super::row_identity::{self, RowIdentity};
-use crate::prepared::direct_plan::DirectPlan;
+use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::read::fallback::{Fallback, fields_despite};
 use crate::request::statement_env::StatementEnv;
 
 /// The column that numbers the rows with equal keys.
@@ -43,6 +45,7 @@ struct Described {
     /// The direct read, if the query is simple.
     direct: Option<DirectPlan>,
     fields: Vec<Field>,
+    support: PlannerSupport,
     /// The columns of lists, structs and maps.
     nested: BTreeSet<usize>,
     /// The columns that clients would sort differently from the server.
@@ -60,11 +63,12 @@ impl LivePlan {
             direct,
             mut fields,
             nested,
+            support,
             ..
         } = described;
         let compile = || DirectPlan::compile(&env.catalog(), &env.namespace, &query);
         let direct = direct.unwrap_or_else(compile);
-        direct.set_fields(fields.clone());
+        direct.set_fields(fields.clone(), support);
         // Without a key, clients identify a row by `_seq`, which must then be the server's.
         identity.is_numbered |=
             identity.key.is_empty() && fields.iter().any(|field| field.name == SEQ_COLUMN);
@@ -106,8 +110,8 @@ impl LivePlan {
         let values =
             (self.direct.run(env, &view, &self.query).await?).and_then(|rows| rows.values());
         let values = match values {
-            Some(values) => values,
-            None => Box::pin(self.run_planned(env)).await?,
+            Ok(values) => values,
+            Err(fallback) => Box::pin(self.fall_back(env, &view, fallback)).await?,
         };
         let bytes = values.iter().map(|row| arrow_conversion::row_bytes(row));
         check_size(values.len(), bytes.sum())?;
@@ -134,11 +138,17 @@ impl LivePlan {
         Some(QueryRows { layout, rows })
     }
 
-    async fn run_planned(&self, env: &StatementEnv<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    async fn fall_back(
+        &self,
+        env: &StatementEnv<'_>,
+        view: &ReadView,
+        fallback: Fallback,
+    ) -> Result<Vec<Vec<Value>>, Error> {
         let fields = &self.layout.fields;
         let fields = &fields[..fields.len() - usize::from(self.is_numbered)];
-        let (planner, context) = (&env.state.planner, env.context());
-        let mut stream = (planner.select(env.caller, &self.query, &context).await?).stream;
+        let result =
+            (self.direct).fall_back(env, view, &self.query, fallback, ResultConsumer::Client);
+        let mut stream = result.await?.stream;
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some(batch) = stream.next().await {
             let batch = batch?;
@@ -156,35 +166,42 @@ impl LivePlan {
 }
 
 async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described, Error> {
-    let direct = DirectPlan::compile_simple(&env.catalog(), &env.namespace, &query);
-    let (mut nested, mut unsortable) = (BTreeSet::new(), BTreeSet::new());
-    let fields = if let Some(direct) = &direct {
-        direct.fields().to_vec()
-    } else {
-        let (planner, context) = (&env.state.planner, env.context());
-        let (schema, sorts_json) = planner.schema(env.caller, &query, &context).await?;
-        for (column, field) in schema.fields().iter().enumerate() {
-            let arrow = field.data_type();
-            if arrow.is_nested() {
-                nested.insert(column);
-            }
-            // The type of a column that holds JSON may be TEXT.
-            if arrow.is_nested()
-                || (sorts_json && arrow.is_string())
-                || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
-            {
-                unsortable.insert(column);
-            }
-        }
-        json_encoding::fields_of(&schema)
-    };
-    Ok(Described {
+    let mut described = Described {
+        direct: DirectPlan::compile_simple(&env.catalog(), &env.namespace, &query),
         query,
-        direct,
-        fields,
-        nested,
-        unsortable,
-    })
+        fields: Vec::new(),
+        support: PlannerSupport::Supported,
+        nested: BTreeSet::new(),
+        unsortable: BTreeSet::new(),
+    };
+    if let Some(direct) = &described.direct {
+        described.fields = direct.fields().to_vec();
+        return Ok(described);
+    }
+    let (planner, context) = (&env.state.planner, env.context());
+    let (schema, sorts_json) = match planner.schema(env.caller, &described.query, &context).await {
+        Ok(planned) => planned,
+        Err(rejection) => {
+            described.fields = fields_despite(env, &described.query, rejection).await?;
+            described.support = PlannerSupport::Unsupported;
+            return Ok(described);
+        }
+    };
+    for (column, field) in schema.fields().iter().enumerate() {
+        let arrow = field.data_type();
+        if arrow.is_nested() {
+            described.nested.insert(column);
+        }
+        // The type of a column that holds JSON may be TEXT.
+        if arrow.is_nested()
+            || (sorts_json && arrow.is_string())
+            || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
+        {
+            described.unsortable.insert(column);
+        }
+    }
+    described.fields = json_encoding::fields_of(&schema);
+    Ok(described)
 }
 
 /// Returns the query to execute, and the identity of its rows. If clients cannot sort the rows by their values, the

@@ -111,6 +111,7 @@ impl Executor {
             },
             pending_audit: None,
             is_forwarded: true,
+            fallback_note: None,
         }
     }
 }

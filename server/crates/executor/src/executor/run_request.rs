@@ -11,7 +11,7 @@ use super::{Executor, Outcome};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::RequestKey;
 use crate::request::long_polls;
-use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
 use crate::statements::{all_users, ddl, read_barrier};
@@ -39,8 +39,8 @@ impl Executor {
         };
         let ran = match self.normalize(request) {
             Ok((request, expanded)) => {
-                let log = &self.slow_queries;
-                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql);
+                let (log, note) = (&self.slow_queries, FallbackNote::default());
+                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
                 let ran = self
                     .run_script(session, caller, &request, meta, &mut outcome, &mut timer)
                     .await;
@@ -64,6 +64,7 @@ impl Executor {
         timer: &mut StatementTimer<'_>,
     ) -> Result<(), Error> {
         let (script, mut env) = self.open(caller, request, meta)?;
+        env.fallback_note = timer.fallback_note();
         match session {
             Some(_) => script.check_session_params(env.params)?,
             None => script.check_shared_params(env.params)?,

@@ -16,6 +16,7 @@ use kalam_sql::redact_literals;
 use kalam_sql::statement::{Statement, StatementKind};
 
 use crate::prepared::statement_cache::{Prepared, Script};
+use crate::request::statement_env::FallbackNote;
 
 /// The length at which a logged statement is truncated.
 const SQL_BYTES_MAX: usize = 2_048;
@@ -50,28 +51,23 @@ impl SlowQueryLog {
         user: &'a UserId,
         request_id: Option<&'a str>,
         sql: &'a str,
+        fallback_note: &'a FallbackNote,
     ) -> StatementTimer<'a> {
-        StatementTimer::new(RequestFacts {
-            log: Cow::Borrowed(self),
-            user: Cow::Borrowed(user),
-            request_id: request_id.map(Cow::Borrowed),
-            sql: Cow::Borrowed(sql),
-        })
-    }
-
-    /// Starts to time a request whose result outlives the request's body.
-    pub fn start_stream(
-        &self,
-        user: &UserId,
-        request_id: Option<&str>,
-        sql: &str,
-    ) -> StatementTimer<'static> {
-        StatementTimer::new(RequestFacts {
-            log: Cow::Owned(self.clone()),
-            user: Cow::Owned(user.clone()),
-            request_id: request_id.map(|id| Cow::Owned(id.to_owned())),
-            sql: Cow::Owned(sql.to_owned()),
-        })
+        StatementTimer {
+            request: RequestFacts {
+                log: Cow::Borrowed(self),
+                user: Cow::Borrowed(user),
+                request_id: request_id.map(Cow::Borrowed),
+                sql: Cow::Borrowed(sql),
+            },
+            fallback_note: Some(fallback_note),
+            fallback_reason: None,
+            current: None,
+            is_running: true,
+            took: Duration::ZERO,
+            resumed_at: Some(Instant::now()),
+            rows: 0,
+        }
     }
 }
 
@@ -95,6 +91,9 @@ enum Ending {
 /// Times the statements of one request in turn. Dropping it during a statement ends that statement as cancelled.
 pub(super) struct StatementTimer<'a> {
     request: RequestFacts<'a>,
+    /// `None` for a streamed result, whose query has already been started.
+    fallback_note: Option<&'a FallbackNote>,
+    fallback_reason: Option<String>,
     /// The parsed request and the position of the current statement. `None` during parsing.
     current: Option<(Arc<Script>, usize)>,
     is_running: bool,
@@ -106,15 +105,9 @@ pub(super) struct StatementTimer<'a> {
 }
 
 impl<'a> StatementTimer<'a> {
-    fn new(request: RequestFacts<'a>) -> Self {
-        Self {
-            request,
-            current: None,
-            is_running: true,
-            took: Duration::ZERO,
-            resumed_at: Some(Instant::now()),
-            rows: 0,
-        }
+    /// Returns the place in which a statement notes why it has needed the planner.
+    pub const fn fallback_note(&self) -> Option<&'a FallbackNote> {
+        self.fallback_note
     }
 
     /// Begins the statement or transaction at `index`.
@@ -140,8 +133,15 @@ impl<'a> StatementTimer<'a> {
         }
     }
 
+    fn take_note(&mut self) {
+        if let Some(note) = self.fallback_note {
+            self.fallback_reason = note.lock().take();
+        }
+    }
+
     fn end(&mut self, ending: Ending) {
         self.pause();
+        self.take_note();
         let threshold = self.request.log.threshold;
         if self.is_running && threshold.is_some_and(|threshold| self.took >= threshold) {
             self.log(ending);
@@ -174,29 +174,50 @@ impl<'a> StatementTimer<'a> {
             rows = self.rows,
             result,
             request_id = request.request_id.as_deref(),
+            fallback_reason = self.fallback_reason.as_deref(),
             sql = sql.as_str(),
             "slow query"
         );
     }
-}
 
-impl StatementTimer<'static> {
     /// Continues to time a streamed result. Like the statement timeout, it excludes the time that the reader takes.
     pub fn time_stream(
         mut self,
         mut batches: BoxStream<'static, Result<RecordBatch, ServerError>>,
     ) -> BoxStream<'static, Result<RecordBatch, ServerError>> {
+        let mut timer = self.detach();
         Box::pin(stream::poll_fn(move |context| {
-            self.resumed_at.get_or_insert_with(Instant::now);
+            timer.resumed_at.get_or_insert_with(Instant::now);
             let next = ready!(batches.poll_next_unpin(context));
-            self.pause();
+            timer.pause();
             match &next {
-                Some(Ok(batch)) => self.rows += batch.num_rows() as u64,
-                Some(Err(error)) => self.fail(error.code),
-                None => self.succeed(0),
+                Some(Ok(batch)) => timer.rows += batch.num_rows() as u64,
+                Some(Err(error)) => timer.fail(error.code),
+                None => timer.succeed(0),
             }
             Poll::Ready(next)
         }))
+    }
+
+    /// Moves the current statement to a timer that outlives the request's body.
+    fn detach(&mut self) -> StatementTimer<'static> {
+        self.take_note();
+        let request = &self.request;
+        StatementTimer {
+            request: RequestFacts {
+                log: Cow::Owned(request.log.clone().into_owned()),
+                user: Cow::Owned(request.user.clone().into_owned()),
+                request_id: (request.request_id.as_deref()).map(|id| id.to_owned().into()),
+                sql: request.sql.to_string().into(),
+            },
+            fallback_note: None,
+            fallback_reason: self.fallback_reason.take(),
+            current: self.current.take(),
+            is_running: std::mem::take(&mut self.is_running),
+            took: self.took,
+            resumed_at: self.resumed_at,
+            rows: self.rows,
+        }
     }
 }
 

@@ -4,23 +4,37 @@ use std::sync::{Arc, OnceLock};
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::Field;
-use kalam_model::{Namespace, TableId};
+use kalam_model::{Namespace, TableId, ViewDef};
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
-use kalam_sql::plain_query::{PlainQuery, PlainTable, Shapes};
+use kalam_sql::plain_query::{Obstacle, PlainQuery, PlainRelation, PlainTable, Shapes};
 
-/// A query compiled for one version of its tables. It holds no scope, user or time (I8).
+/// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).
 pub(crate) struct DirectPlan {
     /// The table of each reference in the query, up to the point at which its compilation failed.
     pub tables: Vec<Arc<Table>>,
-    /// A name in the query that is not the name of a table.
-    unknown_table: Option<TableId>,
-    /// The compiled query, or `None` if it needs the planner.
-    pub query: Option<PlainQuery>,
-    /// The result columns, once they are known. `None` if the planner's types differ from those of `query`.
-    columns: OnceLock<Option<EncodedColumns>>,
+    views: Vec<Arc<ViewDef>>,
+    /// A name in the query that is the name of no table or view.
+    unknown_name: Option<TableId>,
+    pub query: Result<Arc<PlainQuery>, Obstacle>,
+    description: OnceLock<Description>,
     pub row_caching: RowCaching,
+}
+
+/// The facts about a query that the planner supplies.
+struct Description {
+    /// The result columns. `None` if the planner's types differ from those of the compiled query.
+    columns: Option<EncodedColumns>,
+    support: PlannerSupport,
+}
+
+/// The planner's ability to execute a valid query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PlannerSupport {
+    Supported,
+    /// DataFusion cannot rewrite one of the query's correlated subqueries as a join.
+    Unsupported,
 }
 
 /// The use of the row cache by a direct read.
@@ -35,14 +49,14 @@ impl DirectPlan {
     /// Compiles a query, as a simple one if possible, because that never starts the planner.
     pub fn compile(catalog: &Catalog, namespace: &Namespace, query: &ast::Query) -> Self {
         let simple = Self::compile_as(Shapes::Simple, catalog, namespace, query);
-        if simple.query.is_some() {
+        if simple.query.is_ok() {
             return simple;
         }
         let mut plan = Self::compile_as(Shapes::All, catalog, namespace, query);
         // A change to the tables that either attempt has seen may let it succeed.
-        if plan.query.is_none() {
+        if plan.query.is_err() {
             plan.tables.extend(simple.tables);
-            plan.unknown_table = plan.unknown_table.or(simple.unknown_table);
+            plan.unknown_name = plan.unknown_name.or(simple.unknown_name);
         }
         plan
     }
@@ -54,7 +68,7 @@ impl DirectPlan {
         query: &ast::Query,
     ) -> Option<Self> {
         Some(Self::compile_as(Shapes::Simple, catalog, namespace, query))
-            .filter(|plan| plan.query.is_some())
+            .filter(|plan| plan.query.is_ok())
     }
 
     fn compile_as(
@@ -63,28 +77,36 @@ impl DirectPlan {
         namespace: &Namespace,
         query: &ast::Query,
     ) -> Self {
-        let (mut tables, mut unknown_table) = (Vec::new(), None);
+        let (mut tables, mut views, mut unknown_name) = (Vec::new(), Vec::new(), None);
         let query = PlainQuery::compile(query, shapes, &mut |name| {
             let id = table_lookup::table_id(namespace, name)?;
-            let Some(table) = catalog.table(&id) else {
-                unknown_table = Some(id);
-                return None;
-            };
-            tables.push(Arc::clone(table));
-            let (def, indexes) = (&*table.def, &table.indexes[..]);
-            Some(PlainTable { def, indexes })
+            if let Some(table) = catalog.table(&id) {
+                tables.push(Arc::clone(table));
+                return Some(PlainRelation::Table(PlainTable {
+                    def: &table.def,
+                    indexes: &table.indexes,
+                    history: &table.history,
+                }));
+            }
+            let view = catalog.view(&id).or_else(|| {
+                unknown_name = Some(id.clone());
+                None
+            })?;
+            views.push(Arc::clone(view));
+            Some(PlainRelation::View(view))
         });
-        let columns = match &query {
-            Some(query) if shapes == Shapes::Simple => Some(query.fields.clone().into()).into(),
-            _ => OnceLock::new(),
-        };
-        Self {
+        let plan = Self {
             tables,
-            unknown_table,
-            query,
-            columns,
+            views,
+            unknown_name,
+            query: query.map(Arc::new),
+            description: OnceLock::new(),
             row_caching: RowCaching::Enabled,
+        };
+        if let (Ok(query), Shapes::Simple) = (&plan.query, shapes) {
+            plan.set_fields(query.fields.clone(), PlannerSupport::Supported);
         }
+        plan
     }
 
     pub fn without_row_cache(self) -> Self {
@@ -95,34 +117,57 @@ impl DirectPlan {
     }
 
     pub fn is_current(&self, catalog: &Catalog) -> bool {
+        let is_current = |view: &Arc<ViewDef>| {
+            catalog
+                .view(&view.id)
+                .is_some_and(|known| Arc::ptr_eq(known, view))
+        };
         self.tables.iter().all(|table| catalog.is_current(table))
-            && (self.unknown_table.as_ref()).is_none_or(|id| catalog.table(id).is_none())
+            && self.views.iter().all(is_current)
+            && (self.unknown_name.as_ref())
+                .is_none_or(|id| catalog.table(id).is_none() && catalog.view(id).is_none())
+    }
+
+    /// Returns whether the query is compiled, and returns values of these types.
+    pub fn has_types_of(&self, fields: &[Field]) -> bool {
+        let data_type = |field: &Field| field.data_type;
+        (self.query.as_ref()).is_ok_and(|query| {
+            query
+                .fields
+                .iter()
+                .map(data_type)
+                .eq(fields.iter().map(data_type))
+        })
     }
 
     /// Records the result columns that the planner reports, unless they are already known.
-    pub fn set_fields(&self, fields: Vec<Field>) {
-        let own = self.query.iter().flat_map(|query| &query.fields);
-        let data_type = |field: &Field| field.data_type;
-        let has_same_types = own.map(data_type).eq(fields.iter().map(data_type));
-        self.columns
-            .get_or_init(|| has_same_types.then(|| fields.into()));
+    pub fn set_fields(&self, fields: Vec<Field>, support: PlannerSupport) {
+        self.description.get_or_init(|| Description {
+            columns: self.has_types_of(&fields).then(|| fields.into()),
+            support,
+        });
     }
 
-    pub fn is_described(&self) -> bool {
-        self.columns.get().is_some()
+    /// Returns `None` until the query has been described.
+    pub fn planner_support(&self) -> Option<PlannerSupport> {
+        self.description.get().map(|described| described.support)
     }
 
     /// Returns whether the planner's result has other types than a direct read would return.
     pub fn has_other_types(&self) -> bool {
-        matches!(self.columns.get(), Some(None))
+        (self.description.get()).is_some_and(|described| described.columns.is_none())
     }
 
     /// Returns the result columns. They are known for a simple query, and after a successful read.
     pub fn fields(&self) -> &[Field] {
-        (self.columns.get().and_then(Option::as_deref)).unwrap_or_default()
+        self.encoded_columns().map_or(&[], |columns| columns)
     }
 
     pub fn columns(&self) -> EncodedColumns {
-        self.columns.get().cloned().flatten().unwrap_or_default()
+        self.encoded_columns().cloned().unwrap_or_default()
+    }
+
+    fn encoded_columns(&self) -> Option<&EncodedColumns> {
+        self.description.get()?.columns.as_ref()
     }
 }

@@ -17,6 +17,7 @@ use kalam_sql::{ColumnScope, Expr, Limit, walk};
 use super::on_conflict::Arbiters;
 use super::primary_key_filter::KeyFilter;
 use super::row_projection::{RowProjection, mentions_seq};
+use super::target_cache::TargetCache;
 
 /// A statement compiled for one version of its table.
 pub(crate) struct TablePlan {
@@ -76,12 +77,14 @@ pub(crate) struct Update {
     pub defaults: Vec<Option<Expr>>,
     /// The primary key filter, or `None` if a scan must find the rows.
     pub key: Option<KeyFilter>,
+    pub target: TargetCache,
     pub returning: RowProjection,
 }
 
 /// A compiled DELETE.
 pub(crate) struct Delete {
     pub key: Option<KeyFilter>,
+    pub target: TargetCache,
     pub returning: RowProjection,
 }
 
@@ -364,6 +367,7 @@ pub(crate) fn update(
         _ => None,
     };
     let kind = PlanKind::Update(Update {
+        target: TargetCache::default(),
         assignments,
         uses_seq: values_use_seq(&statement.assignments),
         defaults: defaults(table)?,
@@ -388,6 +392,7 @@ pub(crate) fn delete(
         _ => None,
     };
     let kind = PlanKind::Delete(Delete {
+        target: TargetCache::default(),
         key,
         returning: single_table_returning(&statement.returning, table, alias, &statement.sources)?,
     });

@@ -3,7 +3,10 @@
 
 use arrow::array::RecordBatch;
 use futures::StreamExt as _;
+use kalam_dialect::ResultConsumer;
+use kalam_engine::ReadView;
 use kalam_link_core::{Field, Value};
+use kalam_planner::output::result::EncodedColumns;
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_planner::{Error, OutputMemory, QueryStream};
 use kalam_sql::ast;
@@ -20,7 +23,7 @@ pub(crate) async fn single_row(
     env: &StatementEnv<'_>,
     query: &ast::Query,
 ) -> Result<Vec<Value>, Error> {
-    let (mut rows, mut row) = (PlannedRows::open(env, query).await?, None);
+    let (mut rows, mut row) = (SourceRows::open(env, query).await?, None);
     while let Some(mut batch) = rows.next_batch(env).await? {
         row = batch.pop().or(row);
     }
@@ -29,24 +32,40 @@ pub(crate) async fn single_row(
 
 /// The remaining rows of a direct read or a planned query.
 pub(crate) enum SourceRows {
-    Direct(Option<Vec<Vec<Value>>>),
+    Direct {
+        rows: Option<Vec<Vec<Value>>>,
+        columns: EncodedColumns,
+    },
     Planned(PlannedRows),
 }
 
 impl SourceRows {
     /// Starts a query, as a direct read if possible.
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
-        pending_seqs::check(env, query)?;
         let read_view = env.read_view();
-        if let Some(plan) = DirectPlan::compile_simple(&read_view.catalog, &env.namespace, query)
-            && let Some(rows) = plan
-                .without_row_cache()
-                .values(env, &read_view, query)
-                .await?
-        {
-            return Ok(Self::Direct(Some(rows)));
-        }
-        Ok(Self::Planned(PlannedRows::open(env, query).await?))
+        let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
+        Self::open_compiled(env, &read_view, query, &plan.without_row_cache()).await
+    }
+
+    /// Like [`open`](Self::open), with a plan that is current in `read_view`.
+    pub async fn open_compiled(
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        query: &ast::Query,
+        plan: &DirectPlan,
+    ) -> Result<Self, Error> {
+        pending_seqs::check(env, query)?;
+        Ok(match plan.values(env, read_view, query).await? {
+            Ok(rows) => Self::Direct {
+                rows: Some(rows),
+                columns: plan.columns(),
+            },
+            Err(fallback) => {
+                let rows =
+                    plan.fall_back(env, read_view, query, fallback, ResultConsumer::Statement);
+                Self::Planned(PlannedRows::new(env, Box::pin(rows).await?))
+            }
+        })
     }
 
     /// Returns the next batch of rows, or `None` at the end.
@@ -55,16 +74,15 @@ impl SourceRows {
         env: &StatementEnv<'_>,
     ) -> Result<Option<Vec<Vec<Value>>>, Error> {
         match self {
-            Self::Direct(rows) => Ok(rows.take()),
+            Self::Direct { rows, .. } => Ok(rows.take()),
             Self::Planned(rows) => rows.next_batch(env).await,
         }
     }
 
-    /// Returns the result columns of a planned query. A query with several items in FROM is always planned.
-    pub fn planned_fields(&self) -> Option<&[Field]> {
+    pub fn fields(&self) -> &[Field] {
         match self {
-            Self::Direct(_) => None,
-            Self::Planned(rows) => Some(&rows.query.fields),
+            Self::Direct { columns, .. } => columns,
+            Self::Planned(rows) => &rows.query.fields,
         }
     }
 
@@ -86,18 +104,12 @@ pub(crate) struct PlannedRows {
 }
 
 impl PlannedRows {
-    pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
-        pending_seqs::check(env, query)?;
-        let (planner, context) = (&env.state.planner, env.context());
-        Ok(Self {
-            query: Box::pin(planner.select_for_statement(env.caller, query, &context)).await?,
+    fn new(env: &StatementEnv<'_>, query: QueryStream) -> Self {
+        Self {
+            query,
             parts: Vec::new().into_iter(),
-            memory: planner.output_memory(env.caller),
-        })
-    }
-
-    pub fn column_count(&self) -> usize {
-        self.query.fields.len()
+            memory: env.state.planner.output_memory(env.caller),
+        }
     }
 
     /// Returns the next batch of rows, or `None` at the end.

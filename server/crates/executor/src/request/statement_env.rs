@@ -150,7 +150,11 @@ pub(crate) struct StatementEnv<'a> {
     pub pending_audit: Option<&'a PendingAudit>,
     /// Whether another node of the cluster sent the statement, which is then not forwarded again.
     pub is_forwarded: bool,
+    pub fallback_note: Option<&'a FallbackNote>,
 }
+
+/// The reason why the current statement's last query has needed the planner, for the slow-query log.
+pub(crate) type FallbackNote = parking_lot::Mutex<Option<String>>;
 
 impl<'a> StatementEnv<'a> {
     /// Creates an environment without a statement.
@@ -177,6 +181,7 @@ impl<'a> StatementEnv<'a> {
             meta,
             pending_audit: None,
             is_forwarded: false,
+            fallback_note: None,
         }
     }
 
@@ -188,6 +193,10 @@ impl<'a> StatementEnv<'a> {
 
     /// Returns the statement's inputs for the planner.
     pub fn context(&self) -> StatementContext {
+        self.context_at(self.read_view())
+    }
+
+    pub fn context_at(&self, read_view: ReadView) -> StatementContext {
         StatementContext {
             namespace: self.namespace.clone(),
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
@@ -197,10 +206,16 @@ impl<'a> StatementEnv<'a> {
             rounded: self.meta.rounded.cloned(),
             now: self.now,
             ids: self.ids.clone(),
-            read_view: self.read_view(),
+            read_view,
             cte_results: self.cte_results.to_vec(),
             memory: self.meta.memory.cloned(),
             deadline: self.deadline,
+        }
+    }
+
+    pub fn note_fallback(&self, reason: &impl Display) {
+        if let Some(note) = self.fallback_note {
+            *note.lock() = Some(reason.to_string());
         }
     }
 

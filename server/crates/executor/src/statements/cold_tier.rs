@@ -50,7 +50,12 @@ pub(crate) async fn run(
                 env,
                 env.state
                     .planner
-                    .select(env.caller, &query, &env.context())
+                    .select(
+                        env.caller,
+                        &query,
+                        &env.context(),
+                        kalam_dialect::ResultConsumer::Client,
+                    )
                     .await?,
             )
             .await

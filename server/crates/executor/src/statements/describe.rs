@@ -101,7 +101,7 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
     use ResultColumns as C;
     match statement.properties().columns {
         C::None | C::Selected | C::Listing => &[],
-        C::Plan => &[("plan_type", DataType::Text), ("plan", DataType::Text)],
+        C::Plan => crate::read::explain::COLUMNS,
         C::Subscription => live_queries::COLUMNS,
         C::Messages => topics::MESSAGE_COLUMNS,
         C::NewApiKey => api_keys::CREATED,

@@ -131,7 +131,7 @@ async fn errors_name_the_mistake() {
             Some("use a view for a reusable query, and put other logic into a service"),
         ),
         (
-            "SELECT * FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",
+            "SELECT rank() OVER () FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",
             Unsupported,
             "this use of an outer column in a LATERAL or correlated subquery is not supported",
             Some(

@@ -8,6 +8,7 @@ mod indexes;
 mod limits;
 mod literals_and_params;
 pub mod live_queries;
+mod long_runs;
 mod nested_reads;
 mod pagination;
 mod pending_not_null;

@@ -42,7 +42,12 @@ const TYPES: [(&str, &str); 20] = [
 ];
 
 /// Patterns of messages with their replacements and kinds. The first match applies.
-const REWORDINGS: [(&str, &str, Option<ErrorKind>); 18] = [
+const REWORDINGS: [(&str, &str, Option<ErrorKind>); 19] = [
+    (
+        r"(?i)(?:scalar subquery returned more than one row|more than one row returned by a subquery)",
+        "more than one row returned by a subquery used as an expression",
+        Some(ErrorKind::CardinalityViolation),
+    ),
     // The functions that return rows are rewritten to calls of helper functions.
     (
         r"function json_keys_to_json(\(.*)",

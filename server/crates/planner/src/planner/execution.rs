@@ -1,4 +1,4 @@
-//! Runs a physical plan as a task, and hands its batches to a reader.
+//! Runs a query as a task, and hands its batches to a reader.
 //!
 //! The task is cancelled when the reader drops its stream. The reader's side enforces the statement timeout.
 
@@ -11,7 +11,7 @@ use arrow::array::RecordBatch;
 use datafusion::execution::context::{SessionState, TaskContext};
 use datafusion::execution::memory_pool::{MemoryPool as _, MemoryReservation};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -48,84 +48,83 @@ pub(super) struct Executable {
 }
 
 impl Executable {
-    /// Starts the query on the threads of `handle`. `limit_ms` is the statement timeout, which ends at `deadline`.
-    pub fn start(self, handle: &Handle, deadline: Instant, limit_ms: u64) -> BatchStream {
-        let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
-        let batches = Arc::new(Mutex::new(receiver));
-        let queued = Arc::clone(&batches);
-        let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
-        let resources = self.resources.clone();
-        let cancel = resources.token.clone().drop_guard();
-        let running = handle.spawn(async move {
-            // Some operators spawn their own tasks, which must not outlive this task.
-            let _cancel = resources.token.clone().drop_guard();
-            let running = self.run_to_end(&resources.memory, sender, limit_ms);
-            let running = with_time_limit(time_max, running);
-            let end = resources.token.run_until_cancelled(running).await;
-            let end = end.unwrap_or(Err(Error::Killed));
-            let end = end.map_err(|error| resources.cause_of(error));
-            if matches!(end, Err(Error::Evicted | Error::NotRead { .. })) {
-                // The results of functions count as query memory for as long as they are queued.
-                let mut queued = queued.lock();
-                while queued.try_recv().is_ok() {}
-            }
-            end
-        });
-        Box::pin(BatchReceiver {
-            batches,
-            running: AbortOnDrop(running),
-            cancel: Some(cancel),
-            deadline: Box::pin(tokio::time::sleep_until(deadline.into())),
-            delivered_at: None,
-            limit_ms,
-            is_finished: false,
-        })
+    /// Returns the plan's batches. The plan starts when they are first polled.
+    pub fn into_batches(self) -> BatchStream {
+        let started = async move {
+            let (state, constants) = (self.state, self.constants);
+            let batches = execute_stream(self.plan, self.task);
+            let batches = batches.map_err(|error| execution_error(error, &state))?;
+            Ok::<_, Error>(batches.map(move |batch| {
+                let _held_by_the_stream = &constants;
+                batch.map_err(|error| execution_error(error, &state))
+            }))
+        };
+        Box::pin(stream::once(started).try_flatten())
     }
+}
 
-    /// Runs the plan, then waits until the reader has taken any large batches, so that they can still be evicted.
-    async fn run_to_end(
-        self,
-        memory: &QueryMemory,
-        sender: mpsc::Sender<RecordBatch>,
-        limit_ms: u64,
-    ) -> Result<(), Error> {
-        self.send_batches(&sender, limit_ms).await?;
-        if memory.reserved() > UNEVICTABLE_BYTES_MAX {
-            // Reserving fails only if the reader is gone, and then there is nothing to wait for.
-            let emptied = sender.reserve_many(BATCHES_QUEUED);
-            let _ = memory.wait_for_reader(emptied).await?;
+/// Polls `query` on the threads of `handle`. `limit_ms` is the statement timeout, which ends at `deadline`.
+pub(super) fn start(
+    query: BatchStream,
+    resources: QueryResources,
+    handle: &Handle,
+    deadline: Instant,
+    limit_ms: u64,
+) -> BatchStream {
+    let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
+    let batches = Arc::new(Mutex::new(receiver));
+    let queued = Arc::clone(&batches);
+    let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
+    let cancel = resources.token.clone().drop_guard();
+    let running = handle.spawn(async move {
+        // Some operators spawn their own tasks, which must not outlive this task.
+        let _cancel = resources.token.clone().drop_guard();
+        let running = run_to_end(query, &resources.memory, sender, limit_ms);
+        let running = with_time_limit(time_max, running);
+        let end = resources.token.run_until_cancelled(running).await;
+        let end = end.unwrap_or(Err(Error::Killed));
+        let end = end.map_err(|error| resources.cause_of(error));
+        if matches!(end, Err(Error::Evicted | Error::NotRead { .. })) {
+            // The results of functions count as query memory for as long as they are queued.
+            let mut queued = queued.lock();
+            while queued.try_recv().is_ok() {}
         }
-        Ok(())
-    }
+        end
+    });
+    Box::pin(BatchReceiver {
+        batches,
+        running: AbortOnDrop(running),
+        cancel: Some(cancel),
+        deadline: Box::pin(tokio::time::sleep_until(deadline.into())),
+        delivered_at: None,
+        limit_ms,
+        is_finished: false,
+    })
+}
 
-    /// Sends the plan's batches. Stops at the end, at the first error, or when the reader has accepted no batch for the
-    /// length of the statement timeout.
-    async fn send_batches(
-        self,
-        sender: &mpsc::Sender<RecordBatch>,
-        limit_ms: u64,
-    ) -> Result<(), Error> {
-        let Self {
-            plan,
-            task,
-            state,
-            constants: _constants,
-            resources,
-        } = self;
-        let failed = |error| execution_error(error, &state);
-        let send_timeout = Duration::from_millis(limit_ms);
-        let mut stream = execute_stream(plan, task).map_err(failed)?;
-        while let Some(batch) = stream.next().await {
-            let batch = batch.map_err(failed)?;
-            let sending = tokio::time::timeout(send_timeout, sender.send(batch));
-            match resources.memory.wait_for_reader(sending).await? {
-                Ok(Ok(())) => {}
-                Ok(Err(_reader_is_gone)) => break,
-                Err(_) => return Err(Error::NotRead { limit_ms }),
-            }
+/// Sends a query's batches, then waits until the reader has taken any large ones, so that they can still be evicted. Fails
+/// if the reader accepts no batch for the length of the statement timeout.
+async fn run_to_end(
+    mut query: BatchStream,
+    memory: &QueryMemory,
+    sender: mpsc::Sender<RecordBatch>,
+    limit_ms: u64,
+) -> Result<(), Error> {
+    while let Some(batch) = query.next().await {
+        let sending = tokio::time::timeout(Duration::from_millis(limit_ms), sender.send(batch?));
+        match memory.wait_for_reader(sending).await? {
+            Ok(Ok(())) => {}
+            Ok(Err(_reader_is_gone)) => break,
+            Err(_) => return Err(Error::NotRead { limit_ms }),
         }
-        Ok(())
     }
+    drop(query);
+    if memory.reserved() > UNEVICTABLE_BYTES_MAX {
+        // Reserving fails only if the reader is gone, and then there is nothing to wait for.
+        let emptied = sender.reserve_many(BATCHES_QUEUED);
+        let _ = memory.wait_for_reader(emptied).await?;
+    }
+    Ok(())
 }
 
 /// Fails a query after `time_max`, including any time spent waiting for its reader.

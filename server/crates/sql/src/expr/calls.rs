@@ -8,7 +8,7 @@ use sqlparser::ast::{self, BinaryOperator};
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::operand_types::Purpose;
 use super::origin::Origin;
-use super::shared_call::SharedCall;
+use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::syntax::{is_bytea_argument, is_instant, plain_call, rewritten_call};
@@ -188,10 +188,8 @@ impl Compiler<'_> {
             (Some(Kind::Any), ast::Expr::Identifier(name)) if function.takes_rows() => {
                 match self.whole_row(name) {
                     Some(columns) => {
-                        let pairs = columns
-                            .into_iter()
-                            .flat_map(|(name, value)| [constant(Value::Text(name)), value]);
-                        self.shared(named("json_build_row"), pairs.collect(), ast)
+                        self.uses.extended = true;
+                        json_row(columns.into_iter(), ast)
                     }
                     None => self.operand(ast),
                 }

@@ -257,7 +257,7 @@ pub(super) fn between(
     Ok(Node::Between(Box::new([input, low, high])))
 }
 
-fn boolean(node: Node) -> TypedNode {
+pub(crate) fn boolean(node: Node) -> TypedNode {
     TypedNode {
         node,
         ty: Ty::Known(DataType::Boolean),

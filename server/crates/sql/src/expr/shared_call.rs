@@ -11,12 +11,12 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast;
 
-use super::compile::needs_planner;
+use super::compile::{constant, needs_planner};
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::functions::{
-    Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, text_search,
+    Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, named, text_search,
 };
 
 /// The budget for replacing a call by its result. It is small, because a statement may have thousands of calls.
@@ -200,6 +200,15 @@ impl SharedCall {
             Error::NeedsPlanner(format!("{}() with these arguments", self.function.name()))
         })
     }
+}
+
+/// Returns the call that converts a whole row to a JSON object.
+pub(crate) fn json_row(
+    columns: impl Iterator<Item = (String, TypedNode)>,
+    ast: &ast::Expr,
+) -> Result<TypedNode, Error> {
+    let pairs = columns.flat_map(|(name, value)| [constant(Value::Text(name)), value]);
+    SharedCall::new(named("json_build_row")).with_arguments(pairs.collect(), ast)
 }
 
 /// Compiles the regular expressions of a bound filter. An invalid one is then reported early, and the result for a row

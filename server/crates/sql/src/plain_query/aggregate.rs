@@ -1,10 +1,14 @@
-//! The aggregates of plain queries: count, min, max and sum.
+//! The aggregate functions of plain queries.
 
 use std::cmp::Ordering;
 
+use kalam_functions::cast::{OnFailure, cast};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+use sqlparser::ast::{
+    self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments,
+};
 
 use crate::error::Error;
 use crate::eval::arithmetic;
@@ -21,6 +25,12 @@ pub(super) enum Aggregate {
     Min,
     Max,
     Sum,
+    Avg,
+    BoolAnd,
+    BoolOr,
+    StringAgg,
+    /// `json_agg` or `jsonb_agg`, with the function that converts each value.
+    JsonAgg(&'static str),
 }
 
 /// A call of an aggregate function, as it is written.
@@ -28,12 +38,23 @@ pub(super) struct AggregateSyntax<'a> {
     pub function: Aggregate,
     /// `None` for `count(*)`.
     pub argument: Option<&'a ast::Expr>,
+    pub separator: Option<&'a ast::Expr>,
     pub is_distinct: bool,
+    pub order_by: &'a [ast::OrderByExpr],
     pub filter: Option<&'a ast::Expr>,
+}
+
+/// The state of an aggregate over the values so far.
+pub(super) struct Accumulator {
+    function: Aggregate,
+    result: Value,
+    count: i64,
 }
 
 impl<'a> AggregateSyntax<'a> {
     pub fn of(expr: &'a ast::Expr) -> Option<Self> {
+        use FunctionArg::Unnamed;
+        use FunctionArgExpr::{Expr, Wildcard};
         let ast::Expr::Function(ast::Function {
             name,
             uses_odbc_syntax: false,
@@ -47,86 +68,155 @@ impl<'a> AggregateSyntax<'a> {
         else {
             return None;
         };
-        let ([name], [FunctionArg::Unnamed(argument)], [], []) = (
-            &name.0[..],
-            &list.args[..],
-            &list.clauses[..],
-            &within_group[..],
-        ) else {
+        let ([name], []) = (&name.0[..], &within_group[..]) else {
             return None;
         };
-        let function = match fold(name.as_ident()?).as_str() {
-            "count" => Aggregate::Count,
-            "min" => Aggregate::Min,
-            "max" => Aggregate::Max,
-            "sum" => Aggregate::Sum,
+        let function = Aggregate::named(&fold(name.as_ident()?))?;
+        let is_distinct = match list.duplicate_treatment {
+            None => false,
+            Some(DuplicateTreatment::Distinct) if !function.depends_on_order() => true,
+            Some(_) => return None,
+        };
+        let (argument, separator) = match (function, &list.args[..]) {
+            (Aggregate::Count, [Unnamed(Wildcard)]) if !is_distinct => (None, None),
+            (Aggregate::StringAgg, [Unnamed(Expr(text)), Unnamed(Expr(separator))]) => {
+                (Some(text), Some(separator))
+            }
+            (_, [Unnamed(Expr(only))]) if function != Aggregate::StringAgg => (Some(only), None),
             _ => return None,
         };
-        let (argument, is_distinct) = match (argument, list.duplicate_treatment) {
-            (FunctionArgExpr::Wildcard, None) if function == Aggregate::Count => (None, false),
-            (FunctionArgExpr::Expr(argument), None) => (Some(argument), false),
-            (FunctionArgExpr::Expr(argument), Some(ast::DuplicateTreatment::Distinct)) => {
-                (Some(argument), true)
-            }
+        let order_by = match &list.clauses[..] {
+            [] => &[][..],
+            [FunctionArgumentClause::OrderBy(terms)] if function.depends_on_order() => terms,
             _ => return None,
         };
         Some(Self {
             function,
             argument,
+            separator,
             is_distinct,
+            order_by,
             filter: filter.as_deref(),
         })
     }
 }
 
 impl Aggregate {
-    /// Returns the result type, or `None` if the aggregate needs the planner. A sum of floats does, because its last
-    /// digits depend on the order in which the planner adds them.
+    fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "count" => Self::Count,
+            "min" => Self::Min,
+            "max" => Self::Max,
+            "sum" => Self::Sum,
+            "avg" => Self::Avg,
+            "bool_and" | "every" => Self::BoolAnd,
+            "bool_or" => Self::BoolOr,
+            "string_agg" => Self::StringAgg,
+            "json_agg" => Self::JsonAgg("to_json"),
+            "jsonb_agg" => Self::JsonAgg("to_jsonb"),
+            _ => return None,
+        })
+    }
+
+    const fn depends_on_order(self) -> bool {
+        matches!(self, Self::StringAgg | Self::JsonAgg(_))
+    }
+
+    /// Returns the result type, or `None` if the aggregate needs the planner.
     pub fn result_type(self, argument: DataType) -> Option<DataType> {
+        use DataType as D;
         match (self, argument) {
-            (Self::Count, _) => Some(DataType::BigInt),
-            (Self::Sum, DataType::Decimal { precision, scale }) => Some(DataType::Decimal {
+            (Self::Count, _) => Some(D::BigInt),
+            (Self::Sum, D::Decimal { precision, scale }) => Some(D::Decimal {
                 precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),
                 scale,
             }),
-            (Self::Sum, _) => is_integer(argument).then_some(DataType::BigInt),
-            (_, DataType::Json | DataType::Uuid | DataType::Embedding(_)) => None,
-            (Self::Min | Self::Max, _) => Some(argument),
+            (Self::Sum | Self::Avg, D::Float | D::Double) => Some(D::Double),
+            (Self::Sum, _) => is_integer(argument).then_some(D::BigInt),
+            (Self::Avg, _) => is_integer(argument).then_some(D::Double),
+            (Self::Min | Self::Max, D::Json | D::Uuid | D::Embedding(_)) => None,
+            (Self::Min | Self::Max, _)
+            | (Self::BoolAnd | Self::BoolOr, D::Boolean)
+            | (Self::StringAgg, D::Text)
+            | (Self::JsonAgg(_), D::Json) => Some(argument),
+            (Self::BoolAnd | Self::BoolOr | Self::StringAgg | Self::JsonAgg(_), _) => None,
+        }
+    }
+}
+
+impl Accumulator {
+    pub const fn new(function: Aggregate) -> Self {
+        Self {
+            function,
+            result: Value::Null,
+            count: 0,
         }
     }
 
-    /// Returns the result for empty input.
-    pub const fn start(self) -> Value {
-        match self {
-            Self::Count => Value::BigInt(0),
-            Self::Min | Self::Max | Self::Sum => Value::Null,
+    /// Adds the value of one row. Only `string_agg` uses `separator`.
+    pub fn add(&mut self, value: &Value, separator: &str) -> Result<(), Error> {
+        use Aggregate as A;
+        let wanted = match (self.function, value) {
+            (A::JsonAgg(_), Value::Json(json)) => return self.append(json, ", "),
+            (A::JsonAgg(_), _) => return self.append("null", ", "),
+            (_, Value::Null) => return Ok(()),
+            (A::StringAgg, Value::Text(text)) => return self.append(text, separator),
+            (A::Sum | A::Avg, _) => return self.add_number(value),
+            (A::Count | A::StringAgg, _) => None,
+            (A::Min | A::BoolAnd, _) => Some(Ordering::Less),
+            (A::Max | A::BoolOr, _) => Some(Ordering::Greater),
+        };
+        if wanted.is_some() && (self.count == 0 || value.compare(&self.result) == wanted) {
+            self.result = value.clone();
         }
+        self.count += 1;
+        Ok(())
     }
 
-    pub fn add(self, result: &mut Value, value: &Value) -> Result<(), Error> {
-        let plus = |a, b| arithmetic::apply(Arithmetic::Add, a, b, [Ty::of(a), Ty::of(b)]);
-        *result = match (self, &*result, value) {
-            (_, _, Value::Null) => return Ok(()),
-            (Self::Count, count, _) => plus(count, &Value::BigInt(1))?,
-            (Self::Sum, Value::Decimal(sum), Value::Decimal(more)) => {
+    fn append(&mut self, item: &str, separator: &str) -> Result<(), Error> {
+        match &mut self.result {
+            Value::Text(text) if text.len() + item.len() > kalam_functions::TEXT_BYTES_MAX => {
+                let function = match self.function {
+                    Aggregate::StringAgg => "string_agg",
+                    _ => "json_agg",
+                };
+                return Err(Error::ResultTooLarge { function });
+            }
+            Value::Text(text) => text.extend([separator, item]),
+            empty => *empty = Value::Text(item.to_owned()),
+        }
+        Ok(())
+    }
+
+    fn add_number(&mut self, value: &Value) -> Result<(), Error> {
+        let widen = |to| cast(std::borrow::Cow::Borrowed(value), to, OnFailure::Error);
+        let value = match value {
+            _ if self.function == Aggregate::Avg => widen(DataType::Double)?,
+            Value::Float(_) => widen(DataType::Double)?,
+            Value::SmallInt(_) | Value::Int(_) => widen(DataType::BigInt)?,
+            _ => value.clone(),
+        };
+        self.count += 1;
+        self.result = match (&self.result, value) {
+            (Value::Null, first) => first,
+            (Value::Decimal(sum), Value::Decimal(more)) => {
                 let unscaled = sum.unscaled().checked_add(more.unscaled());
-                Value::Decimal(
-                    unscaled
-                        .and_then(|unscaled| Decimal::new(unscaled, sum.scale()))
-                        .ok_or(Error::Overflow)?,
-                )
+                let sum = unscaled.and_then(|unscaled| Decimal::new(unscaled, sum.scale()));
+                Value::Decimal(sum.ok_or(Error::Overflow)?)
             }
-            (Self::Sum, Value::Null, Value::SmallInt(_) | Value::Int(_)) => {
-                plus(&Value::BigInt(0), value)?
+            (sum, more) => {
+                arithmetic::apply(Arithmetic::Add, sum, &more, [Ty::of(sum), Ty::of(&more)])?
             }
-            (_, Value::Null, _) => value.clone(),
-            (Self::Sum, sum, _) => plus(sum, value)?,
-            (Self::Min, least, _) if value.compare(least) == Some(Ordering::Less) => value.clone(),
-            (Self::Max, greatest, _) if value.compare(greatest) == Some(Ordering::Greater) => {
-                value.clone()
-            }
-            (Self::Min | Self::Max, ..) => return Ok(()),
         };
         Ok(())
+    }
+
+    pub fn finish(self) -> Value {
+        match (self.function, self.result) {
+            (Aggregate::Count, _) => Value::BigInt(self.count),
+            (Aggregate::Avg, Value::Double(sum)) => Value::Double(sum / self.count as f64),
+            (Aggregate::JsonAgg(_), Value::Text(items)) => Value::Json(format!("[{items}]")),
+            (_, result) => result,
+        }
     }
 }

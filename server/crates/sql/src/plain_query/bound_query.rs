@@ -3,6 +3,7 @@
 //!
 //! This file binds the blocks and evaluates their expressions. Each submodule has the methods for some of the steps.
 
+mod computed_values;
 mod first_table;
 mod group_and_sort;
 mod joins;
@@ -15,11 +16,11 @@ use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::Row;
 use serde_json::Value as Json;
 
-pub use first_table::{RequiredRows, RowOrder};
+pub use first_table::{NearestRows, RequiredRows, RowOrder};
 
 use super::{Block, CompiledExpr, ExprId, PlainQuery, Source, SubqueryKind};
 use crate::error::Error;
-use crate::eval::Context;
+use crate::eval::{Context, read_column};
 use crate::expr::bind_parameters::Binder;
 use crate::expr::{EvalContext, Node, RowValues, Ty, TypedNode};
 use crate::limit_clause::Limit;
@@ -27,16 +28,19 @@ use crate::limit_clause::Limit;
 /// Working rows, each with the sequence number of its first table's row.
 pub type Rows = Vec<(SeqId, Row)>;
 
+/// A function that returns whether a query has been cancelled.
+pub type StopSignal<'a> = &'a (dyn Fn() -> bool + Sync);
+
 /// A block of a [`PlainQuery`] during one execution of the statement. A correlated block runs many times.
 pub struct BoundQuery<'a> {
     block: &'a Block,
     exprs: Vec<TypedNode>,
-    /// For each source after the first, the expressions of its primary key if it is joined by key.
+    /// For each source after the first, the expressions of its key if it is joined by key.
     join_keys: Vec<Vec<(TypedNode, DataType)>>,
     subqueries: Vec<Self>,
     outer: Vec<Value>,
-    /// The rows that a subquery returned in its last run.
-    result: Vec<Row>,
+    /// The rows that a subquery returned in its last run, or `None` before the first.
+    result: Option<Vec<Row>>,
     /// Whether only the number of result rows matters, as for EXISTS.
     is_counted: bool,
     offset: usize,
@@ -44,6 +48,8 @@ pub struct BoundQuery<'a> {
     end: usize,
     /// The budget for all rows together, because they are evaluated on a thread that all requests share.
     budget: ScanBudget,
+    /// Only a query that can run for long has one.
+    stop_signal: Option<StopSignal<'a>>,
 }
 
 fn text_bytes(parameter: &Json) -> usize {
@@ -59,18 +65,39 @@ fn needs_planner(what: &str) -> Error {
 }
 
 impl PlainQuery {
+    /// Binds the query for a few milliseconds of work.
     pub fn bind(&self, context: &EvalContext<'_>) -> Result<BoundQuery<'_>, Error> {
+        self.check_parameters(context, ScanBudget::TINY)?;
+        (self.root).bind(context, ScanBudget::SMALL / self.blocks, None)
+    }
+
+    /// Binds the query for any amount of work.
+    pub fn bind_for_long_run<'a>(
+        &'a self,
+        context: &EvalContext<'_>,
+        stop_signal: StopSignal<'a>,
+    ) -> Result<BoundQuery<'a>, Error> {
+        self.check_parameters(context, ScanBudget::SMALL)?;
+        (self.root).bind(context, ScanBudget::LARGE, Some(stop_signal))
+    }
+
+    /// Leaves large parameters to the planner, because binding copies a parameter into every node that references it.
+    fn check_parameters(&self, context: &EvalContext<'_>, bytes_max: usize) -> Result<(), Error> {
         let text_bytes = context.params.iter().map(text_bytes).max().unwrap_or(0);
-        // Binding copies a parameter into every node that references it, so large parameters go to the planner.
-        if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > ScanBudget::TINY {
+        if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > bytes_max {
             return Err(needs_planner("these parameters"));
         }
-        self.root.bind(context, ScanBudget::SMALL / self.blocks)
+        Ok(())
     }
 }
 
 impl Block {
-    fn bind(&self, context: &EvalContext<'_>, budget: usize) -> Result<BoundQuery<'_>, Error> {
+    fn bind<'a>(
+        &'a self,
+        context: &EvalContext<'_>,
+        budget: usize,
+        stop_signal: Option<StopSignal<'a>>,
+    ) -> Result<BoundQuery<'a>, Error> {
         let mut exprs = Vec::with_capacity(self.exprs.len());
         for expr in &self.exprs {
             exprs.push(expr.bind(context)?);
@@ -83,7 +110,7 @@ impl Block {
         let join_keys: Result<_, Error> = self.sources[1..].iter().map(join_key).collect();
         let mut subqueries = Vec::with_capacity(self.subqueries.len());
         for subquery in &self.subqueries {
-            let mut bound = subquery.block.bind(context, budget)?;
+            let mut bound = subquery.block.bind(context, budget, stop_signal)?;
             bound.end = match subquery.kind {
                 SubqueryKind::Exists => bound.end.min(bound.offset + 1),
                 // A second row is an error.
@@ -93,26 +120,30 @@ impl Block {
             bound.is_counted = matches!(subquery.kind, SubqueryKind::Exists);
             subqueries.push(bound);
         }
-        let count = |limit: Limit| {
-            limit
-                .rows(context.params)
-                .and_then(|rows| u32::try_from(rows).ok())
-                .map(|rows| rows as usize)
-                .ok_or_else(|| needs_planner("the limit"))
+        let count = |limit: Limit, max: u64| {
+            let rows = limit.rows(context.params).filter(|rows| *rows <= max);
+            let rows = rows.ok_or_else(|| needs_planner("the limit"))?;
+            Ok::<_, Error>(usize::try_from(rows).unwrap_or(usize::MAX))
         };
-        let offset = self.offset.map_or(Ok(0), count)?;
-        let limit = self.limit.map_or(Ok(usize::MAX), count)?;
+        let offset = self
+            .offset
+            .map_or(Ok(0), |own| count(own, u32::MAX.into()))?;
+        // Prisma sends the largest BIGINT for "no limit".
+        let limit = self
+            .limit
+            .map_or(Ok(usize::MAX), |own| count(own, i64::MAX.unsigned_abs()))?;
         Ok(BoundQuery {
             block: self,
             join_keys: join_keys?,
             exprs,
             subqueries,
             outer: vec![Value::Null; self.outer_width],
-            result: Vec::new(),
+            result: None,
             is_counted: false,
             offset,
             end: limit.saturating_add(offset),
             budget: ScanBudget::new(budget),
+            stop_signal,
         })
     }
 }
@@ -145,6 +176,16 @@ impl<'a> BoundQuery<'a> {
         &self.block.sources
     }
 
+    /// Lets the block's expressions scan as much text again. A query that can run for long does so between batches.
+    pub fn renew_budget(&mut self) {
+        self.budget = ScanBudget::new(ScanBudget::LARGE);
+    }
+
+    /// Evaluates all outputs for a row that [`sort_and_limit`](Self::sort_and_limit) returned.
+    pub fn outputs(&self, seq: SeqId, row: &Row) -> Result<Vec<Value>, Error> {
+        self.eval_all(&self.block.outputs, seq, row)
+    }
+
     /// Evaluates one output for a row that [`sort_and_limit`](Self::sort_and_limit) returned.
     #[inline]
     pub fn cell<'r>(
@@ -155,11 +196,8 @@ impl<'a> BoundQuery<'a> {
     ) -> Result<Cow<'r, Value>, Error> {
         let output = self.block.outputs[output];
         // Most outputs are columns, for which calling the evaluator would be most of the cost.
-        if let Node::Column(index) = self.exprs[output.0].node
-            && let Some(value) = row.0.get(index)
-        {
-            self.budget.charge_for(value)?;
-            return Ok(Cow::Borrowed(value));
+        if let Node::Column(index) = self.exprs[output.0].node {
+            return read_column(&row.0, index, &self.budget);
         }
         self.eval(&self.exprs[output.0], seq, row)
     }
@@ -174,8 +212,14 @@ impl<'a> BoundQuery<'a> {
         seq: SeqId,
         row: &'r Row,
     ) -> Result<Cow<'r, Value>, Error> {
-        let context = Context::without_statement(&self.budget);
-        expr.eval(&self.row_values(seq, row), context)
+        expr.eval(&self.row_values(seq, row), self.context()?)
+    }
+
+    fn context(&self) -> Result<Context<'_>, Error> {
+        if self.stop_signal.is_some_and(|is_cancelled| is_cancelled()) {
+            return Err(needs_planner("a cancelled query"));
+        }
+        Ok(Context::without_statement(&self.budget))
     }
 
     fn eval_all(&self, exprs: &[ExprId], seq: SeqId, row: &Row) -> Result<Vec<Value>, Error> {
@@ -193,7 +237,7 @@ impl<'a> BoundQuery<'a> {
     fn holds(&self, conditions: &[ExprId], seq: SeqId, row: &Row) -> Result<bool, Error> {
         let (values, mut holds) = (self.row_values(seq, row), true);
         for id in conditions {
-            match self.exprs[id.0].truth(&values, Context::without_statement(&self.budget))? {
+            match self.exprs[id.0].truth(&values, self.context()?)? {
                 Some(false) => return Ok(false),
                 truth => holds &= truth.is_some(),
             }
@@ -206,8 +250,11 @@ impl<'a> BoundQuery<'a> {
         let mut outcome = Ok(());
         if !conditions.is_empty() {
             rows.retain(|(seq, row)| {
-                let keep = |error| outcome = Err(error);
-                self.holds(conditions, *seq, row).map_err(keep) == Ok(true)
+                outcome.is_ok()
+                    && self
+                        .holds(conditions, *seq, row)
+                        .map_err(|error| outcome = Err(error))
+                        == Ok(true)
             });
         }
         outcome

@@ -2,37 +2,41 @@
 //!
 //! Every function returns `None` if the query needs the planner.
 
+mod aggregate_calls;
+mod derived_tables;
 mod expressions;
+mod finish_block;
 mod from_clause;
 mod join_order;
 mod names;
 mod select_list;
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kalam_link_core::Field;
-use kalam_model::{IndexDef, OrderColumn, TableDef};
-use sqlparser::ast::{self, LimitClause};
+use kalam_model::{IndexDef, TableDef, ViewDef};
+use sqlparser::ast::{self, LimitClause, SetExpr};
 
-use super::query_shape::{plain_alias, plain_select};
-use super::{Block, ExprId, PlainQuery, QueryShape, Relation, Stage, SubqueryKind};
-use crate::expr::Node;
+use super::query_shape::{QueryParts, plain_alias, plain_select};
+use super::{Block, PlainQuery, QueryShape};
 use crate::limit_clause::Limit;
 use crate::statement::TableRef;
 use crate::text_search_call::TextSearchCall;
+use crate::token_reader::shorten;
 use expressions::Operand;
 use names::BlockNames;
 
-/// The maximum number of blocks. A CTE is compiled once for each reference, so their number could grow exponentially.
-const BLOCKS_MAX: usize = 32;
+/// The maximum number of blocks. A CTE or a view is compiled once for each reference, so their number could grow
+/// exponentially.
+const BLOCKS_MAX: usize = 64;
 
 /// The number of expression nodes after which no further block is compiled, for the same reason.
 const COMPILED_NODES_MAX: usize = 10_000;
 
-/// The maximum number of blocks that enclose a block. Compiling and running them is recursive.
-const NESTING_MAX: usize = 5;
+/// The maximum number of blocks that enclose a block. Compiling and running them is recursive. Prisma needs four for each
+/// level of nested results.
+const NESTING_MAX: usize = 16;
 
 /// The queries that a compilation accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +44,7 @@ pub enum Shapes {
     /// One table, which may be joined to single rows by primary key, and then be sorted or aggregated into one row. The
     /// compiler validates such a query, and gives its fields the same names and flags as the planner does.
     Simple,
-    /// Also other joins, subqueries, grouping and DISTINCT. The planner must validate such a query, and supply its fields.
+    /// Also other joins, subqueries, views, UNION, grouping and DISTINCT. The planner must validate such a query, and supply its fields.
     All,
 }
 
@@ -49,21 +53,51 @@ pub enum Shapes {
 pub struct PlainTable<'a> {
     pub def: &'a TableDef,
     pub indexes: &'a [Arc<IndexDef>],
+    /// Its versions, through which a view finds renamed columns.
+    pub history: &'a [Arc<TableDef>],
+}
+
+/// The object that a name in FROM refers to.
+#[derive(Clone, Copy)]
+pub enum PlainRelation<'a> {
+    Table(PlainTable<'a>),
+    View(&'a ViewDef),
+}
+
+/// The part of a query that only the planner supports.
+#[derive(Clone, Debug)]
+pub struct Obstacle {
+    /// The end of the sentence "direct reads do not support …".
+    pub feature: &'static str,
+    /// The start of its SQL text, which may contain literals.
+    pub sql: Option<String>,
 }
 
 /// The state of compiling one statement.
 struct Compiler<'a, 't> {
     shapes: Shapes,
-    lookup: &'a mut dyn FnMut(&TableRef) -> Option<PlainTable<'t>>,
+    lookup: &'a mut dyn FnMut(&TableRef) -> Option<PlainRelation<'t>>,
     search: Option<TextSearchCall<'a>>,
     /// The CTEs in scope, innermost last.
-    ctes: Vec<(String, Rc<ast::Query>)>,
+    ctes: Vec<Cte>,
+    /// The view whose query is being compiled.
+    view: Option<&'t ViewDef>,
     /// The blocks around `current`, innermost last.
     enclosing: Vec<PendingBlock<'t>>,
     current: PendingBlock<'t>,
+    tables: Vec<PlainTable<'t>>,
+    /// The columns to read from each of `tables`.
     columns: Vec<Arc<[usize]>>,
     nodes: usize,
     blocks: usize,
+    obstacle: Option<Obstacle>,
+}
+
+/// A common table expression.
+struct Cte {
+    name: String,
+    query: Rc<ast::Query>,
+    is_used: bool,
 }
 
 /// A block that is being compiled.
@@ -72,36 +106,50 @@ struct PendingBlock<'t> {
     block: Block,
     names: BlockNames<'t>,
     outputs: Vec<(Field, Operand)>,
+    /// The names of the outputs whose values the enclosing block lists. They guide the join order.
+    listed_outputs: Vec<String>,
     /// Whether the clause that is being compiled may call aggregates.
     allows_aggregates: bool,
 }
 
 impl PlainQuery {
-    /// Compiles a query. `lookup` is called once for each reference to a table.
-    #[must_use]
+    /// Compiles a query. `lookup` is called once for each reference to a table or a view.
     pub fn compile<'t>(
         query: &ast::Query,
         shapes: Shapes,
-        lookup: &mut dyn FnMut(&TableRef) -> Option<PlainTable<'t>>,
-    ) -> Option<Self> {
+        lookup: &mut dyn FnMut(&TableRef) -> Option<PlainRelation<'t>>,
+    ) -> Result<Self, Obstacle> {
+        let obstacle = |feature| Obstacle { feature, sql: None };
+        let search = match shapes {
+            Shapes::Simple => QueryShape::allowing_search(query).map(|shape| shape.search),
+            Shapes::All => Some(None),
+        };
         let mut compiler = Compiler {
             shapes,
             lookup,
-            search: match shapes {
-                Shapes::Simple => QueryShape::allowing_search(query)?.search,
-                Shapes::All => None,
-            },
+            search: search.ok_or_else(|| obstacle(CLAUSE))?,
             ctes: Vec::new(),
+            view: None,
             enclosing: Vec::new(),
             current: PendingBlock::default(),
+            tables: Vec::new(),
             columns: Vec::new(),
             nodes: 0,
-            blocks: 0,
+            blocks: 1,
+            obstacle: None,
         };
         compiler.current.block.may_scan = true;
-        compiler.block(query)?;
-        let PendingBlock { block, outputs, .. } = compiler.current;
-        (!compiler.columns.is_empty()).then(|| Self {
+        let root = compiler.query(query).and_then(|()| {
+            let root = std::mem::take(&mut compiler.current);
+            compiler.finish(root)
+        });
+        let Some(PendingBlock { block, outputs, .. }) = root else {
+            return Err(compiler.obstacle.unwrap_or_else(|| obstacle(CLAUSE)));
+        };
+        if compiler.tables.is_empty() {
+            return Err(obstacle("queries without a table"));
+        }
+        Ok(Self {
             fields: outputs.into_iter().map(|(field, _)| field).collect(),
             columns: compiler.columns,
             nodes: compiler.nodes,
@@ -112,57 +160,87 @@ impl PlainQuery {
     }
 }
 
+/// The obstacle that is reported if no more specific one is known.
+const CLAUSE: &str = "one of the clauses";
+
 impl<'t> Compiler<'_, 't> {
     /// Marks a feature that a simple query cannot have.
     fn beyond_simple(&self) -> Option<()> {
         (self.shapes == Shapes::All).then_some(())
     }
 
-    /// Compiles a subquery into `inner`, and returns that.
+    /// Runs `compile`. If it fails, `feature` is the obstacle, unless a part of it has already been blamed.
+    fn blame<T>(
+        &mut self,
+        feature: &'static str,
+        sql: Option<&dyn std::fmt::Display>,
+        compile: impl FnOnce(&mut Self) -> Option<T>,
+    ) -> Option<T> {
+        let compiled = compile(self);
+        // Another attempt follows a failure to compile a simple query.
+        if compiled.is_none() && self.obstacle.is_none() && self.shapes == Shapes::All {
+            let sql = sql.map(|sql| shorten(&sql.to_string()));
+            self.obstacle = Some(Obstacle { feature, sql });
+        }
+        compiled
+    }
+
+    /// Runs `compile` with `inner` as the current block, and returns that block, which is not finished yet.
     fn inner_block(
         &mut self,
-        query: &ast::Query,
         inner: PendingBlock<'t>,
+        compile: impl FnOnce(&mut Self) -> Option<()>,
     ) -> Option<PendingBlock<'t>> {
         self.beyond_simple()?;
-        if self.enclosing.len() == NESTING_MAX
-            || self.blocks == BLOCKS_MAX
-            || self.nodes > COMPILED_NODES_MAX
-        {
-            return None;
-        }
+        self.blocks += 1;
+        let is_small = self.enclosing.len() < NESTING_MAX
+            && self.blocks <= BLOCKS_MAX
+            && self.nodes <= COMPILED_NODES_MAX;
+        self.blame("this many subqueries", None, |_| is_small.then_some(()))?;
         let outer = std::mem::replace(&mut self.current, inner);
         self.enclosing.push(outer);
-        self.block(query)?;
+        compile(self)?;
         Some(std::mem::replace(&mut self.current, self.enclosing.pop()?))
     }
 
     /// Compiles a query into the current block.
-    fn block(&mut self, query: &ast::Query) -> Option<()> {
-        let (select, groups) = plain_select(query)?;
+    fn query(&mut self, query: &ast::Query) -> Option<()> {
+        self.blame(CLAUSE, None, |this| {
+            this.query_parts(QueryParts::of(query)?)
+        })
+    }
+
+    fn query_parts(&mut self, query: QueryParts<'_>) -> Option<()> {
         let outer_ctes = self.ctes.len();
-        self.blocks += 1;
-        if let Some(with) = &query.with {
-            for cte in Some(&with.cte_tables).filter(|_| !with.recursive)? {
-                let body = Rc::new((*cte.query).clone());
-                self.ctes.push((plain_alias(&cte.alias)?, body));
+        if let Some(with) = query.with {
+            self.blame("recursive CTEs", None, |_| (!with.recursive).then_some(()))?;
+            for cte in &with.cte_tables {
+                self.ctes.push(Cte {
+                    name: plain_alias(&cte.alias)?,
+                    query: Rc::new((*cte.query).clone()),
+                    is_used: false,
+                });
             }
         }
-        self.sources_and_filter(select)?;
-        self.select_list(select, groups, query.order_by.as_ref())?;
-        if let Some(clause) = &query.limit_clause {
-            self.limit(clause)?;
+        if let SetExpr::Select(select) = query.body {
+            let groups = plain_select(select)?;
+            self.sources_and_filter(select)?;
+            self.select_list(select, groups, query.order_by)?;
+        } else {
+            self.blame(
+                "VALUES, INTERSECT, EXCEPT, or a UNION of different types",
+                None,
+                |this| this.union(query),
+            )?;
         }
-        self.ctes.truncate(outer_ctes);
-        self.break_ties(query.limit_clause.is_some());
-        self.list_columns();
-        let block = &mut self.current.block;
-        block.schedule_subqueries();
-        // The planner reads a table once for all outer rows, and may look up its rows by the values of a subquery.
-        block.may_scan &= block.captures.is_empty() && block.filter.is_empty();
-        // The planner can use a vector index.
-        let is_nearest = self.shapes == Shapes::All && block.nearest_column().is_some();
-        (!is_nearest).then_some(())
+        if let Some(clause) = query.limit {
+            self.blame("a computed LIMIT or OFFSET", Some(clause), |this| {
+                this.limit(clause)
+            })?;
+        }
+        // The caller checks the permissions for the compiled tables only.
+        let are_used = self.ctes.drain(outer_ctes..).all(|cte| cte.is_used);
+        self.blame("unused CTEs", None, |_| are_used.then_some(()))
     }
 
     /// Compiles LIMIT and OFFSET.
@@ -186,46 +264,6 @@ impl<'t> Compiler<'_, 't> {
         }
         limit_by.is_empty().then_some(())
     }
-
-    /// Sorts ties by the primary key of the first table in FROM, so that pages are stable and a search has the same order
-    /// as in the planner.
-    fn break_ties(&mut self, has_limit: bool) {
-        let PendingBlock { block, names, .. } = &mut self.current;
-        if let Some(first) = names.sources.first()
-            && let Some(table) = first.table
-            && !block.order.is_empty()
-            && (has_limit || block.search.is_some())
-        {
-            let key = table.def.key_indexes().map(|column| first.offset + column);
-            block.order.extend(key.map(OrderColumn::ascending));
-        }
-    }
-
-    /// Records the columns that the current block reads from its tables, and counts its expression nodes.
-    fn list_columns(&mut self) {
-        let block = &self.current.block;
-        let mut read = BTreeSet::from_iter(block.order.iter().map(|term| term.column));
-        read.extend(block.search.map(|(column, _)| column));
-        let sorted = block.order_values.iter().map(|(_, id)| block.root(*id));
-        let captured = (block.subqueries.iter()).flat_map(|subquery| &subquery.block.captures);
-        let exprs = block.exprs.iter().map(|expr| &expr.root).chain(sorted);
-        for expr in exprs.chain(captured.map(|(_, value)| value)) {
-            expr.visit(&mut |node| {
-                self.nodes += 1;
-                if let Node::Column(position) = node {
-                    read.insert(*position);
-                }
-            });
-        }
-        for source in &self.current.names.sources {
-            if let (Relation::Table(index), Some(table)) = (source.relation, source.table) {
-                // This leaves out `_score`, which is not stored.
-                let stored = source.offset..source.offset + table.def.columns.len();
-                let columns = read.range(stored).map(|position| position - source.offset);
-                self.columns[index] = columns.collect();
-            }
-        }
-    }
 }
 
 impl Block {
@@ -239,46 +277,5 @@ impl Block {
     const fn add_outer_column(&mut self) -> usize {
         self.outer_width += 1;
         self.outer_width - 1
-    }
-
-    /// Assigns each subquery to the first stage that reads it, so that it runs for as few rows as possible.
-    fn schedule_subqueries(&mut self) {
-        if self.subqueries.is_empty() {
-            return;
-        }
-        let (mut grouped, mut sorted) = (Vec::new(), self.distinct.clone());
-        sorted.extend(self.order_values.iter().map(|(_, value)| *value));
-        if let Some(grouping) = &self.grouping {
-            grouped.extend(&grouping.keys);
-            for call in &grouping.aggregates {
-                grouped.extend(call.filter.iter().chain([&call.argument]));
-            }
-            sorted.extend(&grouping.having);
-        }
-        for (stage, exprs) in [
-            (Stage::Filter, self.filter.clone()),
-            (Stage::Group, grouped),
-            (Stage::Sort, sorted),
-            (Stage::Output, self.outputs.clone()),
-        ] {
-            self.schedule(stage, exprs);
-        }
-    }
-
-    fn schedule(&mut self, stage: Stage, mut exprs: Vec<ExprId>) {
-        // The left operand of IN may read an earlier subquery.
-        for subquery in self.subqueries.iter_mut().rev() {
-            let position = subquery.position;
-            let is_value = |node: &Node| matches!(node, Node::Column(own) if *own == position);
-            let is_read = (exprs.iter()).any(|id| self.exprs[id.0].root.contains(&is_value))
-                || (stage == Stage::Sort && self.order.iter().any(|term| term.column == position));
-            match subquery.kind {
-                SubqueryKind::Source => continue,
-                _ if subquery.stage.is_some() || !is_read => continue,
-                SubqueryKind::In(operand) => exprs.push(operand),
-                SubqueryKind::Exists | SubqueryKind::Scalar => {}
-            }
-            subquery.stage = Some(stage);
-        }
     }
 }

@@ -26,6 +26,15 @@ pub(super) enum JoinKind {
     Left,
 }
 
+/// The clauses of a query that a plain query can have.
+#[derive(Clone, Copy)]
+pub(super) struct QueryParts<'a> {
+    pub with: Option<&'a ast::With>,
+    pub body: &'a SetExpr,
+    pub order_by: Option<&'a ast::OrderBy>,
+    pub limit: Option<&'a ast::LimitClause>,
+}
+
 impl<'a> QueryShape<'a> {
     #[must_use]
     pub fn of(query: &'a ast::Query) -> Option<Self> {
@@ -35,7 +44,10 @@ impl<'a> QueryShape<'a> {
     /// Like [`of`](Self::of), but the first table may be a call of `text_search`.
     #[must_use]
     pub fn allowing_search(query: &'a ast::Query) -> Option<Self> {
-        let (select, groups) = plain_select(query)?;
+        let SetExpr::Select(select) = QueryParts::of(query)?.body else {
+            return None;
+        };
+        let groups = plain_select(select)?;
         let ([from], [], None, None, None) = (
             select.from.as_slice(),
             groups,
@@ -61,29 +73,47 @@ pub fn is_plain_wildcard(options: &ast::WildcardAdditionalOptions) -> bool {
     *options == ast::WildcardAdditionalOptions::default()
 }
 
-/// Returns the SELECT of a query and its GROUP BY list, if a plain query can have all its clauses.
-pub(super) fn plain_select(query: &ast::Query) -> Option<(&ast::Select, &[ast::Expr])> {
-    let ast::Query {
-        with: _,
-        body,
-        order_by: _,
-        limit_clause: _,
-        fetch: None,
-        locks,
-        for_clause: None,
-        settings: None,
-        format_clause: None,
-        pipe_operators,
-    } = query
-    else {
-        return None;
-    };
-    let SetExpr::Select(select) = body.as_ref() else {
-        return None;
-    };
-    if !locks.is_empty() || !pipe_operators.is_empty() {
-        return None;
+impl<'a> QueryParts<'a> {
+    pub fn of(query: &'a ast::Query) -> Option<Self> {
+        let ast::Query {
+            with,
+            body,
+            order_by,
+            limit_clause,
+            fetch: None,
+            locks,
+            for_clause: None,
+            settings: None,
+            format_clause: None,
+            pipe_operators,
+        } = query
+        else {
+            return None;
+        };
+        (locks.is_empty() && pipe_operators.is_empty()).then_some(Self {
+            with: with.as_ref(),
+            body,
+            order_by: order_by.as_ref(),
+            limit: limit_clause.as_ref(),
+        })
     }
+
+    /// Returns the clauses of an operand of UNION.
+    pub fn of_operand(body: &'a SetExpr) -> Option<Self> {
+        match body {
+            SetExpr::Query(query) => Self::of(query),
+            _ => Some(Self {
+                with: None,
+                body,
+                order_by: None,
+                limit: None,
+            }),
+        }
+    }
+}
+
+/// Returns the GROUP BY list of a SELECT, if a plain query can have all its clauses.
+pub(super) fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
     let ast::Select {
         select_token: _,
         optimizer_hints,
@@ -109,7 +139,7 @@ pub(super) fn plain_select(query: &ast::Query) -> Option<(&ast::Select, &[ast::E
         window_before_qualify: _,
         value_table_mode: None,
         flavor: SelectFlavor::Standard,
-    } = select.as_ref()
+    } = select
     else {
         return None;
     };
@@ -121,7 +151,7 @@ pub(super) fn plain_select(query: &ast::Query) -> Option<(&ast::Select, &[ast::E
         && distribute_by.is_empty()
         && sort_by.is_empty()
         && named_window.is_empty();
-    plain.then_some((select, groups))
+    plain.then_some(groups)
 }
 
 /// Returns the type of a join and its condition, which a cross join lacks.

@@ -79,7 +79,15 @@ impl<'a> IndexSelector<'a> {
         match self.reader.policy_filter() {
             Some(_) if self.reader.checks_whole_rows() => Ok(None),
             Some(filter) => self.list_parts(&filter.narrow(self.restrictions), rows_max),
-            None => self.race(&self.paths(AccessPath::narrows)?, rows_max),
+            None => {
+                let key = self.key_path();
+                let may_win =
+                    |path: &AccessPath<'_>| path.index.is_none() || !key.is_as_narrow_as(path);
+                self.race(
+                    &self.paths(|path| path.narrows() && may_win(path))?,
+                    rows_max,
+                )
+            }
         }
     }
 
@@ -176,7 +184,15 @@ impl<'a> IndexSelector<'a> {
         rows: usize,
         rows_max: usize,
     ) -> Result<TopNStrategy, Error> {
-        let mut paths = self.paths(|path| path.narrows() || path.sorted(order).is_some())?;
+        let key = self.key_path();
+        let is_key_sorted =
+            may_follow(&key) && key.sorted(order).is_some_and(|own| own.is_complete);
+        let mut paths = self.paths(|path| {
+            let is_sorted = path.sorted(order).is_some();
+            let is_redundant =
+                path.index.is_some() && key.is_as_narrow_as(path) && (is_key_sorted || !is_sorted);
+            (path.narrows() || is_sorted) && !is_redundant
+        })?;
         paths.retain(|path| path.narrows() || may_follow(path));
         let Some((at, sorted)) = best_sorted(&paths, may_follow, order) else {
             return Ok(self
@@ -219,6 +235,11 @@ impl<'a> IndexSelector<'a> {
             .map(via))
     }
 
+    fn key_path(self) -> AccessPath<'a> {
+        AccessPath::of_primary_key(self.reader.layouts.current(), self.restrictions)
+    }
+
+    /// Returns the useful paths that can be read. Checking that takes a lookup for each index.
     fn paths(
         self,
         is_useful: impl Fn(&AccessPath<'a>) -> bool,
@@ -231,9 +252,7 @@ impl<'a> IndexSelector<'a> {
         let indexes = self.indexes.iter().filter(|index| index.fits(table));
         let indexed =
             indexes.flat_map(|index| AccessPath::of_index(table, index, self.restrictions));
-        for path in
-            std::iter::once(AccessPath::of_primary_key(table, self.restrictions)).chain(indexed)
-        {
+        for path in std::iter::once(self.key_path()).chain(indexed) {
             if is_useful(&path)
                 && path
                     .index
@@ -410,11 +429,19 @@ impl SliceReader {
         let Self {
             snapshot, slice, ..
         } = self;
+        if !index.is_outdated() && self.readable_index.get() == Some(&index.number) {
+            return Ok(true);
+        }
         if index.is_outdated()
             || (index.method.analyzer().is_some() && deferred_rows(snapshot, slice)?.is_some())
         {
             return Ok(false);
         }
-        Ok(ready_index(snapshot, slice, index.number)?.is_some_and(|copy| !copy.is_outdated()))
+        let is_ready =
+            ready_index(snapshot, slice, index.number)?.is_some_and(|copy| !copy.is_outdated());
+        if is_ready {
+            self.readable_index.get_or_init(|| index.number);
+        }
+        Ok(is_ready)
     }
 }

@@ -22,9 +22,6 @@ use crate::error::Error;
 use crate::hot_tier::Direction;
 use read_codes::CodeReader;
 
-/// Fewer rows than this are compared exactly.
-const ROWS_MIN: usize = 1_000;
-
 /// The number of best estimates that the first method may check.
 const CHECKED_ROWS_MAX: usize = 8_192;
 
@@ -57,11 +54,26 @@ impl NearestSearch<'_> {
     /// The largest number of neighbours for which the index saves time.
     pub const K_MAX: usize = 1_000;
 
+    /// Fewer rows than this are compared exactly.
+    pub const ROWS_MIN: usize = 1_000;
+
+    /// Returns the number of the index's cached codes, which estimates the work of a search. It includes hidden rows.
+    #[must_use]
+    pub fn cached_rows(&self) -> Option<usize> {
+        let cache = &self.reader.snapshot.store_state().search_cache;
+        Some(
+            cache
+                .codes
+                .peek(&(self.reader.slice.clone(), self.index.number))?
+                .rows(),
+        )
+    }
+
     /// Returns the candidates, or `None` if there are too few rows to use the index.
     pub async fn run(&self) -> Result<Option<CandidateRows>, Error> {
         let has_few_rows = match self.listed {
-            Some(listed) => listed.seqs.len() < ROWS_MIN,
-            None => self.reader.count_rows_up_to(ROWS_MIN - 1)?.is_some(),
+            Some(listed) => listed.seqs.len() < Self::ROWS_MIN,
+            None => self.reader.count_rows_up_to(Self::ROWS_MIN - 1)?.is_some(),
         };
         if has_few_rows {
             return Ok(None);
@@ -126,7 +138,7 @@ impl NearestSearch<'_> {
             self.matching_rows(self.listed).await?,
             Shortlist::new(self.k),
         );
-        if matching.len() >= ROWS_MIN {
+        if matching.len() >= Self::ROWS_MIN {
             self.estimate(Some(&matching), |seq, estimate| {
                 shortlist.add(seq, estimate)
             })

@@ -70,6 +70,24 @@ async fn a_room_list_is_not_executed_for_a_message_in_another_room() {
 }
 
 #[tokio::test]
+async fn a_lateral_join_with_a_limit_is_live() {
+    let node = chat().await;
+    let mut alice = Client::open(&node, "alice").await;
+    let rooms = "SELECT r.room, m.id AS last FROM app.members r
+        LEFT JOIN LATERAL (SELECT id FROM app.messages WHERE room = r.room ORDER BY id DESC LIMIT 1) m ON true
+        WHERE user_id = 'alice' AND r.room = 1";
+    alice.subscribe("rooms", rooms).await;
+    post(&node, 1, 9).await;
+    for expected in [json!(["delete", [1, 2]]), json!(["insert", [1, 9]])] {
+        assert_eq!(
+            next_change(&mut alice, "rooms", &["room", "last"]).await,
+            expected
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn unread_counters_are_updated_without_an_execution() {
     let node = chat().await;
     wait_for_router(&node).await;

@@ -1,6 +1,4 @@
-//! Runs the blocks of a direct read, and enforces the limits of the whole statement.
-//!
-//! It runs on a thread that all requests share, so it falls back to the planner when it has done too much work.
+//! Runs the blocks of a direct read, and their subqueries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,22 +8,25 @@ use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Restriction, Row};
 use kalam_planner::Error;
-use kalam_sql::plain_query::{BoundQuery, Relation, Rows, Stage};
+use kalam_sql::plain_query::{BoundQuery, PlainQuery, Relation, Rows, Stage};
 use kalam_store::{AccessMethod, IndexSelector, SliceReader};
 
+use super::Fallback;
+use super::budget::Budget;
+use super::buffered_table::BufferedTables;
 use super::row_fetching::RowFetcher;
 use crate::prepared::direct_plan::RowCaching;
 
-/// The memory limit for the fetched and joined rows.
-pub(super) const BYTES_MAX: usize = 16 << 20;
-
-/// The cost of running a subquery or an index lookup for one row. Joining two rows costs one step.
-const PROBE_STEPS: usize = 4;
-
 /// The reason why a direct read stopped without a result.
-pub(super) enum FetchError {
-    NeedsPlanner,
+pub(crate) enum FetchError {
+    Fallback(Fallback),
     Failed(Error),
+}
+
+impl From<Fallback> for FetchError {
+    fn from(fallback: Fallback) -> Self {
+        Self::Fallback(fallback)
+    }
 }
 
 impl From<Error> for FetchError {
@@ -34,9 +35,15 @@ impl From<Error> for FetchError {
     }
 }
 
+impl From<kalam_sql::Error> for Fallback {
+    fn from(error: kalam_sql::Error) -> Self {
+        Self::Evaluation(Box::new(error))
+    }
+}
+
 impl From<kalam_sql::Error> for FetchError {
-    fn from(_: kalam_sql::Error) -> Self {
-        Self::NeedsPlanner
+    fn from(error: kalam_sql::Error) -> Self {
+        Self::Fallback(error.into())
     }
 }
 
@@ -52,6 +59,7 @@ pub(super) enum Access {
     #[default]
     Unread,
     Scan,
+    Buffered,
     Listed(AccessMethod),
     Sorted(AccessMethod),
     JoinedByKey,
@@ -65,48 +73,72 @@ pub(super) struct BlockRunner<'a> {
     /// The columns to read from each table.
     pub columns: &'a [Arc<[usize]>],
     pub readers: &'a [SliceReader],
-    pub row_caching: RowCaching,
-    pub rows_max: usize,
-    /// The number of rows read from all tables.
-    pub rows_read: usize,
-    pub bytes_left: usize,
-    /// The budget for work that repeats for each row, whether or not it reads more rows.
-    /// `None` for a simple query, whose work is proportional to the rows that it reads.
-    pub steps_left: Option<usize>,
+    row_caching: RowCaching,
+    pub budget: Budget<'a>,
+    pub buffered: BufferedTables,
     pub accesses: Vec<Access>,
+    /// The last error of a value that may never be read.
+    pub deferred_error: Option<Box<kalam_sql::Error>>,
 }
 
 impl<'a> BlockRunner<'a> {
+    pub fn new(
+        tables: &'a [Arc<Table>],
+        query: &'a PlainQuery,
+        readers: &'a [SliceReader],
+        row_caching: RowCaching,
+        budget: Budget<'a>,
+    ) -> Self {
+        Self {
+            tables,
+            columns: &query.columns,
+            readers,
+            row_caching,
+            budget,
+            buffered: BufferedTables::new(),
+            accesses: vec![Access::Unread; readers.len()],
+            deferred_error: None,
+        }
+    }
+
     /// Returns the final working rows of a block.
     pub async fn run(&mut self, query: &mut BoundQuery<'_>) -> Result<Rows, FetchError> {
-        let one_row = || vec![(SeqId::ZERO, Row(Vec::new()))];
-        for subquery in 0..query.subquery_count() {
-            let mut no_row = Row(Vec::new());
-            if !query.is_correlated(subquery) {
-                self.probe(1)?;
-                (self.run_subquery(query, subquery, SeqId::ZERO, &no_row)).await?;
-            }
-            if query.stage_of(subquery) == Some(Stage::Start) {
-                query.store_subquery(subquery, SeqId::ZERO, &mut no_row)?;
-            }
+        let mut no_row = [(SeqId::ZERO, Row(Vec::new()))];
+        self.budget.checkpoint(query).await?;
+        self.add_values(query, Stage::Start, &mut no_row).await?;
+        for subquery in query.first_subqueries() {
+            self.budget.probe(1)?;
+            (self.run_subquery(query, subquery, SeqId::ZERO, &no_row[0].1)).await?;
         }
+        let before = self.budget.working_bytes();
         let mut rows = match query.sources()[0].relation {
             Relation::Table(table) => RowFetcher::new(self, query, table).fetch().await?,
-            Relation::Subquery(subquery) => {
-                let rows = query.subquery_rows(subquery);
-                self.spend_steps(rows.len())?;
-                self.spend(0, rows.iter().map(Row::memory_bytes).sum())?;
-                let rows = Vec::from_iter(rows.iter().map(|row| (SeqId::ZERO, row.clone())));
-                self.matching(query, rows).await?
-            }
-            Relation::OneRow => self.matching(query, one_row()).await?,
+            Relation::Subquery(only) => self.read_subqueries(query, only..only + 1).await?,
+            Relation::Union(count) => self.read_subqueries(query, 0..count).await?,
+            Relation::OneRow => self.matching(query, no_row.into()).await?,
         };
-        self.add_subqueries(query, Stage::Group, &mut rows).await?;
+        self.add_values(query, Stage::Group, &mut rows).await?;
         let mut rows = query.group(rows)?;
-        self.add_subqueries(query, Stage::Sort, &mut rows).await?;
+        self.budget.recount(|| before + memory_bytes(&rows))?;
+        self.add_values(query, Stage::Sort, &mut rows).await?;
         let mut rows = query.sort_and_limit(rows)?;
-        self.add_subqueries(query, Stage::Output, &mut rows).await?;
+        self.add_values(query, Stage::Output, &mut rows).await?;
         Ok(rows)
+    }
+
+    /// Joins and filters the rows of the subqueries that are a block's first source.
+    async fn read_subqueries(
+        &mut self,
+        query: &mut BoundQuery<'_>,
+        subqueries: std::ops::Range<usize>,
+    ) -> Result<Rows, FetchError> {
+        let mut rows = Vec::new();
+        for row in subqueries.flat_map(|subquery| query.subquery_rows(subquery)) {
+            self.budget.spend_steps(1)?;
+            self.budget.spend(0, row.memory_bytes())?;
+            rows.push((SeqId::ZERO, row.clone()));
+        }
+        self.matching(query, rows).await
     }
 
     /// Joins and filters rows of the first source.
@@ -115,33 +147,41 @@ impl<'a> BlockRunner<'a> {
         query: &mut BoundQuery<'_>,
         mut rows: Rows,
     ) -> Result<Rows, FetchError> {
+        self.budget.checkpoint(query).await?;
         query.filter_first_source(&mut rows)?;
         for source in 1..query.sources().len() {
             rows = Box::pin(self.join(query, source, rows)).await?;
         }
-        self.add_subqueries(query, Stage::Filter, &mut rows).await?;
+        self.add_values(query, Stage::Filter, &mut rows).await?;
         query.filter_joined(&mut rows)?;
         Ok(rows)
     }
 
-    /// Adds the values of a stage's subqueries to the rows.
-    async fn add_subqueries(
+    /// Adds the computed values that a stage reads to the rows.
+    async fn add_values(
         &mut self,
         query: &mut BoundQuery<'_>,
         stage: Stage,
-        rows: &mut Rows,
+        rows: &mut [(SeqId, Row)],
     ) -> Result<(), FetchError> {
-        for subquery in 0..query.subquery_count() {
-            if query.stage_of(subquery) != Some(stage) {
-                continue;
-            }
-            let is_correlated = query.is_correlated(subquery);
-            self.probe(if is_correlated { rows.len() } else { 0 })?;
+        for (value, subquery) in query.values_of(stage) {
+            self.budget.probe(subquery.map_or(0, |_| rows.len()))?;
             for (seq, row) in &mut *rows {
-                if is_correlated {
-                    self.run_subquery(query, subquery, *seq, row).await?;
+                let ran = match subquery {
+                    Some(subquery) => self.run_subquery(query, subquery, *seq, row).await,
+                    None => Ok(self.budget.checkpoint(query).await?),
+                };
+                match ran.and_then(|()| Ok(query.store_value(value, *seq, row)?)) {
+                    Ok(bytes) => self.budget.spend(0, bytes)?,
+                    // Any other run leaves it to the planner to decide whether the value was needed.
+                    Err(FetchError::Fallback(Fallback::Evaluation(error)))
+                        if self.budget.is_unlimited() && query.store_failure(value, row) =>
+                    {
+                        let error = Some(error).filter(|error| !error.needs_planner());
+                        self.deferred_error = error.or(self.deferred_error.take());
+                    }
+                    Err(error) => return Err(error),
                 }
-                query.store_subquery(subquery, *seq, row)?;
             }
         }
         Ok(())
@@ -157,8 +197,27 @@ impl<'a> BlockRunner<'a> {
     ) -> BoxFuture<'f, Result<(), FetchError>> {
         Box::pin(async move {
             tokio::task::coop::consume_budget().await;
-            let rows = self.run(query.start_subquery(subquery, seq, row)?).await?;
-            Ok(query.finish_subquery(subquery, &rows)?)
+            self.budget.checkpoint(query).await?;
+            let Some(inner) = query.start_subquery(subquery, seq, row)? else {
+                return Ok(());
+            };
+            let (is_repeated, before) = (inner.is_repeated(), self.budget.working_bytes());
+            let rows = self.run(inner).await;
+            self.budget.recount(|| before)?;
+            query.finish_subquery(subquery, rows?)?;
+            let bytes = || {
+                query
+                    .subquery_rows(subquery)
+                    .iter()
+                    .map(Row::memory_bytes)
+                    .sum()
+            };
+            if !is_repeated {
+                self.budget.keep(bytes())?;
+            } else if !query.is_correlated(subquery) {
+                self.budget.recount(|| before + bytes())?;
+            }
+            Ok(())
         })
     }
 
@@ -178,10 +237,10 @@ impl<'a> BlockRunner<'a> {
         };
         // Other access paths may visit any number of hidden rows, and falling back after a limit would reveal how many
         // there are (I16).
-        if !selector.is_confined_by_policies()? {
-            return Err(FetchError::NeedsPlanner);
+        if !self.budget.is_unlimited() && !selector.is_confined_by_policies()? {
+            return Err(Fallback::Policy.into());
         }
-        if self.steps_left.is_some() {
+        if self.budget.counts_steps() {
             let seeks = match selector.reader.policy_filter() {
                 None => seeks(restrictions),
                 Some(filter) => (filter.narrow(restrictions).iter())
@@ -189,7 +248,7 @@ impl<'a> BlockRunner<'a> {
                     .fold(0, usize::saturating_add),
             };
             // The probe has paid for the first.
-            self.spend_steps(seeks.clamp(1, self.rows_max) - 1)?;
+            (self.budget).spend_steps(seeks.clamp(1, self.budget.rows_max()) - 1)?;
         }
         Ok(selector)
     }
@@ -203,41 +262,24 @@ impl<'a> BlockRunner<'a> {
         // The keys of a joined table may belong to hidden rows, which must not count (I16).
         let reader = &self.readers[table];
         let may_be_hidden = reader.checks_whole_rows();
-        self.spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
+        (self.budget).spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
         let rows = match self.row_caching {
-            RowCaching::Enabled => reader.rows_of_entries(seqs, self.bytes_left).await,
-            RowCaching::Bypassed => reader.rows_at(seqs, self.bytes_left).await,
+            RowCaching::Enabled => reader.rows_of_entries(seqs, self.budget.bytes_left()).await,
+            RowCaching::Bypassed => reader.rows_at(seqs, self.budget.bytes_left()).await,
         };
-        let rows = rows.map_err(unreadable)?.ok_or(FetchError::NeedsPlanner)?;
+        let rows = rows.map_err(unreadable)?.ok_or(Fallback::TooManyBytes)?;
         let visible = if may_be_hidden {
             rows.iter().flatten().count()
         } else {
             0
         };
-        self.spend(visible, rows.iter().flatten().map(Row::memory_bytes).sum())?;
+        (self.budget).spend(visible, rows.iter().flatten().map(Row::memory_bytes).sum())?;
         Ok(rows)
     }
+}
 
-    pub const fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), FetchError> {
-        self.rows_read += rows;
-        if self.rows_read > self.rows_max || bytes > self.bytes_left {
-            return Err(FetchError::NeedsPlanner);
-        }
-        self.bytes_left -= bytes;
-        Ok(())
-    }
-
-    /// Pays for a batch of probes in advance, so that too large a batch falls back without wasting any work.
-    pub fn probe(&mut self, count: usize) -> Result<(), FetchError> {
-        self.spend_steps(count * PROBE_STEPS)
-    }
-
-    pub fn spend_steps(&mut self, steps: usize) -> Result<(), FetchError> {
-        if let Some(left) = &mut self.steps_left {
-            *left = left.checked_sub(steps).ok_or(FetchError::NeedsPlanner)?;
-        }
-        Ok(())
-    }
+pub(super) fn memory_bytes(rows: &[(SeqId, Row)]) -> usize {
+    rows.iter().map(|(_, row)| row.memory_bytes()).sum()
 }
 
 /// Returns an upper bound on the key ranges that restrictions select: one for each combination of listed values.
@@ -248,11 +290,46 @@ fn seeks(restrictions: &[Restriction]) -> usize {
     lists.map(<[_]>::len).fold(1, usize::saturating_mul)
 }
 
-/// Falls back to the planner if a file is corrupt or missing, because the planner may not need that file.
+/// Returns whether a key or an index serves one of the selector's restrictions.
+pub(super) fn has_path(selector: IndexSelector<'_>) -> bool {
+    (selector.restrictions.iter()).any(|one| matches!(selector.serving(one.column), Ok(Some(_))))
+}
+
+/// Returns the reason why a selector has listed no rows.
+pub(super) fn why_unlisted(selector: IndexSelector<'_>) -> Fallback {
+    match selector.reader.policy_filter() {
+        _ if has_path(selector) => Fallback::TooManyRows,
+        Some(_) => Fallback::Policy,
+        None => Fallback::NoIndex,
+    }
+}
+
 pub(super) fn unreadable(error: kalam_store::Error) -> FetchError {
     if error.code() == ErrorCode::DataCorrupt {
-        FetchError::NeedsPlanner
+        Fallback::Unreadable(Box::new(error)).into()
     } else {
         error.into()
     }
+}
+
+/// Describes how the rows were found, for EXPLAIN.
+pub(super) fn explanation(
+    title: &str,
+    tables: &[Arc<Table>],
+    accesses: &[Access],
+    rows_read: usize,
+) -> String {
+    let describe = |(table, access): (&Arc<Table>, &Access)| {
+        let id = &table.def.id;
+        match access {
+            Access::Unread => format!("table={id}, not read"),
+            Access::Scan => format!("table={id}, scan"),
+            Access::Buffered => format!("table={id}, scan into memory"),
+            Access::Listed(via) => format!("table={id}, {via}"),
+            Access::Sorted(via) => format!("table={id}, {via}, in order"),
+            Access::JoinedByKey => format!("joined_by_key={id}"),
+        }
+    };
+    let tables = Vec::from_iter(tables.iter().zip(accesses).map(describe));
+    format!("{title}: {}, rows_read={rows_read}", tables.join(", "))
 }

@@ -3,10 +3,12 @@
 
 use kalam_model::SeqRange;
 use kalam_planner::output::result::{self, StatementResult};
+use kalam_sql::plain_query::Shapes;
 
-use super::BoundRead;
-use super::block_runner::{BYTES_MAX, FetchError};
+use super::block_runner::FetchError;
+use super::budget::BYTES_MAX;
 use super::row_fetching::SCAN_BATCH_ROWS;
+use super::{BoundRead, Fallback};
 use crate::request::statement_env::StatementEnv;
 
 /// The initial capacity of the result.
@@ -18,7 +20,7 @@ pub(super) fn try_encode(
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
     let reader = &read.readers[0];
-    let is_simple = read.plain.has_only_columns();
+    let is_simple = read.plain.shapes == Shapes::Simple;
     let Some((columns, limit)) = (is_simple.then(|| read.query.as_column_scan()).flatten())
         // The scan cannot repeat a column.
         .filter(|(columns, _)| columns.len() == read.plain.columns[0].len())
@@ -37,10 +39,12 @@ pub(super) fn try_encode(
         // Counting rows is cheaper than encoding them and then falling back. Small tables skip the count.
         let checks_size = count == SCAN_BATCH_ROWS && limit > read.rows_max;
         if count > read.rows_max
-            || stored_bytes.max(encoded.len()) > BYTES_MAX
             || (checks_size && reader.has_more_hot_rows(SeqRange::ALL, read.rows_max)?)
         {
-            return Err(FetchError::NeedsPlanner);
+            return Err(Fallback::TooManyRows.into());
+        }
+        if stored_bytes.max(encoded.len()) > BYTES_MAX {
+            return Err(Fallback::TooManyBytes.into());
         }
         env.result_budget.check(count as u64, encoded.len())?;
         encoded.push(b',');

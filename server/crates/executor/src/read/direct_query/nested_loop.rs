@@ -7,11 +7,17 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use kalam_link_core::SeqId;
-use kalam_model::RowKey;
+use kalam_model::{Row, RowKey};
 use kalam_sql::plain_query::{BoundQuery, Relation, Rows};
 use kalam_store::key_encoding;
 
+use super::Fallback;
 use super::block_runner::{Access, BlockRunner, FetchError};
+use super::budget::Budget;
+use super::buffered_table::buffered_rows;
+
+/// The memory that [`Candidates`] needs for one candidate.
+const CANDIDATE_BYTES: usize = 32;
 
 /// The rows of a table that may match a batch of working rows.
 #[derive(Default)]
@@ -31,41 +37,92 @@ impl BlockRunner<'_> {
         source: usize,
         rows: Rows,
     ) -> Result<Rows, FetchError> {
-        let (mut joined, joining) = (Vec::with_capacity(rows.len()), &query.sources()[source]);
-        match joining.relation {
-            Relation::Table(table) => {
-                let candidates = if joining.is_joined_by_key() {
-                    self.look_up_keys(query, source, table, &rows)?
-                } else {
-                    self.look_up_ranges(query, source, table, &rows).await?
-                };
-                let fetched = self.read(table, &candidates.seqs).await?;
-                let mut indexes = &candidates.indexes[..];
-                for (row, count) in rows.into_iter().zip(candidates.counts) {
-                    let own = indexes.split_off(..count).unwrap_or_default().iter();
-                    let own = own.filter_map(|index| fetched[*index].as_ref());
-                    query.join(source, row, own, &mut joined, &mut self.bytes_left)?;
-                }
-            }
+        let joining = &query.sources()[source];
+        let table = match joining.relation {
+            Relation::Table(table) => table,
             Relation::Subquery(subquery) => {
-                let is_lateral = query.is_correlated(subquery);
-                self.probe(if is_lateral { rows.len() } else { 0 })?;
-                for (seq, row) in rows {
-                    if is_lateral {
-                        self.run_subquery(query, subquery, seq, &row).await?;
-                    }
-                    let own = query.subquery_rows(subquery);
-                    self.spend_steps(own.len())?;
-                    query.join(
-                        source,
-                        (seq, row),
-                        own.iter(),
-                        &mut joined,
-                        &mut self.bytes_left,
-                    )?;
-                }
+                return self.join_subquery(query, source, subquery, rows).await;
             }
-            Relation::OneRow => return Ok(rows),
+            // These are always the first source.
+            Relation::Union(_) | Relation::OneRow => return Ok(rows),
+        };
+        let candidates = if joining.is_joined_by_key() {
+            Some(self.look_up_keys(query, source, table, &rows)?)
+        } else {
+            self.look_up_ranges(query, source, table, &rows).await?
+        };
+        let Some(candidates) = candidates else {
+            return self.join_buffered(query, source, table, rows).await;
+        };
+        let mut fetched = Vec::with_capacity(candidates.seqs.len());
+        for seqs in candidates.seqs.chunks(self.budget.batch_rows_max()) {
+            fetched.append(&mut self.read(table, seqs).await?);
+            self.budget.checkpoint(query).await?;
+        }
+        let (mut joined, mut indexes) = (Vec::with_capacity(rows.len()), &candidates.indexes[..]);
+        for (row, count) in rows.into_iter().zip(candidates.counts) {
+            let own = indexes.split_off(..count).unwrap_or_default().iter();
+            let own = own.filter_map(|index| fetched[*index].as_ref());
+            join_row(query, source, row, own, &mut joined, &mut self.budget)?;
+            self.budget.checkpoint(query).await?;
+        }
+        Ok(joined)
+    }
+
+    async fn join_subquery(
+        &mut self,
+        query: &mut BoundQuery<'_>,
+        source: usize,
+        subquery: usize,
+        rows: Rows,
+    ) -> Result<Rows, FetchError> {
+        let (mut joined, is_lateral) = (
+            Vec::with_capacity(rows.len()),
+            query.is_correlated(subquery),
+        );
+        self.budget.probe(if is_lateral { rows.len() } else { 0 })?;
+        for (seq, row) in rows {
+            if is_lateral {
+                self.run_subquery(query, subquery, seq, &row).await?;
+            }
+            let own = query.subquery_candidates(source, subquery, seq, &row);
+            self.budget.spend_steps(own.len())?;
+            join_row(
+                query,
+                source,
+                (seq, row),
+                own.iter(),
+                &mut joined,
+                &mut self.budget,
+            )?;
+            self.budget.checkpoint(query).await?;
+        }
+        Ok(joined)
+    }
+
+    async fn join_buffered(
+        &mut self,
+        query: &mut BoundQuery<'_>,
+        source: usize,
+        table: usize,
+        rows: Rows,
+    ) -> Result<Rows, FetchError> {
+        let mut joined = Vec::with_capacity(rows.len());
+        for (seq, row) in rows {
+            let restrictions = query.restrictions(source, &self.tables[table].def, seq, &row);
+            let indexes = self.buffered_candidates(table, &restrictions)?;
+            self.budget.spend_steps(1 + indexes.len())?;
+            let buffered = buffered_rows(&self.buffered, table);
+            let own = indexes.iter().map(|index| &buffered[*index].1);
+            join_row(
+                query,
+                source,
+                (seq, row),
+                own,
+                &mut joined,
+                &mut self.budget,
+            )?;
+            self.budget.checkpoint(query).await?;
         }
         Ok(joined)
     }
@@ -78,7 +135,7 @@ impl BlockRunner<'_> {
         rows: &Rows,
     ) -> Result<Candidates, FetchError> {
         self.accesses[table] = Access::JoinedByKey;
-        self.spend_steps(rows.len())?;
+        self.budget.spend_steps(rows.len())?;
         let (mut found, mut known) = (Candidates::default(), HashMap::<RowKey, _>::new());
         for (seq, row) in rows {
             let key = query.join_key(source, *seq, row)?;
@@ -98,23 +155,33 @@ impl BlockRunner<'_> {
         Ok(found)
     }
 
-    /// Falls back to the planner, which has hash joins, if no key or index serves the join.
+    /// Returns `None`, after buffering the table, if no key or index serves the join.
     async fn look_up_ranges(
         &mut self,
         query: &mut BoundQuery<'_>,
         source: usize,
         table: usize,
         rows: &Rows,
-    ) -> Result<Candidates, FetchError> {
-        self.probe(rows.len())?;
+    ) -> Result<Option<Candidates>, FetchError> {
+        if self.is_buffered(table) {
+            return Ok(None);
+        }
         let (mut found, mut known) = (Candidates::default(), HashMap::new());
         for (seq, row) in rows {
             tokio::task::coop::consume_budget().await;
             let restrictions = query.restrictions(source, &self.tables[table].def, *seq, row);
             let selector = self.selector(table, &restrictions)?;
-            let listed = selector.list_visible(self.rows_max - self.rows_read);
-            let listed = listed.await?.ok_or(FetchError::NeedsPlanner)?;
-            self.spend_steps(listed.seqs.len())?;
+            let Some(listed) = selector.list_visible(self.budget.listed_rows_max()).await? else {
+                if !Box::pin(self.buffer(query, table, selector)).await? {
+                    return Err(Fallback::TooManyBytes.into());
+                }
+                return Ok(None);
+            };
+            if found.counts.is_empty() {
+                self.budget.probe(rows.len())?;
+            }
+            self.budget.spend_steps(listed.seqs.len())?;
+            self.budget.spend(0, listed.seqs.len() * CANDIDATE_BYTES)?;
             for seq in listed.seqs.iter() {
                 let index = *known.entry(*seq).or_insert(found.seqs.len());
                 found
@@ -124,7 +191,25 @@ impl BlockRunner<'_> {
             }
             found.counts.push(listed.seqs.len());
             self.accesses[table] = Access::Listed(listed.via);
+            self.budget.checkpoint(query).await?;
         }
-        Ok(found)
+        Ok(Some(found))
+    }
+}
+
+/// Joins one working row to its candidates, and pays for the memory of the results.
+fn join_row<'c>(
+    query: &BoundQuery<'_>,
+    source: usize,
+    row: (SeqId, Row),
+    candidates: impl Iterator<Item = &'c Row>,
+    joined: &mut Rows,
+    budget: &mut Budget<'_>,
+) -> Result<(), Fallback> {
+    let mut bytes_left = budget.bytes_left();
+    match query.join(source, row, candidates, joined, &mut bytes_left) {
+        Ok(()) => budget.spend(0, budget.bytes_left() - bytes_left),
+        Err(_) if bytes_left == 0 => Err(Fallback::TooManyBytes),
+        Err(error) => Err(error.into()),
     }
 }

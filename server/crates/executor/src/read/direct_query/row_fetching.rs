@@ -1,13 +1,18 @@
 //! Fetches the rows of a block's first table: in the order of a key or index, from a list of candidates, or with a scan.
 
+mod nearest;
 mod ranked;
 
 use kalam_link_core::SeqId;
 use kalam_model::{Restriction, Row, SeqRange};
 use kalam_sql::plain_query::{BoundQuery, RequiredRows, RowOrder, Rows};
-use kalam_store::{Direction, SliceReader, TopNScan, TopNStrategy};
+use kalam_store::{Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy};
 
-use super::block_runner::{Access, BlockRunner, FetchError, unreadable};
+use super::Fallback;
+use super::block_runner::{
+    Access, BlockRunner, FetchError, has_path, memory_bytes, unreadable, why_unlisted,
+};
+use super::buffered_table::buffered_rows;
 
 /// The number of scanned rows that are joined and filtered together.
 pub(super) const SCAN_BATCH_ROWS: usize = 256;
@@ -30,6 +35,8 @@ pub(super) struct RowFetcher<'f, 'a, 'q> {
     examined: usize,
     /// The joined rows that have passed the filter.
     matching: Rows,
+    /// In a long run, the memory of the rows of enclosing blocks and of `matching`.
+    retained_bytes: usize,
 }
 
 impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
@@ -40,6 +47,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
     ) -> Self {
         Self {
             reader: &runner.readers[table],
+            retained_bytes: runner.budget.working_bytes(),
             runner,
             query,
             table,
@@ -53,6 +61,9 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         if let Some(column) = self.query.searched_column() {
             return Box::pin(self.fetch_ranked(column)).await;
         }
+        if self.query.nearest_rows().is_some() && Box::pin(self.fetch_nearest()).await? {
+            return Ok(self.matching);
+        }
         let table = &self.runner.tables[self.table];
         let RequiredRows {
             restrictions,
@@ -60,12 +71,20 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
             rows,
         } = self.query.required_rows(&table.def);
         let selector = self.runner.selector(self.table, &restrictions)?;
-        let rows_left = self.runner.rows_max - self.runner.rows_read;
+        let rows_left = self.runner.budget.listed_rows_max();
         let seqs = Restriction::seqs(&restrictions, &table.def);
-        let is_served = |one: &Restriction| matches!(selector.serving(one.column), Ok(Some(_)));
+        // Following an order that the restrictions do not narrow could read the whole table for each outer row.
+        let is_listed =
+            |one: &Restriction| Restriction::values(&restrictions, one.column).is_some();
+        let is_buffered = self.runner.is_buffered(self.table)
+            || (self.runner.budget.is_unlimited()
+                && restrictions.iter().any(is_listed)
+                && !has_path(selector)
+                && self.buffer_if_repeated(selector).await?);
         let route = match &order {
+            _ if is_buffered => TopNStrategy::Scan,
             // Following a key or an index stops at the first match, whereas a list has all candidates.
-            RowOrder::Any if rows <= rows_left && restrictions.iter().any(is_served) => {
+            RowOrder::Any if rows <= rows_left && has_path(selector) => {
                 selector.first_visible(&[], rows, rows_left).await?
             }
             RowOrder::Columns(order) if rows <= rows_left => {
@@ -84,7 +103,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         match route {
             TopNStrategy::Sorted(first) => self.walk(*first).await?,
             TopNStrategy::Listed(listed) => {
-                self.runner.spend_steps(listed.seqs.len())?;
+                self.runner.budget.spend_steps(listed.seqs.len())?;
                 let mut listed_seqs: Vec<_> = listed
                     .seqs
                     .iter()
@@ -97,14 +116,12 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
                 self.runner.accesses[self.table] = Access::Listed(listed.via);
                 self.read_listed(&listed_seqs, rows_needed).await?;
             }
-            TopNStrategy::Scan
-                if self.reader.policy_filter().is_some() || !self.query.may_scan() =>
-            {
-                return Err(FetchError::NeedsPlanner);
+            TopNStrategy::Scan if self.buffer_if_repeated(selector).await? => {
+                Box::pin(self.read_buffered(&restrictions, direction, rows_needed)).await?;
             }
             TopNStrategy::Scan => {
+                let range = self.scan_range(selector, seqs, direction, rows_needed)?;
                 self.runner.accesses[self.table] = Access::Scan;
-                let range = self.scan_range(seqs, direction, rows_needed)?;
                 self.scan(range, direction, rows_needed).await?;
             }
         }
@@ -121,7 +138,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
             let rows = self.live_rows(&seqs).await?;
             // Even a row that a condition discards can show that all ties have been read.
             let last = rows.last().filter(|_| self.query.has_conditions()).cloned();
-            let mut counted = None;
+            let (mut counted, earlier) = (None, self.matching.len());
             for (seq, row) in self.runner.matching(self.query, rows).await? {
                 // A row counts once, and keeps all of its joined rows, because later sort columns may order those.
                 if counted != Some(seq) && first.reaches(&row) {
@@ -132,6 +149,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
                     self.matching.push((seq, row));
                 }
             }
+            self.recount(earlier)?;
             if let Some((_, last)) = last {
                 first.reaches(&last);
             }
@@ -152,20 +170,59 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         Ok(())
     }
 
+    async fn buffer_if_repeated(
+        &mut self,
+        selector: IndexSelector<'_>,
+    ) -> Result<bool, FetchError> {
+        Ok(self.query.is_repeated()
+            && Box::pin(self.runner.buffer(self.query, self.table, selector)).await?)
+    }
+
+    async fn read_buffered(
+        &mut self,
+        restrictions: &[Restriction],
+        direction: Direction,
+        rows_needed: usize,
+    ) -> Result<(), FetchError> {
+        let mut indexes = self.runner.buffered_candidates(self.table, restrictions)?;
+        if direction == Direction::Reverse {
+            indexes.reverse();
+        }
+        let mut indexes = &indexes[..];
+        while !indexes.is_empty() && self.matching.len() < rows_needed {
+            let (next, rest) = indexes.split_at(self.next_count(rows_needed).min(indexes.len()));
+            self.runner.budget.spend_steps(next.len())?;
+            let buffered = buffered_rows(&self.runner.buffered, self.table);
+            let rows = Vec::from_iter(next.iter().map(|index| buffered[*index].clone()));
+            self.runner.budget.spend(0, memory_bytes(&rows))?;
+            self.examined += rows.len();
+            self.keep_matching(rows).await?;
+            indexes = rest;
+        }
+        Ok(())
+    }
+
     /// Decides which range a scan of `seqs` may cover. The planner can prune segments by their statistics and count
     /// rows without reading them. A direct scan therefore only reads segments if it needs them anyway, or if they are
     /// small and local.
     fn scan_range(
         &self,
+        selector: IndexSelector<'_>,
         seqs: SeqRange,
         direction: Direction,
         rows_needed: usize,
     ) -> Result<ScanRange, FetchError> {
+        if self.runner.budget.is_unlimited() {
+            return Ok(ScanRange::All(seqs));
+        }
+        if self.reader.policy_filter().is_some() || !self.query.may_scan() {
+            return Err(why_unlisted(selector).into());
+        }
         let Some(cold) = self.reader.cold_part(seqs)? else {
             return Ok(ScanRange::All(seqs));
         };
-        let may_end_early = rows_needed <= self.runner.rows_max;
-        let is_cheap = cold.is_local && cold.rows <= self.runner.rows_max as u64;
+        let may_end_early = rows_needed <= self.runner.budget.rows_max();
+        let is_cheap = cold.is_local && cold.rows <= self.runner.budget.rows_max() as u64;
         if !self.runner.columns[self.table].is_empty()
             && (is_cheap || (may_end_early && !self.query.has_conditions()))
         {
@@ -173,7 +230,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         } else if may_end_early && direction == Direction::Reverse {
             Ok(ScanRange::Newest(cold.hot))
         } else {
-            Err(FetchError::NeedsPlanner)
+            Err(Fallback::ColdScan.into())
         }
     }
 
@@ -185,29 +242,31 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
     ) -> Result<(), FetchError> {
         let (ScanRange::All(seqs) | ScanRange::Newest(seqs)) = range;
         let mut scan = self.reader.rows(seqs, direction)?;
-        let mut may_be_too_large = rows_needed > self.runner.rows_max;
+        let mut may_be_too_large = rows_needed > self.runner.budget.rows_max();
         while self.matching.len() < rows_needed {
             let count = self.next_count(rows_needed).min(SCAN_BATCH_ROWS);
             let mut rows = Vec::with_capacity(count);
             while rows.len() < count
                 && let Some((seq, row)) = scan.next().await.map_err(unreadable)?
             {
-                self.runner.spend(1, row.memory_bytes())?;
+                self.runner.budget.spend(1, row.memory_bytes())?;
                 rows.push((seq, row));
             }
             self.examined += rows.len();
             // Counting rows is much cheaper than reading them and then falling back. Small tables skip the count.
             if rows.len() == SCAN_BATCH_ROWS
                 && std::mem::take(&mut may_be_too_large)
-                && self.reader.has_more_hot_rows(seqs, self.runner.rows_max)?
+                && self
+                    .reader
+                    .has_more_hot_rows(seqs, self.runner.budget.rows_max())?
             {
-                return Err(FetchError::NeedsPlanner);
+                return Err(Fallback::TooManyRows.into());
             }
             if rows.is_empty() {
                 return if matches!(range, ScanRange::All(_)) {
                     Ok(())
                 } else {
-                    Err(FetchError::NeedsPlanner)
+                    Err(Fallback::ColdScan.into())
                 };
             }
             self.keep_matching(rows).await?;
@@ -216,19 +275,29 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
     }
 
     /// Returns how many rows to read next: the number still missing, plus the number discarded so far.
-    const fn next_count(&self, rows_needed: usize) -> usize {
+    fn next_count(&self, rows_needed: usize) -> usize {
         let discarded = self.examined.saturating_sub(self.matching.len());
-        (rows_needed - self.matching.len()).saturating_add(discarded)
+        let count = (rows_needed - self.matching.len()).saturating_add(discarded);
+        count.min(self.runner.budget.batch_rows_max())
     }
 
     async fn keep_matching(&mut self, rows: Rows) -> Result<(), FetchError> {
         let mut rows = self.runner.matching(self.query, rows).await?;
-        if self.matching.is_empty() {
+        let earlier = self.matching.len();
+        if earlier == 0 {
             self.matching = rows;
         } else {
             self.matching.append(&mut rows);
         }
-        Ok(())
+        Ok(self.recount(earlier)?)
+    }
+
+    /// Releases the memory of a batch, except for the matching rows that it has added after the `earlier` ones.
+    fn recount(&mut self, earlier: usize) -> Result<(), Fallback> {
+        self.runner.budget.recount(|| {
+            self.retained_bytes += memory_bytes(&self.matching[earlier..]);
+            self.retained_bytes
+        })
     }
 
     /// Reads the live rows among `seqs`.

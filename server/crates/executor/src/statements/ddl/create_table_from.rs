@@ -95,11 +95,10 @@ async fn derive_columns(
     names: &[String],
 ) -> Result<(), Error> {
     let context = env.context();
-    let fields = env
-        .state
-        .planner
-        .fields(env.caller, query, &context)
-        .await?;
+    let fields = match env.state.planner.fields(env.caller, query, &context).await {
+        Ok(fields) => fields,
+        Err(rejection) => crate::read::fallback::fields_despite(env, query, rejection).await?,
+    };
     if names.len() > fields.len() {
         let reason = format!("{} column names for {} columns", names.len(), fields.len());
         return Err(Error::definition(&create.table.name, reason));

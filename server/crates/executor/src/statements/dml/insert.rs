@@ -16,7 +16,7 @@ use super::generated_query::{numbered, select_from};
 use super::{ComputedValues, PendingResult, apply_assignments, file_values, serials};
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use crate::prepared::on_conflict::ConflictDetector;
-use crate::read::source_rows::{PlannedRows, single_row};
+use crate::read::source_rows::{SourceRows, single_row};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::check_row;
 use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
@@ -377,11 +377,11 @@ async fn from_query(
     query: &ast::Query,
     mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
-    let mut found = PlannedRows::open(env, query).await?;
-    if found.column_count() != plan.targets.len() {
+    let mut found = SourceRows::open(env, query).await?;
+    if found.fields().len() != plan.targets.len() {
         return Err(Error::ColumnCount {
             row: 1,
-            found: found.column_count(),
+            found: found.fields().len(),
             expected: plan.targets.len(),
         });
     }

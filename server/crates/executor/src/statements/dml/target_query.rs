@@ -14,6 +14,7 @@ use kalam_sql::statement::{WriteLimit, WriteSources};
 use super::generated_query::{column, numbered, select_of};
 use super::joined_returning::JoinedReturning;
 use crate::prepared::row_projection::{RowProjection, SEQ};
+use crate::prepared::target_cache::{TargetCache, TargetKey};
 use crate::read::source_rows::SourceRows;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::RequiredPolicies;
@@ -63,6 +64,7 @@ pub(super) struct TargetQuery<'a> {
     /// Extra expressions to compute for each row.
     pub extra: Vec<ast::Expr>,
     pub returning: Option<&'a JoinedReturning<'a>>,
+    pub cache: &'a TargetCache,
 }
 
 /// The columns to read. A DELETE of many large rows would exceed its memory limit if it read whole rows.
@@ -113,8 +115,7 @@ impl TargetRows<'_> {
             }
             self.source_limit = Some(self.source_rows.saturating_mul(LIMIT_GROWTH));
             self.source_rows = 0;
-            let query = self.query.select(&self.columns, self.source_limit)?;
-            self.source = SourceRows::open(env, &query).await?;
+            self.source = (self.query.run(env, &self.columns, self.source_limit)).await?;
         }
         Ok(None)
     }
@@ -130,9 +131,7 @@ impl TargetRows<'_> {
         let Some(returning) = self.query.returning else {
             return Ok(None);
         };
-        let fields = self.source.planned_fields();
-        let fields = fields.ok_or_else(|| Error::internal("a join was not planned"))?;
-        returning.compile(&fields[self.joined_start()..]).map(Some)
+        (returning.compile(&self.source.fields()[self.joined_start()..])).map(Some)
     }
 
     /// Returns the position of the first joined column in the query's result.
@@ -196,8 +195,7 @@ impl<'a> TargetQuery<'a> {
     /// Starts the query.
     pub async fn open(self, env: &StatementEnv<'_>) -> Result<TargetRows<'a>, Error> {
         let (columns, source_limit) = (self.columns(), self.limit.map(|limit| limit.rows));
-        let query = self.select(&columns, source_limit)?;
-        let source = SourceRows::open(env, &query).await?;
+        let source = self.run(env, &columns, source_limit).await?;
         Ok(TargetRows {
             query: self,
             columns,
@@ -206,6 +204,29 @@ impl<'a> TargetQuery<'a> {
             source_rows: 0,
             returned: BTreeSet::new(),
         })
+    }
+
+    async fn run(
+        &self,
+        env: &StatementEnv<'_>,
+        columns: &[usize],
+        limit: Option<u64>,
+    ) -> Result<SourceRows, Error> {
+        // The joined columns depend on the other tables.
+        if self.returning.is_some() {
+            return SourceRows::open(env, &self.select(columns, limit)?).await;
+        }
+        let (read_view, key) = (
+            env.read_view(),
+            TargetKey {
+                columns: columns.to_vec(),
+                extra_count: self.extra.len(),
+                limit,
+            },
+        );
+        let generate = || self.select(columns, limit);
+        let target = (self.cache).get(&read_view.catalog, &env.namespace, key, generate)?;
+        SourceRows::open_compiled(env, &read_view, &target.query, &target.plan).await
     }
 
     /// Returns the indexes of the columns to read.

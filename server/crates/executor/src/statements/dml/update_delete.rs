@@ -203,6 +203,7 @@ async fn changes_by_scan(
         needed: NeededColumns::Rows,
         extra: planned.collect(),
         returning: returning.as_ref(),
+        cache: &plan.target,
     };
     let mut rows = scan.open(env).await?;
     let returning = rows.joined_returning()?;
@@ -300,6 +301,7 @@ pub(crate) async fn delete(
         },
         extra: Vec::new(),
         returning: returning.as_ref(),
+        cache: &plan.target,
     };
     Box::pin(delete_by_scan(env, scan, plan, write_set, id)).await
 }

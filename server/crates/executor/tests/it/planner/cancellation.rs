@@ -178,3 +178,32 @@ async fn only_the_owner_and_administrators_see_and_kill_a_query() {
     let audit = "SELECT actor_user_id, target FROM system.audit_log WHERE action = 'KILL_QUERY'";
     assert_eq!(db.rows(&root, audit).await, r#"[["root","alice"]]"#);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kill_query_and_a_disconnect_stop_a_long_run() {
+    let (db, root) = (open_with_long_timeout(), root());
+    let table =
+        "CREATE TABLE t (id BIGINT PRIMARY KEY); INSERT INTO t SELECT value FROM range(5000)";
+    db.run(&root, table).await;
+    let sql = "SELECT a.id FROM t a, LATERAL (SELECT b.id FROM t b WHERE b.id + a.id >= 0
+        ORDER BY (SELECT count(*) FROM t c WHERE c.id + b.id < a.id) LIMIT 1) x";
+    let kill = async {
+        // Planning is listed under other ids.
+        let mut id = running(&db).await;
+        while db
+            .try_run(&root, &format!("KILL QUERY '{id}'"), &[])
+            .await
+            .is_err()
+        {
+            id = running(&db).await;
+        }
+    };
+    let (error, ()) = tokio::join!(db.error(&root, sql), kill);
+    assert!(error.message.contains("KILL QUERY"), "{error:?}");
+    wait_for_queries(&db, 0).await;
+    tokio::select! {
+        error = db.error(&root, sql) => panic!("{error:?}"),
+        _ = running(&db) => {}
+    }
+    wait_for_queries(&db, 0).await;
+}

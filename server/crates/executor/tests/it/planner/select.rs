@@ -551,6 +551,10 @@ async fn in_subquery_can_be_correlated() {
         ),
         ("y NOT IN (SELECT b.y FROM b WHERE b.id >= a.id)", "[]"),
         (
+            "y NOT IN (SELECT b.y FROM b WHERE b.id < a.id LIMIT 1)",
+            "[[1],[3]]",
+        ),
+        (
             "id NOT IN (SELECT b.id FROM b WHERE b.y = a.y)",
             "[[2],[3]]",
         ),
@@ -568,9 +572,6 @@ async fn in_subquery_can_be_correlated() {
         let sql = format!("SELECT id FROM a WHERE {filter} ORDER BY id");
         assert_eq!(db.rows(&root, &sql).await, ids, "{filter}");
     }
-    let limited = "SELECT id FROM a WHERE y NOT IN (SELECT b.y FROM b WHERE b.id < a.id LIMIT 1)";
-    let error = db.error(&root, limited).await;
-    assert_eq!(error.code, ErrorCode::Unsupported, "{error:?}");
 }
 
 #[tokio::test]

@@ -410,26 +410,45 @@ async fn a_subquery_can_select_a_column_twice() {
 }
 
 #[tokio::test]
-async fn subqueries_that_cannot_be_decorrelated_are_rejected() {
+async fn subqueries_that_cannot_be_decorrelated_run_for_each_row() {
+    check_conditions(&[
+        ("EXISTS (SELECT 1 FROM u WHERE u.k = t.k OFFSET 1)", "[[1],[2]]"),
+        ("EXISTS (SELECT 1 FROM e LEFT JOIN u ON u.k = t.k WHERE u.v IS NULL)", "[]"),
+        (
+            "EXISTS (SELECT 1 FROM u LEFT JOIN (SELECT * FROM e WHERE e.k = t.k) AS s ON u.id = s.id WHERE s.id IS NULL)",
+            "[[1],[2],[3],[4]]",
+        ),
+        ("n IN (SELECT max(c) FROM (SELECT count(*) AS c FROM u WHERE u.k = t.k) AS s)", "[]"),
+        ("n IN (SELECT v FROM u WHERE u.k = t.k UNION SELECT v FROM e)", "[[1]]"),
+        ("n IN (SELECT v + t.n FROM u WHERE u.k = t.k)", "[]"),
+        ("(SELECT v + t.n FROM u WHERE u.id = t.id) = 20", "[[1]]"),
+        ("(SELECT v FROM u WHERE u.k = t.k ORDER BY id LIMIT 1 OFFSET 1) = 30", "[[1],[2]]"),
+        ("(SELECT v FROM u WHERE u.k = t.k ORDER BY v - t.n LIMIT 1) = 10", "[[1],[2]]"),
+        ("EXISTS (SELECT 1 FROM u WHERE u.k = t.k AND EXISTS (SELECT 1 FROM e WHERE e.v = t.n))", "[]"),
+        ("n IN (SELECT v FROM u WHERE u.k = t.k AND t.n IN (SELECT v FROM e WHERE e.k = t.k))", "[]"),
+        ("n IN (SELECT v FROM u WHERE (SELECT v FROM e WHERE e.id = u.id) < t.n)", "[]"),
+    ])
+    .await;
+    check_queries(&[
+        (
+            "SELECT id FROM t ORDER BY (SELECT v FROM u WHERE u.id = t.id)",
+            "[[4],[1],[2],[3]]",
+        ),
+        (
+            "SELECT id FROM t ORDER BY EXISTS (SELECT 1 FROM u WHERE u.k = t.k), id",
+            "[[4],[1],[2],[3]]",
+        ),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn such_subqueries_are_rejected_if_they_need_the_planner() {
     let db = tables().await;
     let root = caller("root", Role::System);
     for condition in [
-        "EXISTS (SELECT 1 FROM u WHERE u.k = t.k OFFSET 1)",
         "EXISTS (SELECT 1 FROM u WHERE u.k = t.k GROUP BY ROLLUP(u.v))",
-        "EXISTS (SELECT 1 FROM e LEFT JOIN u ON u.k = t.k WHERE u.v IS NULL)",
-        "EXISTS (SELECT 1 FROM u LEFT JOIN (SELECT * FROM e WHERE e.k = t.k) AS s ON u.id = s.id WHERE s.id IS NULL)",
         "n IN (SELECT row_number() OVER (ORDER BY u.id) FROM u WHERE u.k = t.k)",
-        "n IN (SELECT max(c) FROM (SELECT count(*) AS c FROM u WHERE u.k = t.k) AS s)",
-        "n IN (SELECT v FROM u WHERE u.k = t.k UNION SELECT v FROM e)",
-        "n IN (SELECT v + t.n FROM u WHERE u.k = t.k)",
-        "(SELECT v + t.n FROM u WHERE u.id = t.id) = 10",
-        "(SELECT v FROM u WHERE u.k = t.k ORDER BY id LIMIT 1 OFFSET 1) = 10",
-        "(SELECT v FROM u WHERE u.k = t.k ORDER BY v - t.n LIMIT 1) = 10",
-        "EXISTS (SELECT 1 FROM u WHERE u.k = t.k AND EXISTS (SELECT 1 FROM e WHERE e.v = t.n))",
-        "n IN (SELECT v FROM u WHERE u.k = t.k AND t.n IN (SELECT v FROM e WHERE e.k = t.k))",
-        "n IN (SELECT v FROM u WHERE (SELECT v FROM e WHERE e.id = u.id) < t.n)",
-        "id > 0 ORDER BY (SELECT v FROM u WHERE u.id = t.id)",
-        "id > 0 ORDER BY EXISTS (SELECT 1 FROM u WHERE u.id = t.id)",
     ] {
         let sql = format!("SELECT id FROM t WHERE {condition}");
         let error = db.error(&root, &sql).await;

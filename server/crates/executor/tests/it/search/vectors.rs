@@ -65,8 +65,10 @@ async fn compare(db: &Db, caller: &kalam_model::Caller, random: &mut Random, fil
         random.pick(&["1", "10", "10 OFFSET 25"]),
     );
     let sql = |table| {
+        // Only a query without a filter can search the index as a direct read.
+        let filter = format!("WHERE {filter}").replace("WHERE true", "");
         format!(
-            "SELECT id, e {operator} $1 AS distance FROM {table} WHERE {filter} ORDER BY distance LIMIT {limit}"
+            "SELECT id, e {operator} $1 AS distance FROM {table} {filter} ORDER BY distance LIMIT {limit}"
         )
     };
     let query = [vector(random)];
@@ -174,6 +176,34 @@ async fn each_way_to_write_a_distance_reads_few_rows() {
             .expect(&plan);
         assert!(
             rest.split(',').next().unwrap().parse::<u32>().unwrap() < 200,
+            "{plan}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_direct_read_searches_cached_codes() {
+    let mut random = Random::new(6);
+    let db = setup(&mut random, 1).await;
+    compare(&db, &root(), &mut random, "true").await;
+    let query = vector(&mut random);
+    let sql = |table| format!("SELECT id FROM {table} ORDER BY e <=> '{query}' LIMIT 10");
+    for change in [
+        "SELECT 1",
+        &insert(&mut random, 1_000..1_050),
+        "DELETE FROM @ WHERE id < 20",
+    ] {
+        on_both(&db, change).await;
+        assert_eq!(
+            db.rows(&root(), &sql("t")).await,
+            db.rows(&root(), &sql("plain")).await
+        );
+        let plan = db.rows(&root(), &format!("EXPLAIN {}", sql("t"))).await;
+        let (_, rows) = plan
+            .split_once("DirectRead: table=default.t, index=t_e_idx, rows_read=")
+            .expect(&plan);
+        assert!(
+            rows.trim_end_matches(['"', ']']).parse::<u32>().unwrap() < 200,
             "{plan}"
         );
     }

@@ -31,7 +31,13 @@ pub fn append_json(datum: &Datum<'_>, json: &mut String) -> Result<(), Error> {
 
 /// Appends a string in quotes, with JSON's escapes.
 pub fn append_json_string(text: &str, json: &mut String) {
-    json.push_str(&serde_json::to_string(text).expect("a string can be serialized"));
+    if text.bytes().fold(false, |found, byte| {
+        found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+    }) {
+        json.push_str(&serde_json::to_string(text).expect("a string can be serialized"));
+    } else {
+        json.extend(["\"", text, "\""]);
+    }
 }
 
 pub(super) fn value(call: &Call<'_>) -> Result<String, Error> {

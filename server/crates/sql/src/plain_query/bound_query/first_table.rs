@@ -2,7 +2,7 @@
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{AllowedValues, OrderColumn, Restriction, Row, TableDef};
-use kalam_search::{Analyzer, TextQuery};
+use kalam_search::{Analyzer, Metric, TextQuery};
 
 use super::BoundQuery;
 use crate::error::Error;
@@ -10,6 +10,7 @@ use crate::expr::Node;
 use crate::functions::text_search::ANALYSIS_COST;
 use crate::plain_query::aggregate::Aggregate;
 use crate::plain_query::{ExprId, Grouping};
+use crate::scalar_functions::Function;
 use crate::text_search_call::query_text;
 
 /// The rows that a block needs from its first table.
@@ -29,6 +30,14 @@ pub enum RowOrder {
     NewestFirst,
     /// Sort columns. A position beyond the table's columns is a value that no key or index of the table contains.
     Columns(Vec<OrderColumn>),
+}
+
+/// A nearest-neighbour search in the first table.
+pub struct NearestRows<'a> {
+    pub column: usize,
+    pub metric: Metric,
+    pub vector: &'a [f32],
+    pub rows: usize,
 }
 
 impl BoundQuery<'_> {
@@ -92,6 +101,38 @@ impl BoundQuery<'_> {
     #[must_use]
     pub const fn may_scan(&self) -> bool {
         self.block.may_scan
+    }
+
+    /// Returns whether the block reads values of an enclosing block, and so may run many times.
+    #[must_use]
+    pub const fn is_repeated(&self) -> bool {
+        !self.block.captures.is_empty()
+    }
+
+    /// Returns the search, if the block only returns the rows of its table whose EMBEDDING is nearest to a vector.
+    #[must_use]
+    pub fn nearest_rows(&self) -> Option<NearestRows<'_>> {
+        let (block, first) = (self.block, self.block.order.first()?);
+        let column = block.nearest_column()?;
+        let Node::Call {
+            function: Function::Distance(metric),
+            arguments,
+        } = &self.exprs[block.first_order_value()?.0].node
+        else {
+            return None;
+        };
+        let vector = arguments.iter().find_map(|argument| match &argument.node {
+            Node::Constant(Value::Embedding(vector)) => Some(vector),
+            _ => None,
+        })?;
+        (!first.is_descending && !first.nulls_first && !self.has_conditions()).then_some(
+            NearestRows {
+                column,
+                metric: *metric,
+                vector,
+                rows: self.end,
+            },
+        )
     }
 
     /// Returns the column of the first table that `text_search` searches.

@@ -4,10 +4,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_link_core::{SeqId, Value};
-use kalam_model::Row;
+use kalam_model::{OrderColumn, Row};
 
 use super::{BoundQuery, Rows};
 use crate::error::Error;
+use crate::plain_query::aggregate::Accumulator;
 use crate::plain_query::{AggregateCall, ExprId};
 
 /// The values by which rows are grouped. All NULLs are equal.
@@ -65,12 +66,14 @@ impl BoundQuery<'_> {
         }
         for (position, value) in &block.order_values {
             for (seq, row) in &mut rows {
-                let value = self.eval(&self.exprs[value.0], *seq, row)?.into_owned();
+                let value = self.copy(self.eval(&self.exprs[value.0], *seq, row)?)?;
                 self.store(row, *position, value);
             }
         }
         if !block.order.is_empty() {
-            rows.sort_by(|a, b| self.compare(a, b));
+            rows.sort_by(|(a_seq, a), (b_seq, b)| {
+                compare_by(&block.order, &a.0, &b.0).then(a_seq.cmp(b_seq))
+            });
         }
         if !block.distinct.is_empty() {
             let groups = self.partition(&block.distinct, rows)?.into_iter();
@@ -96,21 +99,34 @@ impl BoundQuery<'_> {
     }
 
     fn aggregate(&self, call: &AggregateCall, rows: &Rows) -> Result<Value, Error> {
-        let (mut result, mut seen) = (call.function.start(), BTreeSet::new());
+        let mut input = Vec::with_capacity(rows.len());
         for (seq, row) in rows {
-            if !self.holds(&call.filter, *seq, row)? {
-                continue;
-            }
-            let value = self.eval(&self.exprs[call.argument.0], *seq, row)?;
-            if !call.is_distinct || seen.insert(GroupKey(vec![self.copy(value.clone())?])) {
-                call.function.add(&mut result, &value)?;
+            if self.holds(&call.filter, *seq, row)? {
+                input.push((self.eval_all(&call.order_values, *seq, row)?, *seq, row));
             }
         }
-        Ok(result)
+        if !call.order.is_empty() {
+            input.sort_by(|(a, ..), (b, ..)| compare_by(&call.order, a, b));
+        }
+        let (mut accumulator, mut seen) = (Accumulator::new(call.function), BTreeSet::new());
+        for (_, seq, row) in input {
+            let eval = |id: ExprId| self.eval(&self.exprs[id.0], seq, row);
+            let (value, separator) = (eval(call.argument)?, call.separator.map(eval).transpose()?);
+            let separator = match separator.as_deref() {
+                Some(Value::Text(text)) => text,
+                _ => "",
+            };
+            // A constant is free to evaluate, but is copied into the result.
+            self.budget.spend(value.heap_bytes() + separator.len())?;
+            if !call.is_distinct || seen.insert(GroupKey(vec![value.clone().into_owned()])) {
+                accumulator.add(&value, separator)?;
+            }
+        }
+        Ok(accumulator.finish())
     }
+}
 
-    fn compare(&self, (a_seq, a): &(SeqId, Row), (b_seq, b): &(SeqId, Row)) -> Ordering {
-        let mut orders = self.block.order.iter().map(|term| term.compare(&a.0, &b.0));
-        (orders.find(|order| order.is_ne())).unwrap_or_else(|| a_seq.cmp(b_seq))
-    }
+fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {
+    let mut orders = order.iter().map(|term| term.compare(a, b));
+    (orders.find(|order| order.is_ne())).unwrap_or(Ordering::Equal)
 }

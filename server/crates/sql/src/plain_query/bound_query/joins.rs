@@ -52,7 +52,7 @@ impl BoundQuery<'_> {
         found
     }
 
-    /// Returns the primary key to look up in a source that is joined by key, or `None` if no row can match. `row`
+    /// Returns the key to look up in a source that is joined by key, or `None` if no row can match. `row`
     /// contains the columns of the preceding sources.
     pub fn join_key(
         &self,
@@ -72,7 +72,7 @@ impl BoundQuery<'_> {
     }
 
     /// Joins `row` to each of a source's `candidates` that matches it, and appends the results to `joined`. Their memory is
-    /// subtracted from `bytes_left`.
+    /// subtracted from `bytes_left`, and the call fails when that reaches 0.
     pub fn join<'c>(
         &self,
         source: usize,
@@ -83,8 +83,10 @@ impl BoundQuery<'_> {
     ) -> Result<(), Error> {
         let source = &self.block.sources[source];
         let mut keep = |row: Row| {
-            let left = bytes_left.checked_sub(row.memory_bytes());
-            *bytes_left = left.ok_or_else(|| needs_planner("this many joined rows"))?;
+            *bytes_left = bytes_left.saturating_sub(row.memory_bytes());
+            if *bytes_left == 0 {
+                return Err(needs_planner("this many joined rows"));
+            }
             joined.push((seq, row));
             Ok(())
         };

@@ -1,101 +1,121 @@
-//! Passes outer values to a block's subqueries, and turns their results into values. A subquery is identified by its
-//! index in the block.
+//! Passes outer values to a block's subqueries, and keeps their results. A subquery is identified by its index in the block.
 
 use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Restriction, Row, TableDef};
 
-use super::{BoundQuery, Rows, needs_planner};
+use super::{BoundQuery, Rows};
 use crate::column_restrictions::equal_to_one_of;
 use crate::error::Error;
-use crate::eval::compare::compare;
 use crate::expr::Node;
-use crate::plain_query::{Stage, SubqueryKind};
+use crate::plain_query::{Formula, Relation, Subquery, SubqueryKind};
+
+impl Subquery {
+    /// Returns whether its rows are needed before the block reads any row.
+    pub(super) const fn is_run_first(&self) -> bool {
+        !self.is_correlated && matches!(self.kind, SubqueryKind::Source | SubqueryKind::In(_))
+    }
+}
 
 impl<'a> BoundQuery<'a> {
-    #[must_use]
-    pub const fn subquery_count(&self) -> usize {
-        self.subqueries.len()
+    /// Returns the subqueries to run after the values of the first stage, and before any row is read.
+    pub fn first_subqueries(&self) -> impl Iterator<Item = usize> + use<'a> {
+        let subqueries = self.block.subqueries.iter().enumerate();
+        subqueries.filter_map(|(index, subquery)| subquery.is_run_first().then_some(index))
     }
 
-    /// Returns whether a subquery must run for each working row. Otherwise it runs once, before the block reads any row.
+    /// Returns whether a subquery must run for each working row.
     #[must_use]
     pub fn is_correlated(&self, subquery: usize) -> bool {
         self.block.subqueries[subquery].is_correlated
     }
 
-    /// Returns the stage before which [`store_subquery`](Self::store_subquery) must be called.
-    #[must_use]
-    pub fn stage_of(&self, subquery: usize) -> Option<Stage> {
-        self.block.subqueries[subquery].stage
-    }
-
-    /// Prepares a subquery to run for `row`, and returns it.
+    /// Prepares a subquery to run for `row`, and returns it. Returns `None` if its last result still applies.
     pub fn start_subquery(
         &mut self,
         subquery: usize,
         seq: SeqId,
         row: &Row,
-    ) -> Result<&mut BoundQuery<'a>, Error> {
+    ) -> Result<Option<&mut BoundQuery<'a>>, Error> {
         for (position, value) in &self.block.subqueries[subquery].block.captures {
             let value = self.copy(self.eval(value, seq, row)?)?;
             self.subqueries[subquery].outer[*position] = value;
         }
-        Ok(&mut self.subqueries[subquery])
+        let inner = &mut self.subqueries[subquery];
+        Ok((inner.is_repeated() || inner.result.is_none()).then_some(inner))
     }
 
-    /// Computes a subquery's result from its final working rows.
-    pub fn finish_subquery(&mut self, subquery: usize, rows: &Rows) -> Result<(), Error> {
+    /// Computes a subquery's result from its final working rows. It is sorted if its rows are looked up by value.
+    pub fn finish_subquery(&mut self, subquery: usize, rows: Rows) -> Result<(), Error> {
         let inner = &mut self.subqueries[subquery];
-        let output =
-            |(seq, row): &(_, Row)| inner.eval_all(&inner.block.outputs, *seq, row).map(Row);
-        inner.result = rows.iter().map(output).collect::<Result<_, _>>()?;
-        if let SubqueryKind::In(_) = self.block.subqueries[subquery].kind {
-            (inner.result).sort_by(|a, b| a.0[0].compare(&b.0[0]).unwrap_or(Ordering::Equal));
+        let output = |(seq, row): (_, Row)| inner.outputs(seq, &row).map(Row);
+        let mut result = rows
+            .into_iter()
+            .map(output)
+            .collect::<Result<Vec<_>, _>>()?;
+        let key = if let SubqueryKind::In(_) = self.block.subqueries[subquery].kind {
+            Some(0)
+        } else {
+            let mut sources = self.block.sources.iter();
+            let source = sources.find(|source| source.relation == Relation::Subquery(subquery));
+            source.and_then(|source| Some(source.key.first()?.0))
+        };
+        if let Some(column) = key {
+            result.sort_by(|a, b| order(&a.0[column], &b.0[column]));
         }
+        inner.result = Some(result);
         Ok(())
     }
 
     /// Returns the rows of a subquery's last run.
     #[must_use]
     pub fn subquery_rows(&self, subquery: usize) -> &[Row] {
-        &self.subqueries[subquery].result
+        self.subqueries[subquery]
+            .result
+            .as_deref()
+            .unwrap_or_default()
     }
 
-    /// Stores the value of a subquery's last run in `row`, or in the outer row if it is the same for all rows.
-    pub fn store_subquery(&mut self, index: usize, seq: SeqId, row: &mut Row) -> Result<(), Error> {
-        let subquery = &self.block.subqueries[index];
-        let value = match (subquery.kind, self.subquery_rows(index)) {
-            (SubqueryKind::Exists, rows) => Value::Boolean(!rows.is_empty()),
-            (SubqueryKind::Scalar, []) => Value::Null,
-            (SubqueryKind::Scalar, [only]) => only.0[0].clone(),
-            (SubqueryKind::In(operand), rows) => {
-                is_in(&*self.eval(&self.exprs[operand.0], seq, row)?, rows)
+    /// Returns the rows of a subquery that may match `row`. `source` is the subquery's position in the join order.
+    #[must_use]
+    pub fn subquery_candidates(
+        &self,
+        source: usize,
+        subquery: usize,
+        seq: SeqId,
+        row: &Row,
+    ) -> &[Row] {
+        let rows = self.subquery_rows(subquery);
+        match (
+            &self.block.sources[source].key[..],
+            self.join_key(source, seq, row),
+        ) {
+            ([(column, _)], Ok(Some(key))) => {
+                let start = rows.partition_point(|own| order(&own.0[*column], &key[0]).is_lt());
+                let end = rows.partition_point(|own| order(&own.0[*column], &key[0]).is_le());
+                &rows[start..end]
             }
-            (SubqueryKind::Scalar | SubqueryKind::Source, _) => {
-                return Err(needs_planner("a subquery with several rows"));
-            }
-        };
-        match subquery.stage {
-            Some(Stage::Start) => self.outer[subquery.position] = value,
-            _ => self.store(row, subquery.position, value),
+            (_, Ok(None)) => &[],
+            _ => rows,
         }
-        Ok(())
     }
 
     /// Returns the restrictions that conditions of the form `column IN (uncorrelated subquery)` place on the first table.
     pub(super) fn subquery_restrictions(&self, table: &TableDef) -> Vec<Restriction> {
         let mut found = Vec::new();
-        for (subquery, inner) in self.block.subqueries.iter().zip(&self.subqueries) {
-            let mut conditions = self.block.filter.iter().map(|id| &self.exprs[id.0].node);
-            if let (SubqueryKind::In(operand), false) = (subquery.kind, subquery.is_correlated)
+        for value in &self.block.computed {
+            if let Formula::Subquery(index) = value.formula
+                && let SubqueryKind::In(operand) = self.block.subqueries[index].kind
+                && !self.is_correlated(index)
                 && let Node::Column(column) = self.exprs[operand.0].node
                 && column < table.columns.len()
-                && conditions
-                    .any(|node| matches!(node, Node::Column(own) if *own == subquery.position))
+                && (self.block.filter.iter()).any(|id| self.exprs[id.0].is_at(value.position))
             {
-                let values = inner.result.iter().map(|row| Some(row.0[0].clone()));
+                let values = self
+                    .subquery_rows(index)
+                    .iter()
+                    .map(|row| Some(row.0[0].clone()));
                 found.extend(Restriction::all(table, column, |data_type| {
                     equal_to_one_of(values, data_type)
                 }));
@@ -105,13 +125,7 @@ impl<'a> BoundQuery<'a> {
     }
 }
 
-/// Evaluates `value IN (rows)`. The rows are sorted, with NULL last.
-fn is_in(value: &Value, rows: &[Row]) -> Value {
-    let order = |row: &Row| (compare(&row.0[0], value).ok().flatten()).unwrap_or(Ordering::Greater);
-    match rows.last() {
-        None => Value::Boolean(false),
-        Some(_) if rows.binary_search_by(order).is_ok() => Value::Boolean(true),
-        Some(last) if value.is_null() || last.0[0].is_null() => Value::Null,
-        Some(_) => Value::Boolean(false),
-    }
+/// Orders the values of one column, with NULL last.
+fn order(a: &Value, b: &Value) -> Ordering {
+    a.compare(b).unwrap_or(Ordering::Equal)
 }

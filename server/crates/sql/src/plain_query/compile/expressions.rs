@@ -3,21 +3,26 @@
 use std::ops::ControlFlow;
 
 use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
-use kalam_link_core::{DataType, Value};
+use kalam_link_core::DataType;
 use sqlparser::ast::{self, Visitor};
 
+use super::aggregate_calls::is_json_aggregate_or_default;
 use super::names::reference;
 use super::{Compiler, PendingBlock};
-use crate::expr::compile::constant;
+use crate::expr::compile::cast_to;
 use crate::expr::conditions::negate;
-use crate::expr::{Arithmetic, ColumnScope, Node, ResolvedOperands, Ty, TypedNode, compile};
+use crate::expr::{
+    Arithmetic, ColumnScope, Node, OnFailure, ResolvedOperands, Ty, TypedNode, compile,
+};
 use crate::functions::operators::INTERVAL_TEXT;
-use crate::plain_query::aggregate::{Aggregate, AggregateSyntax};
+use crate::plain_query::aggregate::AggregateSyntax;
 use crate::plain_query::{
-    AggregateCall, Block, CompiledExpr, ExprId, Stage, Subquery, SubqueryKind,
+    Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind,
 };
 use crate::primary_key_filter::conjuncts;
 use crate::walk;
+
+const EXPRESSION: &str = "one of the expressions";
 
 /// A compiled expression whose type is certain, with the properties that limit its use.
 #[derive(Clone, Copy)]
@@ -62,33 +67,52 @@ impl Block {
     /// Adds a subquery, and returns its index.
     pub(super) fn add_subquery(&mut self, block: Self, kind: SubqueryKind) -> usize {
         let reads_row = |(_, value): &(_, TypedNode)| !matches!(value.node, Node::Outer(_));
-        let is_correlated = block.captures.iter().any(reads_row);
-        let (position, stage) = match kind {
-            SubqueryKind::Source => (0, None),
-            SubqueryKind::Exists | SubqueryKind::Scalar if !is_correlated => {
-                (self.add_outer_column(), Some(Stage::Start))
-            }
-            _ => (self.add_column(), None),
-        };
         self.subqueries.push(Subquery {
+            is_correlated: block.captures.iter().any(reads_row),
             block,
             kind,
-            is_correlated,
-            position,
-            stage,
         });
         self.subqueries.len() - 1
+    }
+
+    /// Adds a value that is computed for each working row, and returns its position.
+    pub(super) fn add_computed(&mut self, formula: Formula) -> usize {
+        let position = self.add_column();
+        self.computed.push(ComputedValue {
+            formula,
+            position,
+            stage: None,
+        });
+        position
+    }
+
+    /// Adds a subquery in an expression, and returns the node that reads its value.
+    fn add_subquery_value(&mut self, block: Self, kind: SubqueryKind) -> Node {
+        let index = self.add_subquery(block, kind);
+        let formula = Formula::Subquery(index);
+        if self.subqueries[index].is_correlated || matches!(kind, SubqueryKind::In(_)) {
+            return Node::Column(self.add_computed(formula));
+        }
+        let position = self.add_outer_column();
+        self.computed.push(ComputedValue {
+            formula,
+            position,
+            stage: Some(Stage::Start),
+        });
+        Node::Outer(position)
     }
 }
 
 impl Compiler<'_, '_> {
     /// Compiles a condition into one expression for each of its conjuncts.
     pub(super) fn condition(&mut self, condition: &ast::Expr) -> Option<Vec<ExprId>> {
-        let compile = |ast| {
-            let (id, ..) = self.expr(ast)?;
-            let compiled = &mut self.current.block.exprs[id.0];
-            compiled.is_condition = true;
-            compiled.root.ty.may_be_boolean().then_some(id)
+        let compile = |ast: &ast::Expr| {
+            self.blame(EXPRESSION, Some(ast), |this| {
+                let (id, ..) = this.expr(ast)?;
+                let compiled = &mut this.current.block.exprs[id.0];
+                compiled.is_condition = true;
+                compiled.root.ty.may_be_boolean().then_some(id)
+            })
         };
         conjuncts(condition).into_iter().map(compile).collect()
     }
@@ -96,8 +120,19 @@ impl Compiler<'_, '_> {
     /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
     /// where the result is used.
     pub(super) fn value(&mut self, ast: &ast::Expr) -> Option<Operand> {
+        self.blame(EXPRESSION, Some(ast), |this| this.operand(ast))
+    }
+
+    fn operand(&mut self, ast: &ast::Expr) -> Option<Operand> {
         let (id, holds_json, reads_computed_number) = self.expr(ast)?;
-        let root = self.current.block.root(id);
+        let root = &mut self.current.block.exprs[id.0].root;
+        // Other choices between JSON and a string have the type TEXT.
+        if holds_json
+            && root.ty.known() == Some(DataType::Text)
+            && is_json_aggregate_or_default(ast)
+        {
+            *root = cast_to(root.clone(), DataType::Json, OnFailure::Error, ast).ok()?;
+        }
         let data_type = root.ty.known();
         let data_type = data_type.filter(|own| root.is_column() || !is_decimal(*own))?;
         let computes_number = !root.is_column()
@@ -116,7 +151,10 @@ impl Compiler<'_, '_> {
         let (mut resolved, mut reads_computed_number) = (Vec::new(), false);
         for operand in unresolved_operands(ast) {
             let (value, is_computed_number) = match reference(&operand) {
-                Some(parts) => self.column(&parts)?,
+                Some(parts) => self.column(&parts).or_else(|| {
+                    self.beyond_simple()?;
+                    Some((self.current.names.whole_row(&operand)?, false))
+                })?,
                 None => self.computed_column(&operand)?,
             };
             reads_computed_number |= is_computed_number;
@@ -157,7 +195,8 @@ impl Compiler<'_, '_> {
         let mut inner = PendingBlock::default();
         // For IN, the planner may look up the subquery's rows by the values of the outer query.
         inner.block.may_scan = !matches!(kind, SubqueryKind::In(_));
-        let inner = self.inner_block(query, inner)?;
+        let inner = self.inner_block(inner, |this| this.query(query))?;
+        let inner = self.finish(inner)?;
         let block = &mut self.current.block;
         let (data_type, is_computed_number) = match (kind, &inner.outputs[..]) {
             (SubqueryKind::Exists, _) => (DataType::Boolean, false),
@@ -171,65 +210,9 @@ impl Compiler<'_, '_> {
             }
             _ => return None,
         };
-        let index = block.add_subquery(inner.block, kind);
-        let node = match &block.subqueries[index] {
-            subquery if subquery.stage == Some(Stage::Start) => Node::Outer(subquery.position),
-            subquery => Node::Column(subquery.position),
-        };
+        let node = block.add_subquery_value(inner.block, kind);
         let ty = Ty::Known(data_type);
         Some((TypedNode { node, ty }, is_computed_number))
-    }
-
-    fn aggregate(&mut self, call: &AggregateSyntax<'_>) -> Option<(TypedNode, bool)> {
-        if call.is_distinct || call.filter.is_some() {
-            self.beyond_simple()?;
-        }
-        std::mem::take(&mut self.current.allows_aggregates).then_some(())?;
-        let captures = self.current.block.captures.len();
-        let (argument, data_type, is_computed_number) = self.aggregate_argument(call)?;
-        let filter = (call.filter).map_or(Some(Vec::new()), |filter| self.condition(filter))?;
-        self.current.allows_aggregates = true;
-        let block = &mut self.current.block;
-        // An aggregate over the columns of an outer query belongs to that query.
-        if block.captures.len() > captures {
-            return None;
-        }
-        let (function, position) = (call.function, block.add_column());
-        let aggregates = &mut block.grouping.get_or_insert_default().aggregates;
-        aggregates.push(AggregateCall {
-            function,
-            argument,
-            is_distinct: call.is_distinct,
-            filter,
-            position,
-        });
-        let result = TypedNode {
-            node: Node::Column(position),
-            ty: Ty::Known(function.result_type(data_type)?),
-        };
-        let is_computed_number = match function {
-            Aggregate::Count => false,
-            Aggregate::Min | Aggregate::Max => is_computed_number,
-            Aggregate::Sum => true,
-        };
-        Some((result, is_computed_number))
-    }
-
-    fn aggregate_argument(
-        &mut self,
-        call: &AggregateSyntax<'_>,
-    ) -> Option<(ExprId, DataType, bool)> {
-        let Some(argument) = call.argument else {
-            let id = (self.current.block).add_expr(constant(Value::Boolean(true)), None);
-            return Some((id, DataType::Boolean, false));
-        };
-        // The planner rejects two aggregates that differ only in a cast.
-        if matches!(argument, ast::Expr::Cast { .. }) {
-            self.beyond_simple()?;
-        }
-        let value = self.value(argument)?;
-        let is_supported = value.is_storable() && (!call.is_distinct || value.is_groupable());
-        is_supported.then_some((value.id, value.data_type, value.is_computed_number))
     }
 }
 
@@ -285,14 +268,11 @@ fn planner_rejects(node: &Node) -> bool {
         if *escape != '\\' && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. }))
 }
 
-const fn may_divide_or_round(node: &Node) -> bool {
-    matches!(
-        node,
-        Node::Shared(_)
-            | Node::Cast { .. }
-            | Node::Arithmetic {
-                operator: Arithmetic::Divide,
-                ..
-            }
-    )
+fn may_divide_or_round(node: &Node) -> bool {
+    match node {
+        Node::Shared(call) => !call.function.takes_rows(),
+        Node::Cast { target, .. } => *target != DataType::Json,
+        Node::Arithmetic { operator, .. } => *operator == Arithmetic::Divide,
+        _ => false,
+    }
 }

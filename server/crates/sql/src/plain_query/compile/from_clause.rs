@@ -1,104 +1,176 @@
 //! Compiles FROM and WHERE. Each condition is checked as soon as the sources that it reads have been joined.
 
 use std::ops::Range;
-use std::rc::Rc;
 
 use kalam_link_core::Field;
 use kalam_link_core::value::FieldFlag;
-use kalam_model::TableKind;
+use kalam_model::TableDef;
 use sqlparser::ast::{self, TableFactor};
 
-use super::join_order::join_order;
-use super::names::{SourceColumn, SourceNames};
-use super::{Compiler, PendingBlock, Shapes};
+use super::derived_tables::Derived;
+use super::join_order::{join_order, listed_columns, listed_in_projection};
+use super::names::{SourceColumn, SourceNames, full_name};
+use super::{Compiler, Cte, PendingBlock, PlainRelation, Shapes};
 use crate::expr::Node;
 use crate::plain_query::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
-use crate::plain_query::{Block, ExprId, Relation, Source, SubqueryKind};
+use crate::plain_query::{Block, ExprId, Relation, Source};
 use crate::primary_key_filter::conjuncts;
-use crate::statement::TableRef;
 use crate::text_search_call::with_score_column;
+use crate::walk;
 
 /// The maximum number of sources whose order is chosen, which takes quadratic time.
 const MOVABLE_SOURCES_MAX: usize = 16;
+
+const UNSUPPORTED_ITEM: &str = "one of the items in FROM";
 
 /// An item in FROM, as it is written.
 struct FromItem<'q> {
     factor: &'q TableFactor,
     kind: JoinKind,
     on: Option<&'q ast::Expr>,
-    /// The items that `on` can refer to. A comma hides the earlier ones.
+    /// The condition of the join instead of `on`, if it has a subquery.
+    on_with_subquery: Option<&'q ast::Expr>,
+    /// The items that the condition can refer to. A comma hides the earlier ones.
     visible: Range<usize>,
 }
 
-fn from_items(select: &ast::Select) -> Option<Vec<FromItem<'_>>> {
-    let mut items = Vec::new();
-    for from in &select.from {
-        let (start, first) = (items.len(), Some((&from.relation, (JoinKind::Inner, None))));
-        let joins = (from.joins.iter()).map(|join| Some((&join.relation, plain_join(join)?)));
-        for item in std::iter::once(first).chain(joins) {
-            let (factor, (kind, on)) = item?;
-            let visible = start..items.len() + 1;
-            items.push(FromItem {
-                factor,
-                kind,
-                on,
-                visible,
-            });
+/// The object that an item in FROM reads.
+enum Target<'q, 't> {
+    /// An index into [`Compiler::tables`].
+    Table(usize),
+    Derived(Derived<'q, 't>),
+    /// The item's rows that satisfy a join condition with a subquery.
+    Filtered(&'q ast::Expr),
+}
+
+impl<'q> FromItem<'q> {
+    fn new(
+        factor: &'q TableFactor,
+        (kind, on): (JoinKind, Option<&'q ast::Expr>),
+        visible: Range<usize>,
+    ) -> Self {
+        use ast::Expr as E;
+        let is_subquery = |part: &E| {
+            matches!(
+                part,
+                E::Subquery(_) | E::Exists { .. } | E::InSubquery { .. }
+            )
+        };
+        let on_with_subquery = on.filter(|on| walk::any_expression(*on, is_subquery));
+        Self {
+            factor,
+            kind,
+            on: on.filter(|_| on_with_subquery.is_none()),
+            on_with_subquery,
+            visible,
         }
     }
-    Some(items)
 }
 
 impl<'t> Compiler<'_, 't> {
     pub(super) fn sources_and_filter(&mut self, select: &ast::Select) -> Option<()> {
-        let items = from_items(select)?;
-        self.sources(&items, select.selection.as_ref())?;
+        let mut items = Vec::new();
+        for from in &select.from {
+            let (start, first) = (items.len(), (JoinKind::Inner, None));
+            items.push(FromItem::new(&from.relation, first, start..start + 1));
+            for join in &from.joins {
+                let constraint =
+                    self.blame("one of the joins", Some(join), |_| plain_join(join))?;
+                let visible = start..items.len() + 1;
+                items.push(FromItem::new(&join.relation, constraint, visible));
+            }
+        }
+        self.join_and_filter(&items, select.selection.as_ref(), &select.projection)
+    }
+
+    fn join_and_filter(
+        &mut self,
+        items: &[FromItem<'_>],
+        selection: Option<&ast::Expr>,
+        projection: &[ast::SelectItem],
+    ) -> Option<()> {
+        self.sources(items, selection, projection)?;
+        // A merged block may have contributed several sources.
+        let merged = self.current.block.sources.len().saturating_sub(items.len());
         let mut filter = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let Some(on) = item.on else { continue };
             self.current.names.visible = item.visible.clone();
-            let subqueries = self.current.block.subqueries.len();
             let on = self.condition(on)?;
-            match item.kind {
-                _ if self.current.block.subqueries.len() > subqueries => return None,
-                JoinKind::Inner if self.shapes == Shapes::All => filter.extend(on),
+            if item.kind == JoinKind::Inner && self.shapes == Shapes::All {
+                filter.extend(on);
+            } else {
                 // Such a source has kept its written position.
-                JoinKind::Inner | JoinKind::Left => self.current.block.sources[index].on = on,
+                self.current.block.sources[merged + index].on = on;
             }
         }
         self.current.names.visible = 0..items.len();
-        if let Some(selection) = &select.selection {
+        if let Some(selection) = selection {
             filter.extend(self.condition(selection)?);
         }
         for condition in filter {
             self.current.block.place_condition(condition, self.shapes);
         }
-        self.find_key_joins()
+        Some(())
     }
 
-    /// Defines the names of the sources, and lays out their columns in join order.
-    fn sources(&mut self, items: &[FromItem<'_>], filter: Option<&ast::Expr>) -> Option<()> {
-        let is_movable = |item: &&FromItem<'_>| {
-            let name = plain_table(item.factor, None).map(|(name, _)| name);
-            self.shapes == Shapes::All
-                && item.kind == JoinKind::Inner
-                && name.is_some_and(|name| self.cte_index(&name).is_none())
-        };
-        let movable = items.iter().take_while(is_movable);
-        let (movable, fixed) = items.split_at(movable.take(MOVABLE_SOURCES_MAX).count());
-        // The planner passes the conditions and join keys of a query on to the tables in its subqueries.
-        let may_scan = self.current.block.may_scan && items.len() == 1 && filter.is_none();
-        for item in movable {
-            self.add_source(item, may_scan)?;
+    /// Defines the names of the sources, and lays out their columns in join order. Only the tables of the inner joins at
+    /// the start of FROM are reordered.
+    fn sources(
+        &mut self,
+        items: &[FromItem<'_>],
+        filter: Option<&ast::Expr>,
+        projection: &[ast::SelectItem],
+    ) -> Option<()> {
+        let mut targets = Vec::with_capacity(items.len());
+        for item in items {
+            let resolve = |this: &mut Self| this.resolve(item);
+            targets.push(self.blame(UNSUPPORTED_ITEM, Some(item.factor), resolve)?);
+        }
+        let listed = listed_in_projection(projection, &self.current.listed_outputs);
+        let mut movable = Vec::new();
+        for (item, (target, alias)) in items.iter().zip(&targets).take(MOVABLE_SOURCES_MAX) {
+            let (Target::Table(table), JoinKind::Inner, Shapes::All) =
+                (target, item.kind, self.shapes)
+            else {
+                break;
+            };
+            movable.push((*table, self.add_table(*table, alias.clone(), item.kind)?));
         }
         self.current.names.visible = 0..movable.len();
-        let conditions = movable.iter().filter_map(|item| item.on).chain(filter);
-        for index in join_order(&self.current.names, conditions.flat_map(conjuncts)) {
-            self.place_source(index, JoinKind::Inner);
+        let conditions = items[..movable.len()].iter().filter_map(|item| item.on);
+        let conditions = conditions.chain(filter).flat_map(conjuncts);
+        for index in join_order(&self.current.names, conditions, &listed) {
+            let (table, width) = movable[index];
+            (self.current).place_source(index, Relation::Table(table), width, JoinKind::Inner);
         }
-        for (index, item) in (movable.len()..).zip(fixed) {
-            self.add_source(item, may_scan)?;
-            self.place_source(index, item.kind);
+        for (index, (target, alias)) in targets.into_iter().enumerate().skip(movable.len()) {
+            let (item, mut inner) = (&items[index], PendingBlock::default());
+            let qualifier = match target {
+                Target::Table(table) => {
+                    let width = self.add_table(table, alias, item.kind)?;
+                    (self.current).place_source(index, Relation::Table(table), width, item.kind);
+                    continue;
+                }
+                Target::Derived(derived) => {
+                    // The planner passes the conditions and join keys of a query on to the tables in its subqueries.
+                    let is_alone = items.len() == 1 && filter.is_none();
+                    inner.block.may_scan = self.current.block.may_scan && is_alone;
+                    let qualifier = alias.map_or_else(|| derived.name(), |alias| vec![alias]);
+                    inner.listed_outputs = listed_columns(filter, &listed, &qualifier);
+                    inner = self.derived_table(&derived, inner)?;
+                    qualifier
+                }
+                Target::Filtered(condition) => {
+                    inner = self.filtered(item, condition)?;
+                    inner.names.sources.first()?.qualifier.clone()
+                }
+            };
+            if index == 0 && inner.can_merge(items.len() == 1) {
+                self.current.merge(inner, qualifier)?;
+            } else {
+                self.add_block(inner, qualifier, item.kind)?;
+            }
         }
         if items.is_empty() {
             (self.current.block).add_source(Relation::OneRow, 0, JoinKind::Inner);
@@ -106,143 +178,131 @@ impl<'t> Compiler<'_, 't> {
         Some(())
     }
 
-    fn place_source(&mut self, index: usize, kind: JoinKind) {
-        let PendingBlock { block, names, .. } = &mut self.current;
-        let source = &mut names.sources[index];
-        source.offset = block.width;
-        block.add_source(source.relation, source.columns.len(), kind);
-    }
-
-    fn add_source(&mut self, item: &FromItem<'_>, may_scan: bool) -> Option<()> {
-        let mut inner = PendingBlock::default();
-        inner.block.may_scan = may_scan;
-        let earlier = self.current.names.sources.len();
-        let source = if let TableFactor::Derived {
+    /// Returns the object that an item reads, and the item's alias.
+    fn resolve<'q>(&mut self, item: &FromItem<'q>) -> Option<(Target<'q, 't>, Option<String>)> {
+        if let Some(condition) = item.on_with_subquery {
+            return Some((Target::Filtered(condition), None));
+        }
+        if let TableFactor::Derived {
             lateral,
             subquery,
             alias,
             sample: None,
         } = item.factor
         {
-            self.current.names.visible = if *lateral { 0..earlier } else { 0..0 };
-            let alias = (alias.as_ref()).map_or(Some(String::new()), plain_alias)?;
-            self.derived_table(subquery, alias, inner)?
-        } else {
-            let search = self.search.as_ref().filter(|_| earlier == 0);
-            let (name, alias) = plain_table(item.factor, search)?;
-            match self.cte_index(&name) {
-                Some(index) => self.cte(index, alias.unwrap_or(name.name), inner)?,
-                None => self.table(&name, alias, item.kind)?,
+            let alias =
+                (alias.as_ref()).map_or(Some(None), |alias| plain_alias(alias).map(Some))?;
+            let derived = Derived::Subquery {
+                query: subquery,
+                is_lateral: *lateral,
+            };
+            return Some((Target::Derived(derived), alias));
+        }
+        let search = self.search.as_ref().filter(|_| self.tables.is_empty());
+        let (mut name, alias) = plain_table(item.factor, search)?;
+        let is_named = |cte: &Cte| name.namespace.is_none() && cte.name == name.name;
+        if let Some(index) = self.ctes.iter().rposition(is_named) {
+            return Some((
+                Target::Derived(Derived::Cte(index)),
+                alias.or(Some(name.name)),
+            ));
+        }
+        if let Some(view) = self.view {
+            (name.namespace).get_or_insert_with(|| view.id.namespace.to_string());
+        }
+        let target = match (self.lookup)(&name)? {
+            PlainRelation::View(view) => Target::Derived(Derived::View(view)),
+            PlainRelation::Table(table) => {
+                self.tables.push(table);
+                self.columns.push([].into());
+                Target::Table(self.tables.len() - 1)
             }
         };
-        let sources = &mut self.current.names.sources;
-        let is_unique = |other: &SourceNames<'_>| other.qualifier.last() != source.qualifier.last();
-        sources.iter().all(is_unique).then(|| sources.push(source))
+        Some((target, alias))
     }
 
-    fn cte_index(&self, table: &TableRef) -> Option<usize> {
-        let is_named = |(name, _): &(String, _)| table.namespace.is_none() && *name == table.name;
-        self.ctes.iter().rposition(is_named)
-    }
-
-    fn cte(
-        &mut self,
-        index: usize,
-        alias: String,
-        mut inner: PendingBlock<'t>,
-    ) -> Option<SourceNames<'t>> {
-        let query = Rc::clone(&self.ctes[index].1);
-        // A CTE can refer only to earlier ones.
-        let hidden = self.ctes.split_off(index);
-        inner.names.is_isolated = true;
-        let source = self.derived_table(&query, alias, inner);
-        self.ctes.extend(hidden);
-        source
-    }
-
-    fn derived_table(
-        &mut self,
-        query: &ast::Query,
-        alias: String,
-        inner: PendingBlock<'t>,
-    ) -> Option<SourceNames<'t>> {
-        let PendingBlock { block, outputs, .. } = self.inner_block(query, inner)?;
-        let mut columns = Vec::with_capacity(outputs.len());
-        for (field, output) in outputs {
-            columns.push(output.is_storable().then_some(SourceColumn {
-                field,
-                is_computed_number: output.is_computed_number,
-            })?);
+    /// Compiles `JOIN item ON condition` as `JOIN LATERAL (SELECT * FROM item WHERE condition)`. A subquery that reads only
+    /// the preceding sources then narrows the item's keys.
+    fn filtered(&mut self, item: &FromItem<'_>, condition: &ast::Expr) -> Option<PendingBlock<'t>> {
+        // The preceding sources could hide a column of an enclosing block from such a subquery.
+        if matches!(item.factor, TableFactor::Derived { lateral: false, .. }) {
+            self.enclosing.is_empty().then_some(())?;
         }
-        let index = (self.current.block).add_subquery(block, SubqueryKind::Source);
-        Some(SourceNames {
-            relation: Relation::Subquery(index),
-            table: None,
-            qualifier: vec![alias],
-            columns,
-            offset: 0,
+        self.current.names.visible = item.visible.start..item.visible.end - 1;
+        self.inner_block(PendingBlock::default(), |this| {
+            let alone = FromItem::new(item.factor, (JoinKind::Inner, None), 0..1);
+            this.join_and_filter(&[alone], Some(condition), &[])?;
+            this.current.wildcard(&[])
         })
     }
 
-    fn table(
-        &mut self,
-        name: &TableRef,
-        alias: Option<String>,
-        kind: JoinKind,
-    ) -> Option<SourceNames<'t>> {
-        let table = (self.lookup)(name)?;
-        self.columns.push([].into());
-        let (def, mut scored) = (table.def, None);
+    /// Defines the names of a table, and returns the number of its columns in the working row.
+    fn add_table(&mut self, index: usize, alias: Option<String>, kind: JoinKind) -> Option<usize> {
+        let (table, mut scored) = (self.tables[index], None);
         if let Some(call) = self.search.take() {
             let (query, ..) = self.expr(call.query)?;
-            self.current.block.search = Some((def.column_index(&call.column)?, query));
-            scored = Some(with_score_column(def));
+            self.current.block.search = Some((table.def.column_index(&call.column)?, query));
+            scored = Some(with_score_column(table.def));
         }
-        let columns = scored.as_ref().unwrap_or(def).columns.iter().enumerate();
-        let columns = columns.map(|(index, column)| {
-            let flags = [
-                def.is_key(column.id).then_some(FieldFlag::PrimaryKey),
-                (!column.nullable && kind == JoinKind::Inner).then_some(FieldFlag::NotNull),
-            ];
-            SourceColumn {
-                field: Field {
-                    name: column.name.clone(),
-                    data_type: column.data_type,
-                    index,
-                    flags: flags.into_iter().flatten().collect(),
-                },
-                is_computed_number: false,
+        let def = scored.as_ref().unwrap_or(table.def);
+        let column = |index, name: &String| source_column(def, index, name, kind);
+        let columns = match self.view.and_then(|view| view.binding(&def.id)) {
+            None => Vec::from_iter(
+                (0..)
+                    .zip(&def.columns)
+                    .map(|(at, own)| column(at, &own.name)),
+            ),
+            Some(binding) => {
+                let bound = |name: &String| {
+                    let current = binding.resolve(name, table.history)?;
+                    Some(column(def.column_index(&current.name)?, name))
+                };
+                let columns = binding.columns.iter().map(bound).collect();
+                self.blame("a view of a table that has lost a column", None, |_| {
+                    columns
+                })?
             }
-        });
-        let full_name = || vec![def.id.namespace.as_str().into(), def.id.name.to_string()];
-        Some(SourceNames {
-            relation: Relation::Table(self.columns.len() - 1),
+        };
+        self.current.names.add(SourceNames {
             table: Some(table),
-            qualifier: alias.map_or_else(full_name, |alias| vec![alias]),
-            columns: columns.collect(),
+            qualifier: alias.map_or_else(|| full_name(&def.id), |alias| vec![alias]),
+            columns,
             offset: 0,
-        })
+            is_optional: kind == JoinKind::Left,
+        })?;
+        Some(def.columns.len())
     }
+}
 
-    /// Marks the joined tables whose whole primary key follows from the preceding sources.
-    fn find_key_joins(&mut self) -> Option<()> {
-        let PendingBlock { block, names, .. } = &mut self.current;
-        for source in &mut block.sources[1..] {
-            let is_source = |named: &&SourceNames<'_>| named.relation == source.relation;
-            let Some(table) = names.sources.iter().find(is_source)?.table else {
-                continue;
-            };
-            // It has neither keys nor indexes.
-            if table.def.kind == TableKind::Stream {
-                return None;
-            }
-            let typed = |column: usize| (column, table.def.columns[column].data_type);
-            source.key = table.def.key_indexes().map(typed).collect();
-            if source.key_values(|id| &block.exprs[id.0].root).is_none() {
-                (self.shapes == Shapes::All).then(|| source.key.clear())?;
-            }
-        }
-        Some(())
+fn source_column(table: &TableDef, index: usize, name: &str, kind: JoinKind) -> SourceColumn {
+    let column = &table.columns[index];
+    let flags = [
+        table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
+        (!column.nullable && kind == JoinKind::Inner).then_some(FieldFlag::NotNull),
+    ];
+    SourceColumn {
+        field: Field {
+            name: name.to_owned(),
+            data_type: column.data_type,
+            index,
+            flags: flags.into_iter().flatten().collect(),
+        },
+        node: Node::Column(index),
+        is_computed_number: false,
+    }
+}
+
+impl PendingBlock<'_> {
+    /// Appends a source whose names are defined to the join order.
+    pub(super) fn place_source(
+        &mut self,
+        index: usize,
+        relation: Relation,
+        width: usize,
+        kind: JoinKind,
+    ) {
+        self.names.sources[index].offset = self.block.width;
+        self.block.add_source(relation, width, kind);
     }
 }
 
@@ -261,12 +321,7 @@ impl Block {
 
     /// Assigns a condition to the last source that it reads. In a simple query, only a written ON can join by key.
     fn place_condition(&mut self, condition: ExprId, shapes: Shapes) {
-        let mut last = None;
-        self.root(condition).visit(&mut |node| {
-            if let Node::Column(position) = node {
-                last = last.max(Some(*position));
-            }
-        });
+        let last = self.root(condition).positions().into_iter().max();
         let is_read = |source: &Source| last < Some(source.columns.end);
         let Some(index) = self.sources.iter().position(is_read) else {
             return self.filter.push(condition);

@@ -4,11 +4,16 @@
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{self, BinaryOperator};
+use sqlparser::ast::{self, BinaryOperator, SelectItem};
 
 use super::PlainTable;
 use super::names::{BlockNames, Lookup, reference};
+use crate::primary_key_filter::conjuncts;
+use crate::token_reader::fold;
 use crate::walk;
+
+/// The maximum number of listed columns that a block passes to a source. Each is compared with each output.
+const LISTED_COLUMNS_MAX: usize = 16;
 
 /// A condition that lists the values of a column, once the rows of some other tables are known.
 struct Equality {
@@ -25,15 +30,20 @@ enum Reach {
     Key,
 }
 
-/// Returns the indexes of the visible sources in join order. They must all be tables.
+/// Returns the indexes of the visible sources in join order. They must all be tables. The enclosing block lists the values
+/// of the columns that `listed` refers to.
 pub(super) fn join_order<'q>(
     names: &BlockNames<'_>,
     conjuncts: impl Iterator<Item = &'q ast::Expr>,
+    listed: &[Vec<String>],
 ) -> Vec<usize> {
     if names.visible.len() < 2 {
         return names.visible.clone().collect();
     }
-    let equalities = Vec::from_iter(conjuncts.flat_map(|conjunct| equalities(names, conjunct)));
+    let written = conjuncts.flat_map(listed_sides);
+    let written = written.filter_map(|(side, value)| equality(names, &reference(side)?, value));
+    let passed = listed.iter().filter_map(|name| equality(names, name, None));
+    let equalities = Vec::from_iter(written.chain(passed));
     let mut order = Vec::new();
     loop {
         let reach = |table: usize| {
@@ -53,39 +63,85 @@ pub(super) fn join_order<'q>(
     }
 }
 
-fn equalities(names: &BlockNames<'_>, conjunct: &ast::Expr) -> Vec<Equality> {
-    let find = |expr: &ast::Expr| match names.find(&reference(expr)?) {
-        Lookup::Column(table, column) => Some((table, column)),
+/// Returns the column references in a select list that the outputs with these names stand for.
+pub(super) fn listed_in_projection(
+    projection: &[SelectItem],
+    names: &[String],
+) -> Vec<Vec<String>> {
+    let column = |name: &String, item: &SelectItem| match item {
+        SelectItem::UnnamedExpr(expr) => reference(expr).filter(|parts| parts.last() == Some(name)),
+        SelectItem::ExprWithAlias { expr, alias } => {
+            reference(expr).filter(|_| fold(alias) == *name)
+        }
         _ => None,
     };
-    let equality = |side: &ast::Expr, value: Option<&ast::Expr>| {
-        let ((table, column), mut needs) = (find(side)?, Vec::new());
-        if let Some(value) = value {
-            let _ = walk::expressions(value, |part| {
-                needs.extend(find(part).map(|(other, _)| other));
-                ControlFlow::<()>::Continue(())
-            });
-        }
-        Some(Equality {
-            table,
-            column,
-            needs,
-        })
+    // A name that no item has may belong to a wildcard.
+    let resolve = |name: &String| {
+        (projection.iter().find_map(|item| column(name, item)))
+            .unwrap_or_else(|| vec![name.clone()])
     };
-    let found = match conjunct {
+    names.iter().map(resolve).collect()
+}
+
+/// Returns the names of a source's columns whose values `filter` or the enclosing block lists.
+pub(super) fn listed_columns(
+    filter: Option<&ast::Expr>,
+    listed: &[Vec<String>],
+    qualifier: &[String],
+) -> Vec<String> {
+    let sides = filter
+        .into_iter()
+        .flat_map(conjuncts)
+        .flat_map(listed_sides);
+    let references = sides.filter_map(|(side, _)| reference(side));
+    let own = |mut parts: Vec<String>| parts.pop().filter(|_| qualifier.ends_with(&parts));
+    let references = references.chain(listed.iter().cloned());
+    references
+        .filter_map(own)
+        .take(LISTED_COLUMNS_MAX)
+        .collect()
+}
+
+/// Returns the operands whose values a condition lists, each with its value if it has only one.
+fn listed_sides(conjunct: &ast::Expr) -> Vec<(&ast::Expr, Option<&ast::Expr>)> {
+    match conjunct {
         ast::Expr::BinaryOp {
             left,
             op: BinaryOperator::Eq,
             right,
-        } => [equality(left, Some(right)), equality(right, Some(left))],
+        } => vec![(left, Some(right)), (right, Some(left))],
         ast::Expr::InList { expr, negated, .. } | ast::Expr::InSubquery { expr, negated, .. }
             if !negated =>
         {
-            [equality(expr, None), None]
+            vec![(expr, None)]
         }
-        _ => [None, None],
+        _ => Vec::new(),
+    }
+}
+
+fn equality(
+    names: &BlockNames<'_>,
+    name: &[String],
+    value: Option<&ast::Expr>,
+) -> Option<Equality> {
+    let find = |name: &[String]| match names.find(name) {
+        Lookup::Column(table, column) => {
+            Some((table, names.sources[table].columns[column].field.index))
+        }
+        _ => None,
     };
-    found.into_iter().flatten().collect()
+    let ((table, column), mut needs) = (find(name)?, Vec::new());
+    if let Some(value) = value {
+        let _ = walk::expressions(value, |part| {
+            needs.extend(reference(part).and_then(|name| Some(find(&name)?.0)));
+            ControlFlow::<()>::Continue(())
+        });
+    }
+    Some(Equality {
+        table,
+        column,
+        needs,
+    })
 }
 
 fn best_reach(table: PlainTable<'_>, is_known: impl Fn(usize) -> bool) -> Reach {

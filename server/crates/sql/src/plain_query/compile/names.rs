@@ -2,13 +2,16 @@
 
 use std::ops::Range;
 
-use kalam_link_core::Field;
+use kalam_link_core::{Field, Value};
+use kalam_model::TableId;
 use sqlparser::ast;
 
 use super::{Compiler, PlainTable};
 use crate::expr::columns::{SEQ, SEQ_COLUMN};
+use crate::expr::compile::constant;
+use crate::expr::conditions::{boolean, negate};
+use crate::expr::shared_call::json_row;
 use crate::expr::{Node, Ty, TypedNode};
-use crate::plain_query::Relation;
 use crate::token_reader::fold;
 
 /// The names that the FROM clause of a block defines.
@@ -18,19 +21,21 @@ pub(super) struct BlockNames<'t> {
     pub sources: Vec<SourceNames<'t>>,
     /// The sources that the clause being compiled can refer to.
     pub visible: Range<usize>,
-    /// Whether the enclosing blocks are hidden. They are for a CTE, which is compiled at its reference.
+    /// Whether the enclosing blocks are hidden. They are for a CTE or a view, which is compiled at its reference.
     pub is_isolated: bool,
 }
 
 /// The name and the columns of a source.
 pub(super) struct SourceNames<'t> {
-    pub relation: Relation,
     pub table: Option<PlainTable<'t>>,
     /// The longest qualifier of its columns: an alias, or a namespace and a table name.
     pub qualifier: Vec<String>,
+    /// The columns that have names. A view does not see the columns that were added to a table later.
     pub columns: Vec<SourceColumn>,
     /// The position of its first column in the working row.
     pub offset: usize,
+    /// Whether a left join can pad it with NULLs.
+    pub is_optional: bool,
 }
 
 /// A column of a source.
@@ -38,6 +43,8 @@ pub(super) struct SourceNames<'t> {
 pub(super) struct SourceColumn {
     /// The name is empty if the planner generates it.
     pub field: Field,
+    /// The node that reads it, if the source's offset is 0.
+    pub node: Node,
     /// See [`Operand::is_computed_number`](super::Operand::is_computed_number).
     pub is_computed_number: bool,
 }
@@ -61,7 +68,18 @@ pub(super) fn reference(expr: &ast::Expr) -> Option<Vec<String>> {
     }
 }
 
-impl BlockNames<'_> {
+/// Returns the qualifier of a table or a view without an alias.
+pub(super) fn full_name(id: &TableId) -> Vec<String> {
+    vec![id.namespace.to_string(), id.name.to_string()]
+}
+
+impl<'t> BlockNames<'t> {
+    /// Adds a source, unless another has the same name.
+    pub fn add(&mut self, source: SourceNames<'t>) -> Option<()> {
+        let is_unique = |other: &SourceNames<'_>| other.qualifier.last() != source.qualifier.last();
+        (self.sources.iter().all(is_unique)).then(|| self.sources.push(source))
+    }
+
     pub fn find(&self, parts: &[String]) -> Lookup {
         let Some((name, qualifier)) = parts.split_last() else {
             return Lookup::Uncertain;
@@ -93,17 +111,48 @@ impl BlockNames<'_> {
 
     /// Returns the column at a position of the working row, unless it is computed.
     pub fn column_at(&self, position: usize) -> Option<&SourceColumn> {
-        (self.sources.iter())
-            .find_map(|source| source.columns.get(position.checked_sub(source.offset)?))
+        self.sources.iter().find_map(|source| {
+            let own = position.checked_sub(source.offset)?;
+            (source.columns.iter())
+                .find(|column| matches!(column.node, Node::Column(at) if at == own))
+        })
+    }
+
+    /// Returns the JSON object that the name of a source stands for, as in `json_agg(t)`. The planner rejects the name in
+    /// other contexts.
+    pub fn whole_row(&self, ast: &ast::Expr) -> Option<TypedNode> {
+        let name = reference(ast).filter(|name| matches!(self.find(name), Lookup::Missing))?;
+        let source = (self.sources[self.visible.clone()].iter())
+            .find(|source| name.len() == 1 && source.qualifier.ends_with(&name))?;
+        let columns = source.columns.iter().enumerate();
+        let columns = (columns.filter(|(_, column)| column.field.name != SEQ))
+            .map(|(index, column)| (column.field.name.clone(), source.node(index)));
+        let object = json_row(columns.clone(), ast).ok()?;
+        if !source.is_optional {
+            return Some(object);
+        }
+        let is_set = columns.map(|(_, value)| negate(boolean(Node::IsNull(Box::new(value)))));
+        Some(TypedNode {
+            ty: object.ty,
+            node: Node::Case {
+                operand: None,
+                branches: vec![(boolean(Node::Or(is_set.collect())), object)],
+                otherwise: Box::new(constant(Value::Null)),
+            },
+        })
     }
 }
 
 impl SourceNames<'_> {
     /// Returns the node that reads a column.
     pub fn node(&self, column: usize) -> TypedNode {
+        let SourceColumn { field, node, .. } = &self.columns[column];
         TypedNode {
-            node: Node::Column(self.offset + column),
-            ty: Ty::Known(self.columns[column].field.data_type.value_type()),
+            node: match node {
+                Node::Column(position) => Node::Column(self.offset + position),
+                other => other.clone(),
+            },
+            ty: Ty::Known(field.data_type.value_type()),
         }
     }
 }

@@ -15,12 +15,14 @@ use crate::functions::text_search::TEXT_HIGHLIGHTS;
 use crate::parse::ddl::COLUMNS_MAX;
 use crate::plain_query::aggregate::AggregateSyntax;
 use crate::plain_query::query_shape::JoinKind;
-use crate::plain_query::{ExprId, NAME_CHARS_MAX, is_plain_wildcard};
+use crate::plain_query::{Block, ExprId, NAME_CHARS_MAX, is_plain_wildcard};
 use crate::token_reader::fold;
 use crate::walk;
 
 /// The maximum number of terms in ORDER BY, GROUP BY or DISTINCT ON. Each may repeat an output's expression.
-const TERMS_MAX: usize = 16;
+pub(super) const TERMS_MAX: usize = 16;
+
+const DISTINCT: &str = "DISTINCT on these values";
 
 impl Compiler<'_, '_> {
     pub(super) fn select_list(
@@ -31,29 +33,58 @@ impl Compiler<'_, '_> {
     ) -> Option<()> {
         self.current.allows_aggregates = true;
         (select.projection.iter()).try_for_each(|item| self.item(item))?;
-        self.group_by(groups, select.having.as_ref())?;
-        if let Some(order_by) = order_by {
-            let (OrderByKind::Expressions(terms), None) = (&order_by.kind, &order_by.interpolate)
-            else {
-                return None;
-            };
-            for term in Some(terms).filter(|terms| terms.len() <= TERMS_MAX)? {
-                self.order_term(term, select)?;
+        self.blame("one of the GROUP BY terms", None, |this| {
+            this.group_by(groups, select.having.as_ref())
+        })?;
+        self.order_by(order_by, &select.projection)?;
+        match &select.distinct {
+            None | Some(Distinct::All) => {}
+            Some(Distinct::Distinct) => self.distinct_outputs()?,
+            Some(Distinct::On(terms)) => {
+                self.current.block.distinct = self.blame(DISTINCT, None, |this| {
+                    let terms = Some(terms).filter(|terms| terms.len() <= TERMS_MAX)?.iter();
+                    let values = terms.map(|term| this.sort_value(term, &select.projection));
+                    groupable(values.collect::<Option<_>>()?)
+                })?;
+                // As in PostgreSQL, the result is sorted even without ORDER BY.
+                let block = &mut self.current.block;
+                if order_by.is_none() {
+                    for id in block.distinct.clone() {
+                        let column = block.sort_column(id);
+                        block.order.push(OrderColumn::ascending(column));
+                    }
+                }
             }
         }
-        let distinct = match &select.distinct {
-            None | Some(Distinct::All) => Vec::new(),
-            Some(Distinct::Distinct) => {
-                Vec::from_iter(self.current.outputs.iter().map(|own| own.1))
-            }
-            Some(Distinct::On(terms)) => {
-                let terms = Some(terms).filter(|terms| terms.len() <= TERMS_MAX)?.iter();
-                (terms.map(|term| self.sort_value(term, select))).collect::<Option<_>>()?
-            }
-        };
-        self.current.block.distinct = groupable(distinct)?;
         let is_valid = self.shapes == Shapes::All || self.current.is_simple(select);
         (is_valid && !self.current.outputs.is_empty()).then_some(())
+    }
+
+    /// Keeps one of the rows that have equal outputs.
+    pub(super) fn distinct_outputs(&mut self) -> Option<()> {
+        let outputs = Vec::from_iter(self.current.outputs.iter().map(|own| own.1));
+        self.current.block.distinct = self.blame(DISTINCT, None, |_| groupable(outputs))?;
+        Some(())
+    }
+
+    pub(super) fn order_by(
+        &mut self,
+        order_by: Option<&ast::OrderBy>,
+        projection: &[SelectItem],
+    ) -> Option<()> {
+        let Some(order_by) = order_by else {
+            return Some(());
+        };
+        let (OrderByKind::Expressions(terms), None) = (&order_by.kind, &order_by.interpolate)
+        else {
+            return None;
+        };
+        for term in Some(terms).filter(|terms| terms.len() <= TERMS_MAX)? {
+            self.blame("one of the ORDER BY terms", Some(term), |this| {
+                this.order_term(term, projection)
+            })?;
+        }
+        Some(())
     }
 
     fn item(&mut self, item: &SelectItem) -> Option<()> {
@@ -115,30 +146,19 @@ impl Compiler<'_, '_> {
         Some(())
     }
 
-    fn order_term(&mut self, term: &ast::OrderByExpr, select: &ast::Select) -> Option<()> {
-        let value = self.sort_value(&term.expr, select)?;
+    fn order_term(&mut self, term: &ast::OrderByExpr, projection: &[SelectItem]) -> Option<()> {
+        let value = self.sort_value(&term.expr, projection)?;
         let block = &mut self.current.block;
-        if term.with_fill.is_some() || !block.root(value.id).reads_row() || !value.is_sortable() {
+        if !block.root(value.id).reads_row() || !value.is_sortable() {
             return None;
         }
-        let column = if let Node::Column(position) = block.root(value.id).node {
-            position
-        } else {
-            let position = block.add_column();
-            block.order_values.push((position, value.id));
-            position
-        };
-        let is_descending = term.options.asc == Some(false);
-        block.order.push(OrderColumn {
-            column,
-            is_descending,
-            nulls_first: term.options.nulls_first.unwrap_or(is_descending),
-        });
+        let column = block.sort_column(value.id);
+        block.order.push(order_column(term, column)?);
         Some(())
     }
 
     /// Compiles a term of ORDER BY or DISTINCT ON. A number or an unqualified name refers to an output first.
-    fn sort_value(&mut self, term: &ast::Expr, select: &ast::Select) -> Option<Operand> {
+    fn sort_value(&mut self, term: &ast::Expr, projection: &[SelectItem]) -> Option<Operand> {
         // `ORDER BY count` sorts by `count(*)`, even if a table has a column with that name.
         let is_named_call = |item: &SelectItem| {
             matches!((item, term), (SelectItem::UnnamedExpr(ast::Expr::Function(call)), ast::Expr::Identifier(name))
@@ -146,21 +166,21 @@ impl Compiler<'_, '_> {
         };
         match self.current.output(term)? {
             Some(output) => Some(output),
-            None if select.projection.iter().any(is_named_call) => None,
+            None if projection.iter().any(is_named_call) => None,
             None if self.current.uses_shadowed_name(term) => None,
             None => self.term_value(term),
         }
     }
 
     /// Compiles a term that is an expression. A constant such as `(1)` may be a position for the planner.
-    fn term_value(&mut self, term: &ast::Expr) -> Option<Operand> {
+    pub(super) fn term_value(&mut self, term: &ast::Expr) -> Option<Operand> {
         let value = self.value(term)?;
         (self.current.block.root(value.id).reads_row()).then_some(value)
     }
 }
 
 impl PendingBlock<'_> {
-    fn wildcard(&mut self, qualifier: &[String]) -> Option<()> {
+    pub(super) fn wildcard(&mut self, qualifier: &[String]) -> Option<()> {
         let sources = self.names.sources.iter();
         let mut outputs = Vec::new();
         for source in sources.filter(|source| source.qualifier.ends_with(qualifier)) {
@@ -268,6 +288,27 @@ impl PendingBlock<'_> {
                 && (source.filter.iter().chain(later))
                     .any(|id| block.root(*id).contains(&|node| column(node).is_some()))
         })
+    }
+}
+
+pub(super) fn order_column(term: &ast::OrderByExpr, column: usize) -> Option<OrderColumn> {
+    let is_descending = term.options.asc == Some(false);
+    term.with_fill.is_none().then_some(OrderColumn {
+        column,
+        is_descending,
+        nulls_first: term.options.nulls_first.unwrap_or(is_descending),
+    })
+}
+
+impl Block {
+    /// Returns the column by which rows are sorted for an expression, which is added if necessary.
+    fn sort_column(&mut self, value: ExprId) -> usize {
+        if let Node::Column(position) = self.root(value).node {
+            return position;
+        }
+        let position = self.add_column();
+        self.order_values.push((position, value));
+        position
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_link_core::Value;
 use kalam_store::{AccessMethod, RankedRows};
 
-use super::{Access, FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS};
+use super::{Access, Fallback, FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS};
 
 /// The maximum number of postings, which take about as much memory as the rows of a direct read.
 const POSTINGS_MAX: usize = 131_072;
@@ -14,19 +14,19 @@ impl RowFetcher<'_, '_, '_> {
     /// Fetches matching rows by descending score, until the result needs no more.
     pub(super) async fn fetch_ranked(mut self, column: usize) -> Result<Rows, FetchError> {
         let table = &self.runner.tables[self.table];
-        let index = table.search_index(column).ok_or(FetchError::NeedsPlanner)?;
+        let index = table.search_index(column).ok_or(Fallback::Search)?;
         if !self.reader.can_read(index)? {
-            return Err(FetchError::NeedsPlanner);
+            return Err(Fallback::Search.into());
         }
         let query = self
             .query
-            .search_query(index.method.analyzer().ok_or(FetchError::NeedsPlanner)?)?;
+            .search_query(index.method.analyzer().ok_or(Fallback::Search)?)?;
         let restrictions = self.query.required_rows(&table.def).restrictions;
         let mut ranked =
             match RankedRows::search(self.reader, index, &query, &restrictions, POSTINGS_MAX).await
             {
                 Err(kalam_store::Error::SearchTooBroad { .. }) => {
-                    return Err(FetchError::NeedsPlanner);
+                    return Err(Fallback::Search.into());
                 }
                 ranked => ranked?,
             };

@@ -5,7 +5,7 @@ use super::{COLUMNS, Generator};
 impl Generator {
     /// Returns a query, and whether its row order is guaranteed.
     pub(super) fn nested(&mut self) -> (String, bool) {
-        match self.below(12) {
+        match self.below(15) {
             0..2 => (self.grouped(), false),
             2 => self.distinct(),
             3..6 => {
@@ -23,7 +23,9 @@ impl Generator {
                 )
             }
             8..10 => self.join_by_range(),
-            _ => self.derived_table(),
+            10..12 => self.derived_table(),
+            12..14 => self.merged_table(),
+            _ => self.union(),
         }
     }
 
@@ -43,7 +45,26 @@ impl Generator {
     }
 
     fn any_aggregate(&mut self) -> String {
-        match self.below(6) {
+        match self.below(10) {
+            6 => format!(
+                "{}(t.{})",
+                self.pick(&["avg", "sum"]),
+                self.pick(&["small", "n", "id"])
+            ),
+            7 => format!(
+                "{}({})",
+                self.pick(&["bool_and", "bool_or"]),
+                self.condition("t")
+            ),
+            8 => "string_agg(t.body, ',' ORDER BY t.id DESC, t.room)".to_owned(),
+            9 => format!(
+                "coalesce({}({} ORDER BY t.id, t.room), '[]')",
+                self.pick(&["json_agg", "jsonb_agg"]),
+                match self.below(4) {
+                    0 => "t".to_owned(),
+                    _ => self.value("t"),
+                }
+            ),
             0 => format!("count(DISTINCT {})", self.value("t")),
             1 => format!("count(*) FILTER (WHERE {})", self.condition("t")),
             2 => "coalesce(sum(t.small), 0) + count(t.n)".to_owned(),
@@ -125,6 +146,33 @@ impl Generator {
             "SELECT u.id, t.id, t.room FROM {from} ON {related}{filter} ORDER BY {order}, t.id DESC, t.room, u.id"
         );
         (sql + &self.limit(), true)
+    }
+
+    /// Generates a query over a subquery without a limit, to whose tables the outer conditions apply.
+    fn merged_table(&mut self) -> (String, bool) {
+        let (value, inner, outer) = (self.value("t"), self.filter(&["t"]), self.filter(&["m"]));
+        let join = self.pick(&["", "", " LEFT JOIN u ON u.id = t.room"]);
+        let merged = format!("(SELECT t.*, {value} AS shown FROM t{join}{inner}) m");
+        let sql = match self.below(4) {
+            0 => format!(
+                "SELECT id, room FROM {merged} WHERE shown IS NOT NULL ORDER BY shown, id, room"
+            ),
+            1 => format!("SELECT shown, count(*) FROM {merged}{outer} GROUP BY 1 ORDER BY 1"),
+            2 => format!(
+                "SELECT m.id, to_json(u) FROM (SELECT * FROM t{inner}) m LEFT JOIN u ON u.id = m.room{outer} ORDER BY m.id, m.room"
+            ),
+            _ => format!("SELECT id, shown FROM {merged}{outer} ORDER BY id DESC, room"),
+        };
+        (sql + &self.limit(), true)
+    }
+
+    fn union(&mut self) -> (String, bool) {
+        let (column, first, second) = (self.column().0, self.filter(&["t"]), self.filter(&["u"]));
+        let (quantifier, limit) = (self.pick(&["", " ALL"]), self.limit());
+        let sql = format!(
+            "SELECT t.{column} AS shown, room FROM t{first} UNION{quantifier} SELECT u.{column}, room FROM u{second} ORDER BY shown DESC, 2{limit}"
+        );
+        (sql, true)
     }
 
     fn derived_table(&mut self) -> (String, bool) {

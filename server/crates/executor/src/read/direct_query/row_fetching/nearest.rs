@@ -1,0 +1,46 @@
+//! Fetches the rows that a vector index lists for `ORDER BY distance LIMIT k`. The block sorts them by their exact distances.
+
+use kalam_search::quantization::Estimator;
+use kalam_store::{LISTED_ROWS_MAX, NearestSearch, ScanRequest};
+
+use super::{Access, FetchError, RowFetcher};
+
+impl RowFetcher<'_, '_, '_> {
+    /// Returns false unless the query has no other condition, and the index's codes are cached and few. The planner runs
+    /// the other searches, and fills the cache.
+    pub(super) async fn fetch_nearest(&mut self) -> Result<bool, FetchError> {
+        let (reader, table) = (self.reader, &self.runner.tables[self.table]);
+        let unfiltered = ScanRequest::of_columns(Vec::new());
+        let search = self.query.nearest_rows().and_then(|nearest| {
+            Some(NearestSearch {
+                reader,
+                index: table.search_index(nearest.column)?,
+                estimator: Estimator::new(
+                    nearest.metric,
+                    &Vec::from_iter(nearest.vector.iter().copied().map(f64::from)),
+                )?,
+                k: Some(nearest.rows).filter(|k| (1..=NearestSearch::K_MAX).contains(k))?,
+                request: &unfiltered,
+                listed: None,
+            })
+        });
+        // The cache also counts hidden rows (I16).
+        let Some(search) = search.filter(|search| {
+            reader.policy_filter().is_none()
+                && search
+                    .cached_rows()
+                    .is_some_and(|rows| rows <= LISTED_ROWS_MAX)
+        }) else {
+            return Ok(false);
+        };
+        if !reader.can_read(search.index)? {
+            return Ok(false);
+        }
+        let Some(listed) = search.run().await.map_err(super::unreadable)? else {
+            return Ok(false);
+        };
+        self.runner.accesses[self.table] = Access::Listed(listed.via);
+        self.read_listed(&listed.seqs, usize::MAX).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,238 @@
+//! Compiles the sources that are queries: subqueries in FROM, CTEs, views and the operands of UNION.
+//!
+//! A query that only joins, filters and projects is *merged* into the block that begins with it. That block's conditions,
+//! order and limit then apply directly to the query's tables, and can use their indexes.
+
+use std::mem::{replace, take};
+use std::rc::Rc;
+
+use kalam_link_core::{Field, Value};
+use kalam_model::ViewDef;
+use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
+
+use super::names::{SourceColumn, SourceNames, full_name};
+use super::{Compiler, Operand, PendingBlock};
+use crate::expr::Node;
+use crate::expr::compile::constant;
+use crate::plain_query::query_shape::{JoinKind, QueryParts};
+use crate::plain_query::{Formula, Relation, SubqueryKind};
+
+/// A query in FROM.
+pub(super) enum Derived<'q, 't> {
+    Subquery {
+        query: &'q ast::Query,
+        is_lateral: bool,
+    },
+    /// An index into [`Compiler::ctes`].
+    Cte(usize),
+    View(&'t ViewDef),
+}
+
+impl Derived<'_, '_> {
+    /// Returns the qualifier of its columns if it has no alias.
+    pub fn name(&self) -> Vec<String> {
+        match self {
+            Self::View(view) => full_name(&view.id),
+            Self::Subquery { .. } | Self::Cte(_) => vec![String::new()],
+        }
+    }
+}
+
+impl<'t> Compiler<'_, 't> {
+    /// Compiles a query in FROM into `inner`, and returns that.
+    pub(super) fn derived_table(
+        &mut self,
+        derived: &Derived<'_, 't>,
+        mut inner: PendingBlock<'t>,
+    ) -> Option<PendingBlock<'t>> {
+        inner.names.is_isolated = !matches!(derived, Derived::Subquery { .. });
+        match *derived {
+            Derived::Subquery { query, is_lateral } => {
+                let names = &mut self.current.names;
+                names.visible = 0..if is_lateral { names.sources.len() } else { 0 };
+                self.inner_block(inner, |this| this.query(query))
+            }
+            Derived::Cte(index) => {
+                self.ctes[index].is_used = true;
+                let query = Rc::clone(&self.ctes[index].query);
+                // A CTE can refer only to earlier ones.
+                let hidden = self.ctes.split_off(index);
+                let inner = self.inner_block(inner, |this| this.query(&query));
+                self.ctes.extend(hidden);
+                inner
+            }
+            Derived::View(view) => self.view(view, inner),
+        }
+    }
+
+    fn view(&mut self, view: &'t ViewDef, inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
+        let outer = (take(&mut self.ctes), self.view.replace(view));
+        let compile = |this: &mut Self| this.query(&*crate::parse_query(&view.query).ok()?);
+        let mut inner = self.inner_block(inner, compile)?;
+        (self.ctes, self.view) = outer;
+        for ((field, _), name) in inner.outputs.iter_mut().zip(&view.columns) {
+            field.name.clone_from(name);
+        }
+        Some(inner)
+    }
+
+    /// Adds a block as the last source of the current one.
+    pub(super) fn add_block(
+        &mut self,
+        inner: PendingBlock<'t>,
+        qualifier: Vec<String>,
+        kind: JoinKind,
+    ) -> Option<()> {
+        let columns = self.add_source_subquery(inner)?;
+        let relation = Relation::Subquery(self.current.block.subqueries.len() - 1);
+        self.current.add_derived(relation, qualifier, columns, kind)
+    }
+
+    /// Compiles a UNION into the current block. The operands must have the same types.
+    pub(super) fn union(&mut self, query: QueryParts<'_>) -> Option<()> {
+        let (operands, is_distinct) = union_operands(query.body)?;
+        let mut columns = Vec::new();
+        for operand in &operands {
+            let (parts, mut inner) = (QueryParts::of_operand(operand)?, PendingBlock::default());
+            inner.block.may_scan = self.current.block.may_scan;
+            let inner = self.inner_block(inner, |this| this.query_parts(parts))?;
+            let own = self.add_source_subquery(inner)?;
+            if columns.is_empty() {
+                columns = own;
+                continue;
+            }
+            let data_type = |column: &SourceColumn| column.field.data_type;
+            (columns.iter().map(data_type).eq(own.iter().map(data_type))).then_some(())?;
+            for (column, other) in columns.iter_mut().zip(own) {
+                column.is_computed_number |= other.is_computed_number;
+            }
+        }
+        let (current, relation) = (&mut self.current, Relation::Union(operands.len()));
+        current.add_derived(relation, vec![String::new()], columns, JoinKind::Inner)?;
+        current.names.visible = 0..1;
+        current.wildcard(&[])?;
+        if is_distinct {
+            self.distinct_outputs()?;
+        }
+        self.order_by(query.order_by, &[])
+    }
+
+    /// Adds a block to the subqueries of the current one, and returns its columns.
+    fn add_source_subquery(&mut self, inner: PendingBlock<'t>) -> Option<Vec<SourceColumn>> {
+        let PendingBlock { block, outputs, .. } = self.finish(inner)?;
+        (self.current.block).add_subquery(block, SubqueryKind::Source);
+        let column = |(field, output): (Field, Operand)| {
+            source_column(Node::Column(field.index), field, output)
+        };
+        outputs.into_iter().map(column).collect()
+    }
+}
+
+impl<'t> PendingBlock<'t> {
+    fn add_derived(
+        &mut self,
+        relation: Relation,
+        qualifier: Vec<String>,
+        columns: Vec<SourceColumn>,
+        kind: JoinKind,
+    ) -> Option<()> {
+        let (index, width) = (self.names.sources.len(), columns.len());
+        self.names.add(derived_names(qualifier, columns, kind))?;
+        self.place_source(index, relation, width, kind);
+        Some(())
+    }
+
+    /// Returns whether the block can be merged into one that begins with it. Values are computed after all joins, so they
+    /// require that block to have no other source.
+    pub(super) fn can_merge(&self, is_only_source: bool) -> bool {
+        let block = &self.block;
+        let has_computed_columns = block.sources.last().map(|last| last.columns.end)
+            != Some(block.width)
+            || !block.outputs.iter().all(|id| block.root(*id).is_column());
+        block.grouping.is_none()
+            && block.distinct.is_empty()
+            && block.order.is_empty()
+            && !block.is_limited()
+            && (is_only_source || !has_computed_columns)
+    }
+
+    /// Continues `inner` as this block, which has no source yet. The outputs of `inner` become the columns of a source.
+    pub(super) fn merge(&mut self, inner: Self, qualifier: Vec<String>) -> Option<()> {
+        let PendingBlock { block, outputs, .. } = inner;
+        let (replaced, block) = (replace(&mut self.block, block), &mut self.block);
+        block.may_scan = replaced.may_scan;
+        block.outputs.clear();
+        // So far, this block has only passed outer values on.
+        for (_, value) in &mut block.captures {
+            let Node::Outer(position) = value.node else {
+                return None;
+            };
+            *value = replaced.captures[position].1.clone();
+        }
+        let mut columns = Vec::with_capacity(outputs.len());
+        for (field, output) in outputs {
+            let root = &mut block.exprs[output.id.0].root;
+            let node = if root.is_column() {
+                // The column is read only if this block refers to it.
+                replace(root, constant(Value::Null)).node
+            } else {
+                Node::Column(block.add_computed(Formula::Expr(output.id)))
+            };
+            columns.push(source_column(node, field, output)?);
+        }
+        self.names
+            .add(derived_names(qualifier, columns, JoinKind::Inner))
+    }
+}
+
+fn source_column(node: Node, field: Field, output: Operand) -> Option<SourceColumn> {
+    output.is_storable().then_some(SourceColumn {
+        field,
+        node,
+        is_computed_number: output.is_computed_number,
+    })
+}
+
+fn derived_names<'t>(
+    qualifier: Vec<String>,
+    columns: Vec<SourceColumn>,
+    kind: JoinKind,
+) -> SourceNames<'t> {
+    SourceNames {
+        table: None,
+        qualifier,
+        columns,
+        offset: 0,
+        is_optional: kind == JoinKind::Left,
+    }
+}
+
+/// Returns the operands of a chain of UNIONs, and whether it removes duplicates. A query in parentheses is a UNION ALL with
+/// one operand.
+fn union_operands(mut body: &SetExpr) -> Option<(Vec<&SetExpr>, bool)> {
+    let (mut operands, mut removes_duplicates) = (Vec::new(), None);
+    while let SetExpr::SetOperation {
+        op: SetOperator::Union,
+        set_quantifier,
+        left,
+        right,
+    } = body
+    {
+        let is_distinct = match set_quantifier {
+            SetQuantifier::All => false,
+            SetQuantifier::Distinct | SetQuantifier::None => true,
+            _ => return None,
+        };
+        if is_distinct != *removes_duplicates.get_or_insert(is_distinct) {
+            break;
+        }
+        operands.push(&**right);
+        body = left;
+    }
+    if operands.is_empty() && !matches!(body, SetExpr::Query(_)) {
+        return None;
+    }
+    operands.push(body);
+    operands.reverse();
+    Some((operands, removes_duplicates == Some(true)))
+}
