@@ -41,12 +41,16 @@ impl Metric {
     /// Computes the metric between a non-empty `query` and each of the vectors that are concatenated in `rows`.
     #[must_use]
     pub fn to_each(self, rows: &[f32], query: &[f64]) -> Vec<Option<f64>> {
-        let (length, query_norm) = (query.len(), norm(query));
-        let mut distances = Vec::with_capacity(rows.len() / length);
-        for block in rows.chunks(LANES * length) {
-            let count = block.len() / length;
-            let lanes: [_; LANES] = from_fn(|lane| &block[lane.min(count - 1) * length..]);
-            distances.extend_from_slice(&self.of_rows(lanes, query, query_norm)[..count]);
+        self.to_each_of(&Vec::from_iter(rows.chunks(query.len())), query)
+    }
+
+    /// Computes the metric between `query` and each of `rows`, which have its length.
+    #[must_use]
+    pub fn to_each_of(self, rows: &[&[f32]], query: &[f64]) -> Vec<Option<f64>> {
+        let (query_norm, mut distances) = (norm(query), Vec::with_capacity(rows.len()));
+        for block in rows.chunks(LANES) {
+            let lanes: [_; LANES] = from_fn(|lane| block[lane.min(block.len() - 1)]);
+            distances.extend_from_slice(&self.of_rows(lanes, query, query_norm)[..block.len()]);
         }
         distances
     }

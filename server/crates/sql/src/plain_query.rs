@@ -90,7 +90,7 @@ struct Block {
 }
 
 /// The index of an expression in its block.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ExprId(usize);
 
 /// A compiled expression with its AST.
@@ -266,7 +266,12 @@ impl Block {
         };
         // Both arguments are cast to the type of the EMBEDDING.
         arguments.iter().find_map(|argument| match &argument.node {
-            Node::Cast { input, .. } if let Node::Column(column) = input.node => Some(column),
+            Node::Cast { input, .. }
+                if let Node::Column(column) = input.node
+                    && input.ty == argument.ty =>
+            {
+                Some(column)
+            }
             _ => None,
         })
     }

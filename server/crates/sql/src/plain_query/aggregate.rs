@@ -193,7 +193,8 @@ impl Accumulator {
         let value = match value {
             _ if self.function == Aggregate::Avg => widen(DataType::Double)?,
             Value::Float(_) => widen(DataType::Double)?,
-            Value::SmallInt(_) | Value::Int(_) => widen(DataType::BigInt)?,
+            Value::SmallInt(number) => Value::BigInt((*number).into()),
+            Value::Int(number) => Value::BigInt((*number).into()),
             _ => value.clone(),
         };
         self.count += 1;

@@ -223,8 +223,11 @@ impl<'a> BoundQuery<'a> {
     }
 
     fn eval_all(&self, exprs: &[ExprId], seq: SeqId, row: &Row) -> Result<Vec<Value>, Error> {
-        let value = |id: &ExprId| self.copy(self.eval(&self.exprs[id.0], seq, row)?);
-        exprs.iter().map(value).collect()
+        let mut values = Vec::with_capacity(exprs.len());
+        for id in exprs {
+            values.push(self.copy(self.eval(&self.exprs[id.0], seq, row)?)?);
+        }
+        Ok(values)
     }
 
     /// Charges the budget for a value that is kept. Evaluating a constant or an embedding is free.

@@ -20,6 +20,7 @@ use super::{AccessMethod, CandidateRows, ScanRequest, SliceReader};
 use crate::cold_tier::read_segment::seqs_of;
 use crate::error::Error;
 use crate::hot_tier::Direction;
+use crate::search_cache::CodeList;
 use read_codes::CodeReader;
 
 /// The number of best estimates that the first method may check.
@@ -57,23 +58,43 @@ impl NearestSearch<'_> {
     /// Fewer rows than this are compared exactly.
     pub const ROWS_MIN: usize = 1_000;
 
-    /// Returns the number of the index's cached codes, which estimates the work of a search. It includes hidden rows.
-    #[must_use]
-    pub fn cached_rows(&self) -> Option<usize> {
+    /// Returns the number of the index's codes, if a search can read them from the cache. It includes hidden rows.
+    pub fn cached_rows(&self) -> Result<Option<usize>, Error> {
+        let Some(codes) = self.cached_codes() else {
+            return Ok(None);
+        };
+        let is_usable = CodeReader::new(self.reader, self.index, None)?.is_usable(codes.version)?;
+        Ok(is_usable.then(|| codes.rows()))
+    }
+
+    fn cached_codes(&self) -> Option<Arc<CodeList>> {
         let cache = &self.reader.snapshot.store_state().search_cache;
-        Some(
-            cache
-                .codes
-                .peek(&(self.reader.slice.clone(), self.index.number))?
-                .rows(),
-        )
+        cache
+            .codes
+            .peek(&(self.reader.slice.clone(), self.index.number))
+    }
+
+    /// Returns whether the slice is too small for the index. The cached codes can show that it is not, which saves counting.
+    fn has_few_rows(&self) -> Result<bool, Error> {
+        let SliceReader {
+            snapshot, slice, ..
+        } = self.reader;
+        if let Some(codes) = self.cached_codes()
+            && let Some(spare) = codes.rows().checked_sub(Self::ROWS_MIN)
+            && codes
+                .version
+                .is_recent(snapshot, slice, spare.min(Self::ROWS_MIN))?
+        {
+            return Ok(false);
+        }
+        Ok(self.reader.count_rows_up_to(Self::ROWS_MIN - 1)?.is_some())
     }
 
     /// Returns the candidates, or `None` if there are too few rows to use the index.
     pub async fn run(&self) -> Result<Option<CandidateRows>, Error> {
         let has_few_rows = match self.listed {
             Some(listed) => listed.seqs.len() < Self::ROWS_MIN,
-            None => self.reader.count_rows_up_to(Self::ROWS_MIN - 1)?.is_some(),
+            None => self.has_few_rows()?,
         };
         if has_few_rows {
             return Ok(None);

@@ -1,6 +1,7 @@
 //! Reads an inner table that has no suitable index once, and finds its rows with hash tables.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use kalam_model::{Restriction, SeqRange};
 use kalam_sql::plain_query::{BoundQuery, Rows};
@@ -21,8 +22,12 @@ pub(super) struct BufferedTable {
     /// The rows, oldest first.
     rows: Rows,
     /// For each column that has been searched, the indexes of the rows by its encoded value.
-    by_column: BTreeMap<usize, HashMap<Vec<u8>, Vec<usize>>>,
+    by_column: BTreeMap<usize, HashMap<Vec<u8>, RowIndexes>>,
+    all: RowIndexes,
 }
+
+/// Indexes of buffered rows in ascending order. They are shared, because a probe may need only the first.
+type RowIndexes = Arc<[usize]>;
 
 impl BlockRunner<'_> {
     /// Buffers the table for which `selector` has listed no rows. Only a run without a row limit buffers a large table, or
@@ -58,8 +63,15 @@ impl BlockRunner<'_> {
             rows.push((seq, row));
         }
         self.budget.keep_since(before);
-        let by_column = BTreeMap::new();
-        (self.buffered).insert(table, Some(BufferedTable { rows, by_column }));
+        let (by_column, all) = (BTreeMap::new(), (0..rows.len()).collect());
+        (self.buffered).insert(
+            table,
+            Some(BufferedTable {
+                rows,
+                by_column,
+                all,
+            }),
+        );
         self.accesses[table] = Access::Buffered;
         Ok(true)
     }
@@ -68,14 +80,18 @@ impl BlockRunner<'_> {
         matches!(self.buffered.get(&table), Some(Some(_)))
     }
 
-    /// Returns the indexes of the buffered rows that may satisfy the restrictions, in ascending order.
+    /// Returns the indexes of the buffered rows that may satisfy the restrictions.
     pub fn buffered_candidates(
         &mut self,
         table: usize,
         restrictions: &[Restriction],
-    ) -> Result<Vec<usize>, Fallback> {
+    ) -> Result<RowIndexes, Fallback> {
         let buffered = self.buffered.get_mut(&table).and_then(Option::as_mut);
-        let BufferedTable { rows, by_column } = buffered.expect("the table is buffered");
+        let BufferedTable {
+            rows,
+            by_column,
+            all,
+        } = buffered.expect("the table is buffered");
         let mut columns = Vec::from_iter(restrictions.iter().map(|one| one.column));
         // The last column is `_seq`.
         columns.retain(|column| {
@@ -99,14 +115,18 @@ impl BlockRunner<'_> {
                     .filter_map(|value| by_column[column].get(&encode_tuple([value]))),
             )
         };
-        let count = |lists: &Vec<&Vec<usize>>| lists.iter().map(|list| list.len()).sum::<usize>();
+        let count = |lists: &Vec<&RowIndexes>| lists.iter().map(|list| list.len()).sum::<usize>();
         let Some(fewest) = columns.iter().map(matches).min_by_key(count) else {
-            return Ok((0..rows.len()).collect());
+            return Ok(Arc::clone(all));
         };
-        let mut indexes = Vec::from_iter(fewest.into_iter().flatten().copied());
+        if let [only] = fewest[..] {
+            return Ok(Arc::clone(only));
+        }
+        self.budget.spend_steps(count(&fewest))?;
+        let mut indexes = Vec::from_iter(fewest.into_iter().flat_map(|list| list.iter().copied()));
         indexes.sort_unstable();
         indexes.dedup();
-        Ok(indexes)
+        Ok(indexes.into())
     }
 }
 
@@ -118,7 +138,7 @@ pub(super) fn buffered_rows(buffered: &BufferedTables, table: usize) -> &Rows {
         .rows
 }
 
-fn hash_table(rows: &Rows, column: usize) -> HashMap<Vec<u8>, Vec<usize>> {
+fn hash_table(rows: &Rows, column: usize) -> HashMap<Vec<u8>, RowIndexes> {
     let mut indexes = HashMap::<_, Vec<_>>::new();
     for (index, (_, row)) in rows.iter().enumerate() {
         indexes
@@ -126,5 +146,9 @@ fn hash_table(rows: &Rows, column: usize) -> HashMap<Vec<u8>, Vec<usize>> {
             .or_default()
             .push(index);
     }
-    indexes
+    HashMap::from_iter(
+        indexes
+            .into_iter()
+            .map(|(value, list)| (value, list.into())),
+    )
 }

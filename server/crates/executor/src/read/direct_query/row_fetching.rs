@@ -122,7 +122,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
             TopNStrategy::Scan => {
                 let range = self.scan_range(selector, seqs, direction, rows_needed)?;
                 self.runner.accesses[self.table] = Access::Scan;
-                self.scan(range, direction, rows_needed).await?;
+                Box::pin(self.scan(range, direction, rows_needed)).await?;
             }
         }
         Ok(self.matching)
@@ -184,20 +184,20 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         direction: Direction,
         rows_needed: usize,
     ) -> Result<(), FetchError> {
-        let mut indexes = self.runner.buffered_candidates(self.table, restrictions)?;
-        if direction == Direction::Reverse {
-            indexes.reverse();
-        }
-        let mut indexes = &indexes[..];
-        while !indexes.is_empty() && self.matching.len() < rows_needed {
-            let (next, rest) = indexes.split_at(self.next_count(rows_needed).min(indexes.len()));
-            self.runner.budget.spend_steps(next.len())?;
+        let indexes = self.runner.buffered_candidates(self.table, restrictions)?;
+        let mut indexes = indexes.iter();
+        while indexes.len() > 0 && self.matching.len() < rows_needed {
+            let count = self.next_count(rows_needed).min(indexes.len());
+            self.runner.budget.spend_steps(count)?;
             let buffered = buffered_rows(&self.runner.buffered, self.table);
-            let rows = Vec::from_iter(next.iter().map(|index| buffered[*index].clone()));
+            let next = (0..count).filter_map(|_| match direction {
+                Direction::Forward => indexes.next(),
+                Direction::Reverse => indexes.next_back(),
+            });
+            let rows = Vec::from_iter(next.map(|index| buffered[*index].clone()));
             self.runner.budget.spend(0, memory_bytes(&rows))?;
-            self.examined += rows.len();
+            self.examined += count;
             self.keep_matching(rows).await?;
-            indexes = rest;
         }
         Ok(())
     }

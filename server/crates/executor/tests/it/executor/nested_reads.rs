@@ -336,6 +336,14 @@ async fn explain_says_why_a_query_needs_the_planner() {
 }
 
 #[tokio::test]
+async fn a_table_after_a_subquery_without_from_has_its_own_seq() {
+    let db = chat().await;
+    let sql = "WITH c AS (SELECT (SELECT _seq FROM rooms WHERE id = 38) AS seen)
+        SELECT r.id FROM c, rooms r WHERE r._seq > c.seen ORDER BY 1";
+    assert_eq!(db.rows(&root(), sql).await, "[[39],[40]]");
+}
+
+#[tokio::test]
 async fn the_deepest_nesting_fits_the_stack() {
     let db = chat().await;
     let level = |inner, level: usize| {

@@ -112,8 +112,14 @@ impl BoundQuery<'_> {
     /// Returns the search, if the block only returns the rows of its table whose EMBEDDING is nearest to a vector.
     #[must_use]
     pub fn nearest_rows(&self) -> Option<NearestRows<'_>> {
-        let (block, first) = (self.block, self.block.order.first()?);
-        let column = block.nearest_column()?;
+        let first = self.block.order.first()?;
+        let is_nearest = !first.is_descending && !first.nulls_first && !self.has_conditions();
+        self.sort_distance().filter(|_| is_nearest)
+    }
+
+    /// Returns the first sort value of a block with a limit, if it is the distance of a table's column to one vector.
+    pub(super) fn sort_distance(&self) -> Option<NearestRows<'_>> {
+        let (block, column) = (self.block, self.block.nearest_column()?);
         let Node::Call {
             function: Function::Distance(metric),
             arguments,
@@ -125,14 +131,12 @@ impl BoundQuery<'_> {
             Node::Constant(Value::Embedding(vector)) => Some(vector),
             _ => None,
         })?;
-        (!first.is_descending && !first.nulls_first && !self.has_conditions()).then_some(
-            NearestRows {
-                column,
-                metric: *metric,
-                vector,
-                rows: self.end,
-            },
-        )
+        Some(NearestRows {
+            column,
+            metric: *metric,
+            vector,
+            rows: self.end,
+        })
     }
 
     /// Returns the column of the first table that `text_search` searches.

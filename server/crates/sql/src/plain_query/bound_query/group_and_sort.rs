@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{OrderColumn, Row};
 
-use super::{BoundQuery, Rows};
+use super::{BoundQuery, NearestRows, Rows};
 use crate::error::Error;
 use crate::plain_query::aggregate::Accumulator;
 use crate::plain_query::{AggregateCall, ExprId};
@@ -32,6 +32,9 @@ impl PartialOrd for GroupKey {
     }
 }
 
+/// A working row with the index of its group.
+type GroupedRow = (usize, SeqId, Row);
+
 impl BoundQuery<'_> {
     /// Replaces the rows by their groups, if the block aggregates. The groups are in the order of their first rows, so that
     /// the replay of a transaction gets the same result.
@@ -39,21 +42,26 @@ impl BoundQuery<'_> {
         let Some(grouping) = &self.block.grouping else {
             return Ok(rows);
         };
-        let groups = match &grouping.keys[..] {
-            [] => vec![rows],
-            keys => self.partition(keys, rows)?,
+        let (mut rows, count) = match &grouping.keys[..] {
+            [] => (
+                Vec::from_iter(rows.into_iter().map(|(seq, row)| (0, seq, row))),
+                1,
+            ),
+            keys => self.assign_groups(keys, rows)?,
         };
-        let mut grouped = Vec::with_capacity(groups.len());
-        for rows in groups {
-            let results = (grouping.aggregates.iter()).map(|call| self.aggregate(call, &rows));
-            let results = results.collect::<Result<Vec<_>, _>>()?;
-            let (seq, mut row) =
-                (rows.into_iter().next()).unwrap_or((SeqId::ZERO, Row(Vec::new())));
+        let mut results = Vec::with_capacity(grouping.aggregates.len());
+        for call in &grouping.aggregates {
+            results.push(self.aggregate(call, &rows, count)?.into_iter());
+        }
+        if rows.is_empty() && count == 1 {
+            rows.push((0, SeqId::ZERO, Row(Vec::new())));
+        }
+        let mut grouped = first_rows(rows);
+        for (_, row) in &mut grouped {
             row.0.resize(self.block.width, Value::Null);
-            for (call, result) in grouping.aggregates.iter().zip(results) {
-                row.0[call.position] = result;
+            for (call, results) in grouping.aggregates.iter().zip(&mut results) {
+                row.0[call.position] = results.next().map_or(Value::Null, Accumulator::finish);
             }
-            grouped.push((seq, row));
         }
         Ok(grouped)
     }
@@ -64,7 +72,13 @@ impl BoundQuery<'_> {
         if let Some(grouping) = &block.grouping {
             self.retain(&grouping.having, &mut rows)?;
         }
-        for (position, value) in &block.order_values {
+        // Equal rows are interchangeable, so they need not be sorted.
+        let is_distinct_first = block.distinct == block.outputs;
+        if is_distinct_first {
+            rows = first_rows(self.assign_groups(&block.distinct, rows)?.0);
+        }
+        let distances = usize::from(self.store_distances(&mut rows)?);
+        for (position, value) in &block.order_values[distances..] {
             for (seq, row) in &mut rows {
                 let value = self.copy(self.eval(&self.exprs[value.0], *seq, row)?)?;
                 self.store(row, *position, value);
@@ -75,42 +89,94 @@ impl BoundQuery<'_> {
                 compare_by(&block.order, &a.0, &b.0).then(a_seq.cmp(b_seq))
             });
         }
-        if !block.distinct.is_empty() {
-            let groups = self.partition(&block.distinct, rows)?.into_iter();
-            rows = Vec::from_iter(groups.filter_map(|group| group.into_iter().next()));
+        if !block.distinct.is_empty() && !is_distinct_first {
+            rows = first_rows(self.assign_groups(&block.distinct, rows)?.0);
         }
         rows.truncate(self.end);
         rows.drain(..self.offset.min(rows.len()));
         Ok(rows)
     }
 
-    /// Splits rows into groups with equal keys, and keeps their order.
-    fn partition(&self, keys: &[ExprId], rows: Rows) -> Result<Vec<Rows>, Error> {
-        let (mut groups, mut indexes) = (Vec::<Rows>::new(), BTreeMap::new());
-        for (seq, row) in rows {
-            let key = GroupKey(self.eval_all(keys, seq, &row)?);
-            let index = *indexes.entry(key).or_insert(groups.len());
-            if index == groups.len() {
-                groups.push(Vec::new());
+    /// Computes the first sort value if it is the distance to one vector, which is quicker for many rows together.
+    fn store_distances(&self, rows: &mut Rows) -> Result<bool, Error> {
+        let Some(NearestRows {
+            column,
+            metric,
+            vector,
+            ..
+        }) = self.sort_distance()
+        else {
+            return Ok(false);
+        };
+        let query = Vec::from_iter(vector.iter().copied().map(f64::from));
+        let mut vectors = Vec::with_capacity(rows.len());
+        for (_, row) in &*rows {
+            if let Some(Value::Embedding(own)) = row.0.get(column) {
+                vectors.push(&own[..]);
             }
-            groups[index].push((seq, row));
         }
-        Ok(groups)
+        self.budget.spend(vectors.len() * size_of_val(vector))?;
+        let mut distances = metric.to_each_of(&vectors, &query).into_iter();
+        for (_, row) in rows {
+            let has_vector = matches!(row.0.get(column), Some(Value::Embedding(_)));
+            let distance = has_vector.then(|| distances.next()).flatten().flatten();
+            self.store(
+                row,
+                self.block.order[0].column,
+                distance.map_or(Value::Null, Value::Double),
+            );
+        }
+        Ok(true)
     }
 
-    fn aggregate(&self, call: &AggregateCall, rows: &Rows) -> Result<Value, Error> {
-        let mut input = Vec::with_capacity(rows.len());
+    /// Numbers the groups of rows with equal keys in the order of their first rows. Also returns their count.
+    fn assign_groups(
+        &self,
+        keys: &[ExprId],
+        rows: Rows,
+    ) -> Result<(Vec<GroupedRow>, usize), Error> {
+        let (mut grouped, mut groups) = (Vec::with_capacity(rows.len()), BTreeMap::new());
+        let mut key = GroupKey(Vec::new());
         for (seq, row) in rows {
+            key.0.clear();
+            for id in keys {
+                key.0
+                    .push(self.copy(self.eval(&self.exprs[id.0], seq, &row)?)?);
+            }
+            let group = groups.get(&key).copied().unwrap_or(groups.len());
+            if group == groups.len() {
+                groups.insert(GroupKey(std::mem::take(&mut key.0)), group);
+            }
+            grouped.push((group, seq, row));
+        }
+        Ok((grouped, groups.len()))
+    }
+
+    /// Computes an aggregate for each of `count` groups.
+    fn aggregate(
+        &self,
+        call: &AggregateCall,
+        rows: &[GroupedRow],
+        count: usize,
+    ) -> Result<Vec<Accumulator>, Error> {
+        let mut input = Vec::with_capacity(rows.len());
+        for grouped @ (_, seq, row) in rows {
             if self.holds(&call.filter, *seq, row)? {
-                input.push((self.eval_all(&call.order_values, *seq, row)?, *seq, row));
+                input.push(grouped);
             }
         }
         if !call.order.is_empty() {
-            input.sort_by(|(a, ..), (b, ..)| compare_by(&call.order, a, b));
+            let mut keyed = Vec::with_capacity(input.len());
+            for own in input {
+                keyed.push((self.eval_all(&call.order_values, own.1, &own.2)?, own));
+            }
+            keyed.sort_by(|(a, _), (b, _)| compare_by(&call.order, a, b));
+            input = Vec::from_iter(keyed.into_iter().map(|(_, own)| own));
         }
-        let (mut accumulator, mut seen) = (Accumulator::new(call.function), BTreeSet::new());
-        for (_, seq, row) in input {
-            let eval = |id: ExprId| self.eval(&self.exprs[id.0], seq, row);
+        let mut accumulators = Vec::from_iter((0..count).map(|_| Accumulator::new(call.function)));
+        let mut seen = BTreeSet::new();
+        for (group, seq, row) in input {
+            let eval = |id: ExprId| self.eval(&self.exprs[id.0], *seq, row);
             let (value, separator) = (eval(call.argument)?, call.separator.map(eval).transpose()?);
             let separator = match separator.as_deref() {
                 Some(Value::Text(text)) => text,
@@ -118,12 +184,25 @@ impl BoundQuery<'_> {
             };
             // A constant is free to evaluate, but is copied into the result.
             self.budget.spend(value.heap_bytes() + separator.len())?;
-            if !call.is_distinct || seen.insert(GroupKey(vec![value.clone().into_owned()])) {
-                accumulator.add(&value, separator)?;
+            if !call.is_distinct
+                || seen.insert((*group, GroupKey(vec![value.clone().into_owned()])))
+            {
+                accumulators[*group].add(&value, separator)?;
             }
         }
-        Ok(accumulator.finish())
+        Ok(accumulators)
     }
+}
+
+/// Returns the first row of each group.
+fn first_rows(rows: Vec<GroupedRow>) -> Rows {
+    let mut first = Vec::new();
+    for (group, seq, row) in rows {
+        if group == first.len() {
+            first.push((seq, row));
+        }
+    }
+    first
 }
 
 fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {

@@ -143,7 +143,7 @@ impl<'t> PendingBlock<'t> {
     }
 
     /// Returns whether the block can be merged into one that begins with it. Values are computed after all joins, so they
-    /// require that block to have no other source.
+    /// require that block to have no other source. So does an empty row, after which a table would count as the first.
     pub(super) fn can_merge(&self, is_only_source: bool) -> bool {
         let block = &self.block;
         let has_computed_columns = block.sources.last().map(|last| last.columns.end)
@@ -153,7 +153,7 @@ impl<'t> PendingBlock<'t> {
             && block.distinct.is_empty()
             && block.order.is_empty()
             && !block.is_limited()
-            && (is_only_source || !has_computed_columns)
+            && (is_only_source || (!has_computed_columns && block.width > 0))
     }
 
     /// Continues `inner` as this block, which has no source yet. The outputs of `inner` become the columns of a source.

@@ -77,7 +77,7 @@ impl<'a> CodeReader<'a> {
         }
     }
 
-    fn is_usable(&self, version: SliceVersion) -> Result<bool, Error> {
+    pub fn is_usable(&self, version: SliceVersion) -> Result<bool, Error> {
         let (reader, newer) = (&self.reader, SeqRange::ALL.after(version.seq));
         Ok(
             version.is_recent(&reader.snapshot, &reader.slice, CHANGED_ROWS_MAX)?

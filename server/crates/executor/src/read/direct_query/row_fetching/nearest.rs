@@ -25,15 +25,14 @@ impl RowFetcher<'_, '_, '_> {
             })
         });
         // The cache also counts hidden rows (I16).
-        let Some(search) = search.filter(|search| {
-            reader.policy_filter().is_none()
-                && search
-                    .cached_rows()
-                    .is_some_and(|rows| rows <= LISTED_ROWS_MAX)
-        }) else {
+        let Some(search) = search.filter(|_| reader.policy_filter().is_none()) else {
             return Ok(false);
         };
-        if !reader.can_read(search.index)? {
+        if search
+            .cached_rows()?
+            .is_none_or(|rows| rows > LISTED_ROWS_MAX)
+            || !reader.can_read(search.index)?
+        {
             return Ok(false);
         }
         let Some(listed) = search.run().await.map_err(super::unreadable)? else {
