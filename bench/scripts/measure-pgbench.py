@@ -12,13 +12,12 @@ import socket
 import ssl
 import statistics
 import struct
-import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
-from measured_server import Server
+from measured_server import Server, run
 
 SCALE = 10
 ACCOUNTS_PER_BRANCH = 100_000
@@ -34,17 +33,9 @@ CREATE SHARED TABLE pgbench_history (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(
 """
 
 
-def run(*command: str) -> str:
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 def listen(server: Server, **settings: str) -> tuple[int, str]:
     """Restarts the server with the listener and with fsync. Returns the port and a token."""
-    server.restart(KALAMDB_POSTGRES_LISTEN="127.0.0.1:0", KALAMDB_DURABILITY="sync", **settings)
-    port = re.findall(r"PostgreSQL clients.*:(\d+)", server.log.read_text())[0]
-    return int(port), server.headers["Authorization"].split()[1]
+    return server.listen(KALAMDB_DURABILITY="sync", **settings), server.headers["Authorization"].split()[1]
 
 
 def rate(url: str, script: str) -> float:

@@ -3,6 +3,7 @@
 import http.client
 import json
 import os
+import re
 import subprocess
 import threading
 import time
@@ -12,6 +13,12 @@ from typing import Any
 PASSWORD = "password-of-measurements"
 # The scripts repeat their queries, so the result cache is off.
 SETTINGS = {"KALAMDB_ROOT_PASSWORD": PASSWORD, "KALAMDB_DURABILITY": "relaxed", "KALAMDB_LIMITS_RESULT_CACHE_BYTES": "0"}
+
+
+def run(*command: str) -> str:
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 class Server:
@@ -28,7 +35,15 @@ class Server:
         self.address = self.process.stdout.readline().split("//")[1].strip()
         self.start_s = time.perf_counter() - self.began
         self.threads, self.headers = threading.local(), {"Content-Type": "application/json"}
-        self.headers["Authorization"] = "Bearer " + self.post("auth/login", {"user": "root", "password": PASSWORD})["access_token"]
+        self.headers["Authorization"] = "Bearer " + self.sign_in("root")
+
+    def sign_in(self, user: str) -> str:
+        return str(self.post("auth/login", {"user": user, "password": PASSWORD})["access_token"])
+
+    def listen(self, **settings: str) -> int:
+        """Restarts the server with the PostgreSQL listener, and returns its port."""
+        self.restart(KALAMDB_POSTGRES_LISTEN="127.0.0.1:0", **settings)
+        return int(re.findall(r"PostgreSQL clients.*:(\d+)", self.log.read_text())[0])
 
     def stop(self) -> None:
         self.process.terminate()
@@ -38,12 +53,13 @@ class Server:
         self.stop()
         self.start(**settings)
 
-    def post(self, route: str, body: dict[str, Any]) -> Any:
+    def post(self, route: str, body: dict[str, Any], token: str = "") -> Any:
         # The server closes idle connections.
         if time.monotonic() - getattr(self.threads, "used_at", 0) > 10:
             self.threads.connection = http.client.HTTPConnection(self.address)
         self.threads.used_at = time.monotonic()
-        self.threads.connection.request("POST", f"/v1/api/{route}", json.dumps(body).encode(), self.headers)
+        headers = self.headers | ({"Authorization": f"Bearer {token}"} if token else {})
+        self.threads.connection.request("POST", f"/v1/api/{route}", json.dumps(body).encode(), headers)
         answer = json.load(self.threads.connection.getresponse())
         assert not answer.get("error"), answer["error"]
         return answer
