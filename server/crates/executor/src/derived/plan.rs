@@ -23,7 +23,7 @@ use super::counters::Counters;
 use super::result_columns::unused_name;
 use super::row_identity::{self, RowIdentity};
 use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
-use crate::read::fallback::{Fallback, fields_despite};
+use crate::read::fallback::{Fallback, fields_of_rejected_query};
 use crate::request::statement_env::StatementEnv;
 
 /// The column that numbers the rows with equal keys.
@@ -182,7 +182,7 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
     let (schema, sorts_json) = match planner.schema(env.caller, &described.query, &context).await {
         Ok(planned) => planned,
         Err(rejection) => {
-            described.fields = fields_despite(env, &described.query, rejection).await?;
+            described.fields = fields_of_rejected_query(env, &described.query, rejection).await?;
             described.support = PlannerSupport::Unsupported;
             return Ok(described);
         }

@@ -1,4 +1,4 @@
-//! Runs the queries that a direct read has not finished, and says why it has not.
+//! Runs a query that a direct read could not finish, and records the reason.
 //!
 //! ```text
 //! direct read ─ too large, and correlated ─> long run ─┐
@@ -214,7 +214,7 @@ async fn select(
 }
 
 /// Returns the result columns of a query that the planner has rejected, if a long run can execute the query.
-pub(crate) async fn fields_despite(
+pub(crate) async fn fields_of_rejected_query(
     env: &StatementEnv<'_>,
     query: &ast::Query,
     rejection: Error,

@@ -97,7 +97,9 @@ async fn derive_columns(
     let context = env.context();
     let fields = match env.state.planner.fields(env.caller, query, &context).await {
         Ok(fields) => fields,
-        Err(rejection) => crate::read::fallback::fields_despite(env, query, rejection).await?,
+        Err(rejection) => {
+            crate::read::fallback::fields_of_rejected_query(env, query, rejection).await?
+        }
     };
     if names.len() > fields.len() {
         let reason = format!("{} column names for {} columns", names.len(), fields.len());
