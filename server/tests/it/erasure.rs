@@ -147,6 +147,7 @@ async fn a_purge_removes_every_canary_from_every_file() {
     flush_twice(&node).await;
     let hot = "INSERT INTO notes VALUES ('{hot key}', '{indexed value}'), ('{deleted key}', '');
         DELETE FROM notes WHERE id = '{deleted key}'; INSERT INTO typing VALUES ('{stream}');
+        INSERT INTO typing SELECT '{stream}' FROM generate_series(1, 100);
         SAVE QUERY 'mine' AS 'SELECT ''{saved query}'''";
     run(&node, "ann", hot).await;
     run(

@@ -1,6 +1,7 @@
 //! [`Engine`], which starts and owns the components of a node, and is the entry point for reads and writes.
 
 mod admission;
+mod bulk_appends;
 mod ddl;
 mod key_locks;
 mod serial_blocks;
@@ -37,6 +38,7 @@ use crate::cluster_sockets::ClusterSockets;
 use crate::local_proposer::LocalProposer;
 use crate::local_proposer::unclean_shutdown;
 use crate::users::Users;
+use bulk_appends::AppendPacer;
 use key_locks::KeyLocks;
 use serial_blocks::SerialBlocks;
 use snowflake_watermark::SnowflakeWatermark;
@@ -61,6 +63,7 @@ pub struct Engine {
     serial_blocks: SerialBlocks,
     locks: KeyLocks,
     turns: KeyLocks,
+    append_pacer: AppendPacer,
     rows_written: AtomicU64,
     cross_group_writes: AtomicU64,
     user_quota_bytes: Option<u64>,
@@ -145,6 +148,7 @@ impl Engine {
             serial_blocks: SerialBlocks::default(),
             locks: KeyLocks::new(),
             turns: KeyLocks::new(),
+            append_pacer: AppendPacer::default(),
             rows_written: AtomicU64::new(0),
             cross_group_writes: AtomicU64::new(0),
             user_quota_bytes: options.user_quota_bytes,
@@ -281,9 +285,13 @@ impl Engine {
     /// Works like [`write`](Self::write), but proposes the command that `wrap` returns.
     pub(crate) async fn write_as(
         &self,
-        command: WriteCommand,
+        mut command: WriteCommand,
         wrap: impl FnOnce(WriteCommand) -> Command,
     ) -> Result<ApplyResult, Error> {
+        command.packs_rows = self.is_bulk_append(&command)?;
+        if command.packs_rows {
+            Box::pin(self.pace_append(command.row_count())).await;
+        }
         self.snowflake_watermark
             .cover(
                 &*self.proposer,

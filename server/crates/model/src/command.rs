@@ -219,6 +219,10 @@ pub struct WriteCommand {
     /// result is `Done`. Needs cluster level 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_step: Option<Box<SourceStep>>,
+    /// Whether consecutive new STREAM rows share a stored value. The proposer decides, because the groups of a split
+    /// cluster do not see its level rise at the same point of their logs (I2).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub packs_rows: bool,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -226,6 +230,16 @@ fn is_zero(seq: &SeqId) -> bool {
 }
 
 impl WriteCommand {
+    /// The first cluster level that has [`packs_rows`](Self::packs_rows).
+    pub const PACKS_LEVEL: u32 = 10;
+
+    /// Returns the number of mutations.
+    #[must_use]
+    pub fn row_count(&self) -> u64 {
+        let counts = self.writes.iter().map(|write| write.mutations.len() as u64);
+        counts.sum()
+    }
+
     /// Estimates the encoded size, erring slightly high, without encoding. Used to enforce the limit on command size.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
@@ -244,7 +258,8 @@ impl WriteCommand {
             .source_step
             .as_ref()
             .map_or(0, |_| SourceStep::ENCODED_BYTES_MAX);
-        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step + source
+        let flag = usize::from(self.packs_rows) * ("packs_rows".len() + 2);
+        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step + source + flag
     }
 
     /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.

@@ -41,7 +41,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         6 => batch.use_format_11(),
         7 => batch.use_format_12(),
         8 => batch.use_format_13(),
-        9.. => batch.use_format_14(),
+        9 => batch.use_format_14(),
+        10.. => batch.use_format_15(),
     }
 }
 

@@ -44,7 +44,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 14;
+pub(crate) const FORMAT_VERSION: u32 = 15;
+
+/// A directory with a record of version 14 has this version until its first pack of STREAM rows.
+pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 14;
 
 /// A directory with a connector has this version until it stores a record of version 14.
 pub(crate) const FORMAT_WITH_CONNECTORS: u32 = 13;

@@ -16,6 +16,7 @@ use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
 use crate::slice::PolicyCheck;
 use crate::snapshot::{Cursor, Item, Snapshot};
+use crate::stream_table::Entry;
 use crate::write_batch::Batch;
 
 /// The first byte of every value in `keys` and `tombstones`.
@@ -295,10 +296,16 @@ pub(crate) fn visit_table(
     let mut is_stopped = false;
     while let Some(slot) = slots.next(reader)? {
         let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
-        reader.scan(family, &range.start..&range.end, &mut |key, row| {
-            let flow = visit(key_encoding::seq_of(key)?, row)?;
-            is_stopped = flow.is_break();
-            Ok(flow)
+        reader.scan(family, &range.start..&range.end, &mut |key, value| {
+            // A row of another table type parses as an entry of one row.
+            for row in Entry::parse(key_encoding::seq_of(key)?, value)?.rows() {
+                let (seq, row) = row?;
+                if visit(seq, row)?.is_break() {
+                    is_stopped = true;
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
         })?;
         if is_stopped {
             break;

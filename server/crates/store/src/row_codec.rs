@@ -32,6 +32,12 @@ const WIDE_BIT: usize = 0;
 
 /// Encodes a row of the current schema version. Its values must have been coerced to the columns' types.
 pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    encode_into(layouts, row, &mut bytes).map(|()| bytes)
+}
+
+/// Works like [`encode`], but replaces the contents of a buffer.
+pub fn encode_into(layouts: &Layouts, row: &Row, bytes: &mut Vec<u8>) -> Result<(), Error> {
     let layout = layouts.newest();
     let columns = &layout.def.columns;
     if row.0.len() != columns.len() {
@@ -49,10 +55,10 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
     let wide = var_bytes > usize::from(u16::MAX);
     u32::try_from(var_bytes).map_err(|_| Error::RowTooLarge)?;
     let ends_bytes = layout.var_columns * end_bytes(wide);
-    let mut bytes =
-        Vec::with_capacity(6 + layout.bitmap_bytes + layout.fixed_bytes + ends_bytes + var_bytes);
+    bytes.clear();
+    bytes.reserve(6 + layout.bitmap_bytes + layout.fixed_bytes + ends_bytes + var_bytes);
     bytes.push(VERSION);
-    push_varint(&mut bytes, layout.def.schema_version);
+    push_varint(bytes, layout.def.schema_version);
     let bitmap = bytes.len();
     let fixed = bitmap + layout.bitmap_bytes;
     let ends = fixed + layout.fixed_bytes;
@@ -75,7 +81,7 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
                 )
             }
             ValuePosition::Var { index } => {
-                let written = write_var(&mut bytes, column_layout.data_type, value);
+                let written = write_var(bytes, column_layout.data_type, value);
                 let end = bytes.len() - data;
                 write_end(&mut bytes[ends..data], index, wide, end);
                 written
@@ -85,7 +91,7 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
             column: column.name.clone(),
         })?;
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// Returns the length of the output of [`encode`], without encoding.

@@ -4,6 +4,9 @@
 //! A bucket's width depends on the table's TTL when the row was written, and is part of the key. Changing the TTL
 //! therefore rewrites nothing: reads merge buckets of different widths by sequence number.
 
+mod pack;
+mod scan;
+
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
@@ -11,11 +14,13 @@ use kalam_link_core::SeqId;
 use kalam_link_core::ids::{SEQ_COUNTER_BITS, SEQ_EPOCH_MS};
 use kalam_model::{Scope, Slot, TableNumber, TableOptions, Timestamp};
 
+pub(crate) use self::pack::Entry;
+use self::pack::PackBuilder;
+pub use self::scan::Scan;
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::hot_tier::{Direction, Slots};
+use crate::hot_tier::Slots;
 use crate::key_encoding::{self, Bucket, Slice};
-use crate::snapshot::{Cursor, Snapshot};
 use crate::write_batch::Batch;
 
 /// The number of buckets that cover one TTL. Each bucket costs one seek when reading a sparse slice, and expired rows
@@ -49,6 +54,38 @@ pub fn append(batch: &mut Batch, slice: &Slice, ttl_seconds: u32, seq: SeqId, ro
     );
 }
 
+/// A writer that stores consecutive rows of one slice in packs. The storage format must be 15.
+pub struct PackWriter<'a> {
+    slice: &'a Slice,
+    ttl_seconds: u32,
+    pack: PackBuilder,
+}
+
+impl<'a> PackWriter<'a> {
+    #[must_use]
+    pub fn new(slice: &'a Slice, ttl_seconds: u32) -> Self {
+        Self {
+            slice,
+            ttl_seconds,
+            pack: PackBuilder::default(),
+        }
+    }
+
+    /// Appends a row, which may not be in the batch until the next [`flush`](Self::flush).
+    pub fn append(&mut self, batch: &mut Batch, seq: SeqId, row: &[u8]) {
+        if !self.pack.accepts(seq, row) {
+            self.flush(batch);
+        }
+        self.pack.push(seq, row);
+    }
+
+    pub fn flush(&mut self, batch: &mut Batch) {
+        if let Some((last, value)) = self.pack.take() {
+            append(batch, self.slice, self.ttl_seconds, last, value);
+        }
+    }
+}
+
 /// Returns the bytes of a row, even if it has expired. `ttls` lists every TTL that the table has had, in seconds.
 pub fn get(
     reader: &impl Reader,
@@ -56,7 +93,7 @@ pub fn get(
     ttls: impl IntoIterator<Item = u32>,
     seq: SeqId,
 ) -> Result<Option<Vec<u8>>, Error> {
-    Ok(find(reader, slice, ttls, seq)?.map(|(_, row)| row))
+    Ok(find(reader, slice, ttls, seq)?.map(|found| found.row))
 }
 
 /// Removes a row and returns its bytes. See [`get`] for the arguments. The caller writes the tombstone with
@@ -67,28 +104,44 @@ pub fn take(
     ttls: impl IntoIterator<Item = u32>,
     seq: SeqId,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let found = find(batch, slice, ttls, seq)?;
-    Ok(found.map(|(key, row)| {
-        batch.delete(Family::Stream, key);
-        row
-    }))
+    let Some(FoundRow { key, value, row }) = find(batch, slice, ttls, seq)? else {
+        return Ok(None);
+    };
+    match Entry::parse(key_encoding::seq_of(&key)?, &value)?.without(seq)? {
+        Some(rest) => batch.put(Family::Stream, key, rest),
+        None => batch.delete(Family::Stream, key),
+    }
+    Ok(Some(row))
 }
 
-/// The key and bytes of a row.
-type KeyAndRow = (Vec<u8>, Vec<u8>);
+/// A row, with the key and value of its entry.
+struct FoundRow {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    row: Vec<u8>,
+}
 
-/// Finds a row with point reads. Scanning for the existing bucket widths would step over every row that the same batch
-/// has removed.
+/// Finds a row by trying each bucket width. Scanning for the existing widths would step over every row that the same
+/// batch has removed.
 fn find(
     reader: &impl Reader,
     slice: &Slice,
     ttls: impl IntoIterator<Item = u32>,
     seq: SeqId,
-) -> Result<Option<KeyAndRow>, Error> {
+) -> Result<Option<FoundRow>, Error> {
     for exponent in ttls.into_iter().map(exponent_of).collect::<BTreeSet<_>>() {
-        let key = key_encoding::stream_key(slice, bucket_at(exponent, seq), seq);
-        if let Some(row) = reader.get(Family::Stream, &key)? {
-            return Ok(Some((key, row)));
+        let key_of = |other| key_encoding::stream_key(slice, bucket_at(exponent, seq), other);
+        let (key, later) = (key_of(seq), pack::later_keys(seq));
+        let entry = match reader.get(Family::Stream, &key)? {
+            Some(value) => Some((key, value)),
+            None if later.is_empty() => None,
+            None => reader.first(Family::Stream, &key_of(later.start)..&key_of(later.end))?,
+        };
+        if let Some((key, value)) = entry
+            && let Some(row) = Entry::parse(key_encoding::seq_of(&key)?, &value)?.row(seq)?
+        {
+            let row = row.to_vec();
+            return Ok(Some(FoundRow { key, value, row }));
         }
     }
     Ok(None)
@@ -130,16 +183,16 @@ pub fn list(
     let (mut slots, mut rows) = (Slots::new(Family::Stream, table).within(slots), Vec::new());
     while let Some(slot) = slots.next(reader)? {
         let keys = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
-        reader.scan(Family::Stream, &keys.start..&keys.end, &mut |key, _| {
-            if rows.len() == count_max {
-                return Ok(ControlFlow::Break(()));
-            }
-            let seq = key_encoding::seq_of(key)?;
-            if seqs.contains(&seq) {
-                rows.push((
-                    key_encoding::scope_at(key, key_encoding::BUCKET_BYTES)?,
-                    seq,
-                ));
+        reader.scan(Family::Stream, &keys.start..&keys.end, &mut |key, value| {
+            for row in Entry::parse(key_encoding::seq_of(key)?, value)?.rows() {
+                let (seq, _) = row?;
+                if rows.len() == count_max {
+                    return Ok(ControlFlow::Break(()));
+                }
+                if seqs.contains(&seq) {
+                    let scope = key_encoding::scope_at(key, key_encoding::BUCKET_BYTES)?;
+                    rows.push((scope, seq));
+                }
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -208,198 +261,6 @@ fn exponents(reader: &impl Reader, slot: Slot, table: TableNumber) -> Result<Vec
             number: u32::MAX,
         };
         from = key_encoding::prefix_end(&key_encoding::bucket_prefix(slot, table, last));
-    }
-}
-
-/// A lazy, ordered scan over a slice's rows at or above a sequence number.
-pub struct Scan {
-    cursors: Vec<BucketCursor>,
-    direction: Direction,
-    /// The cursor that returned the last row and must advance next.
-    last: Option<usize>,
-}
-
-impl Scan {
-    /// Creates a scan. `floor` is usually the table's [`floor_of`].
-    pub fn new(
-        snapshot: &Snapshot,
-        slice: &Slice,
-        floor: SeqId,
-        direction: Direction,
-    ) -> Result<Self, Error> {
-        let mut cursors = Vec::new();
-        for exponent in exponents(snapshot, slice.slot(), slice.table())? {
-            let mut bucket_cursor = BucketCursor::new(snapshot, slice, exponent, floor);
-            bucket_cursor.start(direction)?;
-            cursors.push(bucket_cursor);
-        }
-        Ok(Self {
-            cursors,
-            direction,
-            last: None,
-        })
-    }
-
-    /// Returns the next row's sequence number and bytes.
-    #[allow(clippy::should_implement_trait)] // the result borrows from the scan
-    pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
-        if let Some(last) = self.last.take() {
-            self.cursors[last].step(self.direction)?;
-        }
-        let waiting = self
-            .cursors
-            .iter()
-            .enumerate()
-            .filter_map(|(i, bucket_cursor)| Some((bucket_cursor.seq?, i)));
-        let first = match self.direction {
-            Direction::Forward => waiting.min(),
-            Direction::Reverse => waiting.max(),
-        };
-        let Some((seq, index)) = first else {
-            return Ok(None);
-        };
-        self.last = Some(index);
-        Ok(self.cursors[index]
-            .cursor
-            .item()?
-            .map(|(_, row)| (seq, row)))
-    }
-}
-
-/// A cursor over a slice's rows in buckets of one width.
-struct BucketCursor {
-    cursor: Cursor,
-    slice: Slice,
-    floor: SeqId,
-    exponent: u8,
-    /// The sequence number of the current row, or `None` at the end.
-    seq: Option<SeqId>,
-}
-
-impl BucketCursor {
-    fn new(snapshot: &Snapshot, slice: &Slice, exponent: u8, floor: SeqId) -> Self {
-        let (slot, table) = (slice.slot(), slice.table());
-        let from = key_encoding::bucket_prefix(slot, table, bucket_at(exponent, floor));
-        let last = Bucket {
-            exponent,
-            number: u32::MAX,
-        };
-        let to = key_encoding::prefix_end(&key_encoding::bucket_prefix(slot, table, last));
-        let cursor = snapshot.cursor(Family::Stream, &from..&to);
-        Self {
-            cursor,
-            slice: slice.clone(),
-            floor,
-            exponent,
-            seq: None,
-        }
-    }
-
-    fn start(&mut self, direction: Direction) -> Result<(), Error> {
-        match direction {
-            Direction::Forward => self.seek(bucket_at(self.exponent, self.floor).number),
-            Direction::Reverse => self.seek_back(u32::MAX),
-        }
-    }
-
-    fn step(&mut self, direction: Direction) -> Result<(), Error> {
-        let Some((key, _)) = self.cursor.item()? else {
-            self.seq = None;
-            return Ok(());
-        };
-        let number = key_encoding::bucket_of(key)?.number;
-        match direction {
-            Direction::Forward => {
-                self.cursor.next();
-                self.settle(number)
-            }
-            Direction::Reverse => {
-                self.cursor.previous();
-                self.settle_back(number)
-            }
-        }
-    }
-
-    fn key(&self, number: u32, seq: SeqId) -> Vec<u8> {
-        key_encoding::stream_key(
-            &self.slice,
-            Bucket {
-                exponent: self.exponent,
-                number,
-            },
-            seq,
-        )
-    }
-
-    fn seek(&mut self, number: u32) -> Result<(), Error> {
-        self.cursor.seek(&self.key(number, self.floor));
-        self.settle(number)
-    }
-
-    fn seek_back(&mut self, number: u32) -> Result<(), Error> {
-        self.cursor.seek_back(&self.key(number, SeqId(u64::MAX)));
-        self.settle_back(number)
-    }
-
-    /// Advances to the slice's next row, unless the cursor is already on one. `number` is the bucket that the cursor
-    /// came from.
-    fn settle(&mut self, mut number: u32) -> Result<(), Error> {
-        loop {
-            let Some(found) = self.look()? else {
-                return Ok(());
-            };
-            let target = if found > number {
-                Some(found)
-            } else {
-                number.checked_add(1)
-            };
-            let Some(target) = target else {
-                self.seq = None;
-                return Ok(());
-            };
-            number = target;
-            self.cursor.seek(&self.key(number, self.floor));
-        }
-    }
-
-    fn settle_back(&mut self, mut number: u32) -> Result<(), Error> {
-        loop {
-            let Some(found) = self.look()? else {
-                return Ok(());
-            };
-            let target = if found < number {
-                Some(found)
-            } else {
-                number.checked_sub(1)
-            };
-            let Some(target) = target else {
-                self.seq = None;
-                return Ok(());
-            };
-            number = target;
-            self.cursor.seek_back(&self.key(number, SeqId(u64::MAX)));
-        }
-    }
-
-    /// Inspects the cursor's position. Returns the bucket number if it is on another slice's row. Otherwise returns
-    /// `None` and sets `seq` to the current row, or to `None` at the end.
-    fn look(&mut self) -> Result<Option<u32>, Error> {
-        self.seq = None;
-        let Some((key, _)) = self.cursor.item()? else {
-            return Ok(None);
-        };
-        let number = key_encoding::bucket_of(key)?.number;
-        let scope = key.get(key_encoding::BUCKET_BYTES..key_encoding::slice_bytes(key)?);
-        if scope != Some(self.slice.scope_bytes()) {
-            return Ok(Some(number));
-        }
-        let seq = key_encoding::seq_of(key)?;
-        if seq < self.floor {
-            // This happens only in reverse order, in the oldest bucket. No unexpired row is left.
-            return Ok(None);
-        }
-        self.seq = Some(seq);
-        Ok(None)
     }
 }
 

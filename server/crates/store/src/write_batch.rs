@@ -21,7 +21,7 @@ use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONNECTORS, FORMAT_WITH_CONSTRAINTS,
     FORMAT_WITH_FILES, FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
     FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER,
-    FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
+    FORMAT_WITHOUT_INDEXES, FORMAT_WITHOUT_PACKS, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -322,6 +322,11 @@ impl Batch {
 
     /// Raises the storage format to 14, so that servers below cluster level 9 reject the directory.
     pub fn use_format_14(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITHOUT_PACKS)
+    }
+
+    /// Raises the storage format to 15, so that servers that cannot read packs of STREAM rows reject the directory.
+    pub fn use_format_15(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

@@ -5,8 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, versioned_msgpack};
-use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, all_users_jobs, system_records};
+use kalam_model::{
+    Namespace, Scope, SeqId, TableId, Timestamp, UserId, Value, ViewDef, versioned_msgpack,
+};
+use kalam_store::{
+    Direction, Family, Layouts, Reader as _, Slice, Store, StoreOptions, StreamScan, Sync,
+    all_users_jobs, row_codec, system_records,
+};
 use serde_json::json;
 
 use super::{FLUSH, error_message, run};
@@ -562,5 +567,49 @@ async fn i11_indexes_conditions_and_source_positions_of_format_14_are_readable()
     let position =
         "SELECT positions ->> '0' FROM system.connectors WHERE connector_id = 'default.notices'";
     assert_eq!(run(&node, &[position]).await, json!([["1"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_insert_of_16_stream_rows_upgrades_to_format_15() {
+    for (rows, version) in [(15, 14), (16, 15)] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(14, data))
+            .await;
+        run(
+            &node,
+            &[&format!(
+                "INSERT INTO pings SELECT * FROM generate_series(1, {rows})"
+            )],
+        )
+        .await;
+        let check = |data: &Path| assert_eq!(format_of(data).0, version);
+        node.restart_after(check).await.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_packed_rows_of_format_15_are_readable() {
+    // The rows expire one day, so they are read at their own time, before the server starts.
+    let unpack_and_read = |data: &Path| {
+        unpack(15, data);
+        assert_eq!(format_of(data).0, 15);
+        let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+        let snapshot = store.snapshot();
+        let layouts = Layouts::new(system_records::TABLES.all(&snapshot).unwrap());
+        let owner = Scope::User(UserId::new("root").unwrap());
+        let slice = Slice::new(layouts.current().number, &owner);
+        let mut scan = StreamScan::new(&snapshot, &slice, SeqId::ZERO, Direction::Forward).unwrap();
+        for id in (2..=101).filter(|id| *id != 6) {
+            let row = row_codec::decode(&layouts, scan.next().unwrap().unwrap().1).unwrap();
+            let sensor = (id <= 100).then(|| Value::Text(format!("s{id}")));
+            assert_eq!(row.0, [Value::Int(id), sensor.unwrap_or(Value::Null)]);
+        }
+        assert_eq!(scan.next().unwrap(), None);
+    };
+    let node = TestNode::start().await.restart_after(unpack_and_read).await;
+    let delete = "INSERT INTO readings (id) VALUES (0); DELETE FROM readings WHERE true";
+    node.sql_ok("root", delete).await;
     node.stop().await;
 }

@@ -135,6 +135,7 @@ pub(crate) async fn run(
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
             source_step: unit.source_step(),
+            ..WriteCommand::default()
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
         match propose(env, command, writes_presence).await? {

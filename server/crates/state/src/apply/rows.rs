@@ -7,6 +7,7 @@ use kalam_model::{
     SeqId, SeqRange, TableKind, TableNumber, WriteOutcome,
 };
 use kalam_store::key_encoding::KEY_BYTES_MAX;
+use kalam_store::stream_table::PackWriter;
 use kalam_store::{
     Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, presence_records, row_codec,
     stream_table,
@@ -39,6 +40,8 @@ pub(super) struct SliceWriter<'a> {
     /// Whether a change cannot be sent to subscribers because its old row is unavailable.
     pub has_incomplete_changes: bool,
     pub is_truncated: bool,
+    /// The writer of packs and a buffer for one row, if new STREAM rows are packed.
+    packs: Option<(PackWriter<'a>, Vec<u8>)>,
 }
 
 impl<'a> SliceWriter<'a> {
@@ -64,6 +67,23 @@ impl<'a> SliceWriter<'a> {
             gained: 0,
             has_incomplete_changes: false,
             is_truncated: false,
+            packs: None,
+        }
+    }
+
+    /// Packs the new rows if this is a STREAM table. Call [`flush`](Self::flush) after the last mutation.
+    pub fn pack_rows(&mut self, batch: &mut Batch) -> Result<(), ApplyError> {
+        if self.layouts.current().kind == TableKind::Stream {
+            batch.use_format_15()?;
+            self.packs = Some((PackWriter::new(self.slice, self.ttl_seconds()), Vec::new()));
+        }
+        Ok(())
+    }
+
+    /// Adds the unfinished pack to the batch.
+    pub fn flush(&mut self, batch: &mut Batch) {
+        if let Some((packs, _)) = &mut self.packs {
+            packs.flush(batch);
         }
     }
 
@@ -76,6 +96,9 @@ impl<'a> SliceWriter<'a> {
         index: u64,
     ) -> Result<Option<ChangeKind>, ApplyError> {
         let is_stream = self.layouts.current().kind == TableKind::Stream;
+        if !matches!(mutation, Mutation::Insert { .. }) {
+            self.flush(batch);
+        }
         match mutation {
             Mutation::Insert { row } if is_stream => {
                 self.append(batch, &row, seq)?;
@@ -104,9 +127,16 @@ impl<'a> SliceWriter<'a> {
         }
     }
 
-    fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), ApplyError> {
-        let bytes = self.encode(row)?;
-        stream_table::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
+    fn append(&mut self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), ApplyError> {
+        let Some((packs, bytes)) = &mut self.packs else {
+            let bytes = self.encode(row)?;
+            stream_table::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
+            return Ok(());
+        };
+        if row_codec::encode_into(self.layouts, row, bytes).is_err() {
+            return Err(self.malformed());
+        }
+        packs.append(batch, seq, bytes);
         Ok(())
     }
 

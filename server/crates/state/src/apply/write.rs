@@ -29,6 +29,7 @@ struct PendingEffects {
     incomplete_slices: Vec<Slice>,
     members: Vec<MembershipChange>,
     messages: MessageWriter,
+    packs_rows: bool,
     postings: PostingBudget,
     truncated: Vec<(TableNumber, Scope)>,
     usage: Vec<UsageChange>,
@@ -64,6 +65,7 @@ impl Applier {
                 command.time,
                 self.deferred_messages.take().or(relayed_messages),
             ),
+            packs_rows: command.packs_rows,
             ..PendingEffects::default()
         };
         let (mut writes, mut references) =
@@ -173,6 +175,9 @@ impl Applier {
         target.group = self.group;
         target.omits_old_rows = omits_old_rows;
         target.indexes.postings = pending.postings;
+        if pending.packs_rows {
+            target.pack_rows(batch)?;
+        }
         for (index, mutation) in mutations.into_iter().enumerate() {
             let author =
                 Author::of(&authors, index).filter(|_| has_topic_source(sources, &mutation));
@@ -197,6 +202,7 @@ impl Applier {
             }
             next.0 += 1;
         }
+        target.flush(batch);
         if target.is_truncated && captures(sources, Operation::Delete) {
             // The write was prepared before the topic source existed, and the topic would miss the deletes (I17).
             return Err(Rejection::Stale.into());

@@ -14,6 +14,9 @@ use crate::apply::{Applier, Draft};
 /// The number of rows from which a write is drafted. A smaller write blocks other writes for a few milliseconds.
 const LARGE_ROWS: u64 = 4_096;
 
+/// The number of packed STREAM rows that take as long to apply as one other row.
+const PACKED_ROWS_PER_ROW: u64 = 16;
+
 /// The expected speed of drafting. It only affects how close the times in sequence numbers are to the clock.
 const ROWS_PER_MS: u64 = 512;
 
@@ -63,11 +66,14 @@ struct Drafting {
 }
 
 impl Drafter {
-    /// Returns the number of rows of a write that is large enough for a draft.
+    /// Returns the number of rows of a write that is large enough for a draft. Packed rows count only as a fraction,
+    /// unless they produce topic messages.
     #[must_use]
     pub fn rows_if_large(command: &WriteCommand) -> Option<u64> {
-        let writes = command.writes.iter();
-        let rows = writes.map(|write| write.mutations.len() as u64).sum();
+        let mut rows = command.row_count();
+        if command.packs_rows && command.writes.iter().all(|write| write.authors.is_empty()) {
+            rows /= PACKED_ROWS_PER_ROW;
+        }
         (rows >= LARGE_ROWS).then_some(rows)
     }
 

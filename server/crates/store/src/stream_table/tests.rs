@@ -5,6 +5,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::db::Store;
+use crate::hot_tier::{self, Direction};
+use crate::snapshot::Snapshot;
 use crate::testing::{commit, user};
 
 const TABLE: TableNumber = TableNumber(7);
@@ -78,6 +80,120 @@ proptest! {
         for (at, slice) in slices.iter().enumerate() {
             check_scans(&store, slice, floor, of(&rows, at));
         }
+    }
+}
+
+/// Returns the rows of a slice in both directions, through a listing, and through a visit of the table.
+fn observed(store: &Store, slice: &Slice, floor: SeqId) -> [Vec<(SeqId, Vec<u8>)>; 4] {
+    let snapshot = store.snapshot();
+    let scan = |direction| {
+        let mut scan = Scan::new(&snapshot, slice, floor, direction).unwrap();
+        Vec::from_iter(std::iter::from_fn(|| {
+            scan.next().unwrap().map(|(seq, row)| (seq, row.to_vec()))
+        }))
+    };
+    let listed = list(&snapshot, TABLE, &(0..SLOTS), floor..SeqId(u64::MAX), 150).unwrap();
+    let read = |(_, seq)| (seq, get(&snapshot, slice, TTLS, seq).unwrap().unwrap());
+    let mut visited = Vec::new();
+    hot_tier::visit_table(&snapshot, Family::Stream, TABLE, &mut |seq, row| {
+        visited.push((seq, row.to_vec()));
+        Ok(ControlFlow::Continue(()))
+    })
+    .unwrap();
+    let listed = listed.into_iter().map(read).collect();
+    [
+        scan(Direction::Forward),
+        scan(Direction::Reverse),
+        listed,
+        visited,
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(short_or_long(20, 200)))]
+
+    /// Each write has a pause in milliseconds, a TTL, the lengths of its rows, and a range of rows to delete afterwards.
+    #[test]
+    fn packed_rows_read_like_single_rows(
+        writes in vec((
+            prop_oneof![Just(0_u64), 0_u64..3_000],
+            proptest::sample::select(TTLS.to_vec()),
+            vec(prop_oneof![20 => 1_usize..40, 1 => 1_000_usize..3_000, 1 => Just(70_000)], 1..150),
+            (any::<prop::sample::Index>(), 0_usize..80),
+        ), 1..6),
+        floor in any::<prop::sample::Index>(),
+    ) {
+        let [packed, single] = [(); 2].map(|()| Store::open_in_memory().unwrap());
+        let slice = Slice::new(TABLE, &user("ann"));
+        let (mut time, mut seqs) = (0, Vec::<SeqId>::new());
+        for (pause, ttl, lengths, (first_deleted, deleted)) in writes {
+            time += pause;
+            let rows = Vec::from_iter(lengths.into_iter().map(|length| {
+                let seq = seqs.last().unwrap_or(&SeqId::ZERO).next(SEQ_EPOCH_MS + time);
+                seqs.push(seq);
+                (seq, [vec![1], vec![seq.0 as u8; length]].concat())
+            }));
+            commit(&packed, |batch| {
+                let mut writer = PackWriter::new(&slice, ttl);
+                rows.iter().for_each(|(seq, row)| writer.append(batch, *seq, row));
+                writer.flush(batch);
+            });
+            commit(&single, |batch| {
+                rows.into_iter().for_each(|(seq, row)| append(batch, &slice, ttl, seq, row));
+            });
+            let taken = [&packed, &single].map(|store| {
+                let mut taken = Vec::new();
+                commit(store, |batch| {
+                    let doomed = seqs.iter().skip(first_deleted.index(seqs.len())).take(deleted);
+                    taken.extend(doomed.map(|seq| take(batch, &slice, TTLS, *seq).unwrap()));
+                });
+                taken
+            });
+            prop_assert!(taken[0] == taken[1]);
+        }
+        let floor = *floor.get(&seqs);
+        for expires_below in [SeqId::ZERO, floor] {
+            let [packed, single] = [&packed, &single].map(|store| {
+                commit(store, |batch| expire(batch, TABLE, expires_below, &(0..SLOTS)).unwrap());
+                observed(store, &slice, floor)
+            });
+            prop_assert!(packed == single);
+        }
+    }
+}
+
+#[test]
+fn i11_a_pack_has_these_bytes_and_goes_with_its_last_row() {
+    let store = Store::open_in_memory().unwrap();
+    let slice = Slice::new(TABLE, &user("ann"));
+    let stored = || {
+        store
+            .snapshot()
+            .first(Family::Stream, &[]..&[0xff])
+            .unwrap()
+    };
+    commit(&store, |batch| {
+        let mut writer = PackWriter::new(&slice, 60);
+        writer.append(batch, SeqId(65), &[1, 7]);
+        writer.append(batch, SeqId(66), &[1, 8, 9]);
+        writer.flush(batch);
+    });
+    let (key, value) = stored().unwrap();
+    assert_eq!(key_encoding::seq_of(&key).unwrap(), SeqId(66));
+    assert_eq!(value, [2, 2, 2, 0, 5, 0, 1, 7, 1, 8, 9]);
+    commit(&store, |batch| drop(take(batch, &slice, [60], SeqId(66))));
+    assert_eq!(stored(), Some((key, vec![2, 2, 2, 0, 2, 0, 1, 7])));
+    commit(&store, |batch| drop(take(batch, &slice, [60], SeqId(65))));
+    assert_eq!(stored(), None);
+
+    for corrupt in [
+        &[2, 0][..],
+        &[2, 4, 0, 0],
+        &[2, 2, 1, 0],
+        &[2, 2, 1, 0, 3, 0, 1],
+    ] {
+        let row = Entry::parse(SeqId(66), corrupt).and_then(|entry| entry.row(SeqId(66)));
+        assert!(row.is_err(), "{corrupt:?}");
     }
 }
 

@@ -18,7 +18,8 @@ impl LogGenerator {
     pub(super) fn write(&mut self) -> Option<Command> {
         let table = self.table(|_| true)?;
         let scope = self.scope(&table);
-        let count = self.pick(&[1, 1, 1, 2]);
+        let packs_rows = table.kind == TableKind::Stream && self.one_in(2);
+        let count = self.pick(if packs_rows { &[3, 6] } else { &[1, 1, 1, 2] });
         let mutations = (0..count).map(|_| self.mutation(&table, &scope)).collect();
         let mut part = table_write(table.number, &scope, mutations);
         part.schema_version = table.schema_version.wrapping_sub(self.one_in(20).into());
@@ -43,6 +44,7 @@ impl LogGenerator {
             request,
             as_of,
             reads,
+            packs_rows,
             ..write(self.time(), vec![part])
         };
         if !table.options.deletes_on_disconnect {

@@ -171,6 +171,7 @@ impl<'a> Transaction<'a> {
             reads,
             job_step: None,
             source_step: None,
+            packs_rows: false,
         };
         match self.db.engine.write(command).await.unwrap() {
             ApplyResult::Written(outcome) => Some(outcome.first_seq),
