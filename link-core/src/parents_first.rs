@@ -1,4 +1,4 @@
-//! Orders the rows of a bulk load into a table that references itself, for `kalam import` and COPY.
+//! Orders the rows of a bulk load into a table that references itself, for `kalam import`.
 //!
 //! A load consists of several INSERT statements, each of which checks its foreign keys. A row is therefore held back
 //! until the end of the input unless its parents precede it. The caller stores the held rows.

@@ -9,6 +9,7 @@ mod drain_body;
 mod exports;
 mod files;
 mod health;
+mod insert_rows;
 mod metrics;
 pub(crate) mod middleware;
 pub(crate) mod openapi;
@@ -199,6 +200,7 @@ fn documented_routes(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))
+                .routes(routes!(insert_rows::insert))
                 .routes(routes!(cluster_health::show))
                 .with_state(sql.clone()),
         )

@@ -61,13 +61,8 @@ impl BodyLimits {
         }
         // Boxed, so that the future of a small request stays small.
         Box::pin(async move {
-            let input = memory
-                .reserve_input(user, announced.unwrap_or(self.bytes_max))
-                .await?;
-            let mut text = BytesMut::with_capacity(announced.unwrap_or_default());
-            text.extend_from_slice(&start);
-            let text = self
-                .in_time(self.append(body, text, self.bytes_max))
+            let (text, input) = self
+                .read_rest(&start, announced, body, memory, user)
                 .await?;
             let reservation = memory
                 .reserve_decoding(user, input, &text, Serialization::Json)
@@ -77,9 +72,42 @@ impl BodyLimits {
         .await
     }
 
-    /// Checks the body's type and announced length, and returns that length.
+    /// Waits for the memory to receive a body of any type, and reads it.
+    pub(super) async fn counted_bytes(
+        self,
+        headers: &HeaderMap,
+        body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+        memory: &RequestMemory,
+        user: &UserId,
+    ) -> Result<(Bytes, RequestReservation), RequestError> {
+        let announced = self.check_length(headers)?;
+        self.read_rest(&[], announced, body, memory, user).await
+    }
+
+    async fn read_rest(
+        self,
+        start: &[u8],
+        announced: Option<usize>,
+        body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+        memory: &RequestMemory,
+        user: &UserId,
+    ) -> Result<(Bytes, RequestReservation), RequestError> {
+        let input = memory
+            .reserve_input(user, announced.unwrap_or(self.bytes_max))
+            .await?;
+        let mut bytes = BytesMut::with_capacity(announced.unwrap_or_default());
+        bytes.extend_from_slice(start);
+        let bytes = self.in_time(self.append(body, bytes, self.bytes_max));
+        Ok((bytes.await?, input))
+    }
+
+    /// Checks the type and announced length of a JSON body, and returns that length.
     fn check_headers(self, headers: &HeaderMap) -> Result<Option<usize>, RequestError> {
         check_content_type(headers)?;
+        self.check_length(headers)
+    }
+
+    fn check_length(self, headers: &HeaderMap) -> Result<Option<usize>, RequestError> {
         let announced = headers
             .get(CONTENT_LENGTH)
             .and_then(|value| value.to_str().ok()?.parse::<usize>().ok());

@@ -137,6 +137,7 @@ pub(super) async fn handle(
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts, state.scheme),
         rounded: admitted.rounded.as_deref(),
+        input_rows: None,
         presence: None,
         bytes: admitted.bytes,
         freshness: admitted.freshness,

@@ -88,6 +88,7 @@ impl QueryJob {
             client_ip: Some(self.client_ip),
             ws_origin: None,
             rounded: self.rounded.as_deref(),
+            input_rows: None,
             presence: Some(&self.presence),
             bytes: self.bytes,
             freshness,

@@ -1,5 +1,6 @@
 //! HTTP API tests: every route, the exact format of its responses, and the requests that it rejects.
 
+mod arrow_input;
 mod disconnect;
 mod disk_failures;
 mod graceful_shutdown;

@@ -14,6 +14,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
@@ -40,8 +41,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
+use crate::request::arrow_input::ArrowInput;
 use crate::request::idempotency::RequestKey;
 use crate::request::impersonation_audit::RecentImpersonations;
+use crate::request::input_rows::InputRows;
 use crate::request::long_polls;
 use crate::request::statement_env::{
     ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
@@ -132,7 +135,8 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
-        if self.may_route(caller)
+        if meta.input_rows.is_none()
+            && self.may_route(caller)
             && let Some(outcome) = Box::pin(self.run_elsewhere(caller, request, meta)).await
         {
             return outcome;
@@ -197,6 +201,18 @@ impl Executor {
                     .to_server_error())
             }
         }
+    }
+
+    /// Decodes an Arrow IPC stream. Keep the reservation until the rows are inserted.
+    pub async fn decode_arrow(
+        &self,
+        user: &UserId,
+        stream: Buffer,
+    ) -> Result<(InputRows, RequestReservation), Error> {
+        let input = ArrowInput::parse(stream, self.state.limits.command_bytes_max)?;
+        let bytes = input.size.insert_memory_bytes();
+        let memory = self.request_memory.reserve_rows(user, bytes).await?;
+        Ok((input.into_rows()?, memory))
     }
 
     /// Counts a response that the executor has not produced towards the limit on unsent responses.
@@ -363,7 +379,7 @@ impl Executor {
             None => Namespace::default_namespace(),
         };
         let params = request.params.as_deref().unwrap_or_default();
-        let script = long_polls::parse(&request.sql, || {
+        let script = long_polls::parse(request.sql.len(), || {
             self.cache.script(&namespace, public, &request.sql, params)
         })?;
         let env = StatementEnv {
@@ -479,7 +495,7 @@ impl StatementEnv<'_> {
             (StatementKind::Write(_), _) => {
                 prepared.check_params(self.params)?;
                 let write = Box::pin(dml::run_one(self, prepared, statement, key));
-                long_polls::write(self.sql.len(), write).await
+                long_polls::write(self.input_bytes(), write).await
             }
             (_, Statement::ExecuteForAllUsers(write)) => {
                 let running: BoxFuture<'_, _> =

@@ -48,6 +48,7 @@ pub use kalam_planner::resources::spill_directory::clear_spill_directory;
 pub use kalam_planner::{Error, Limits};
 pub use kalam_sql::RoundedParams;
 pub use kalam_sql::parse::transaction::IsolationLevel;
+pub use request::input_rows::{InputRows, InputSize};
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use request::transaction_counters::TransactionUsage;

@@ -52,6 +52,8 @@ pub enum Error {
     RequestReused { id: String },
     #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]
     RequestId { bytes_max: usize },
+    #[error("invalid Arrow input: {reason}")]
+    ArrowInput { reason: String },
     #[error("only a single SELECT can be streamed")]
     NotStreamable,
     #[error("a request with `max_staleness_ms` can only contain SELECT, EXPLAIN and USE")]
@@ -164,7 +166,7 @@ pub enum Error {
     )]
     IndexedTooLong { index: String, row: u64 },
     #[error("Column '{column}' cannot be null")]
-    NullColumn { column: String },
+    NullColumn { column: String, row: Option<u64> },
     /// An invalid value. `source` names the column, and `row` is the 1-based position among the statement's rows.
     #[error("row {row}: {source}")]
     InvalidValue {
@@ -452,6 +454,7 @@ impl Error {
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
             Self::Name(_)
             | Self::RequestId { .. }
+            | Self::ArrowInput { .. }
             | Self::StaleWrite
             | Self::Definition { .. }
             | Self::IndexedColumn { .. }
@@ -659,7 +662,7 @@ impl Error {
                 constraint: name, ..
             } => Some(constraint::details(ConstraintKind::PrimaryKey, name)),
             Self::Unique { index, .. } => Some(constraint::details(ConstraintKind::Unique, index)),
-            Self::NullColumn { column } | Self::NullsPresent { column } => {
+            Self::NullColumn { column, .. } | Self::NullsPresent { column } => {
                 Some(format!("NOT_NULL {column}"))
             }
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{TABLE, ids, start};
+use crate::harness::{PgClient, TestNode};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_type_survives_a_round_trip_through_cold_rows() {
@@ -41,11 +42,12 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     let valid = String::from_iter((1..=2_500).map(|id| format!("{id},text\r\n")));
     for (last, code, line) in [
         ("x,a", "22P02", "line 2501"),
+        (",a", "23502", "line 2501"),
         ("0", "22P04", "line 2501"),
         ("0,a\r-1,b", "22P04", "line 2501"),
         ("0,a,b", "22P04", "line 2501"),
         ("0,\"a", "22P04", "line 2501"),
-        ("1,a", "23505", "row 1 is line 2001"),
+        ("1,a", "23505", "line 2501"),
     ] {
         let error = client
             .copy_in("COPY t FROM STDIN CSV", &format!("{valid}{last}"), 8_192)
@@ -83,10 +85,55 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_is_limited_like_one_statement() {
+    let node = TestNode::start_with(&[
+        ("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "200000"),
+        ("KALAMDB_LIMITS_TRANSACTION_MEMORY_PER_USER_BYTES", "100000"),
+    ])
+    .await;
+    let mut client = PgClient::open(&node, "root").await;
+    client.ok(TABLE).await;
+    let rows = |count| String::from_iter((0..count).map(|id| format!("{id}\ttext\n")));
+    for count in [10_000, 20_000] {
+        let response = client
+            .copy_in("COPY t FROM STDIN", &rows(count), 8_192)
+            .await;
+        assert_eq!(response["error"]["sqlstate"], "54000", "{response}");
+    }
+    let response = client
+        .copy_in("COPY t FROM STDIN", &rows(5_000), 8_192)
+        .await;
+    assert_eq!(response["results"][0]["tag"], "COPY 5000", "{response}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_belongs_to_its_transaction_and_is_replayed_after_a_conflict() {
+    let (node, mut client) = start(TABLE).await;
+    let failing = "COPY t (id) FROM STDIN; SELECT 1 / 0";
+    assert_eq!(
+        client.copy_in(failing, "7\n", 9).await["error"]["sqlstate"],
+        "22012"
+    );
+    client.ok("INSERT INTO t (id, body) VALUES (1, '')").await;
+    client.ok("BEGIN").await;
+    client.copy_in("COPY t (id) FROM STDIN", "2\n3\n", 9).await;
+    let update = "UPDATE t SET body = body || 'x' WHERE id = 1";
+    client.ok(update).await;
+    node.sql_ok("root", update).await;
+    client.ok("COMMIT").await;
+    assert_eq!(
+        client.ok("SELECT id, body FROM t ORDER BY id").await,
+        json!([[1, "xx"], [2, null], [3, null]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_may_precede_their_parents() {
     let (node, mut client) =
         start("CREATE TABLE t (id INT PRIMARY KEY, parent INT REFERENCES t)").await;
-    // A chain, which ends in a cycle that is larger than a batch.
+    // A chain, which ends in a large cycle.
     let rows =
         String::from_iter((1..3_000).map(|id| format!("{},{id}\n", id + 1))) + "1800,3000\n,0\n";
     let copy = "COPY public.t (parent, id) FROM STDIN CSV";

@@ -6,12 +6,11 @@ use kalam_engine::Table;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::Field;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::parents_first::SelfReferences;
-use kalam_model::{Caller, ColumnId, DataType, Namespace, NamespaceDef, ViewDef};
+use kalam_model::{Caller, DataType, Namespace, NamespaceDef, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_sql::ParameterType;
-use kalam_sql::statement::{ResultColumns, Statement};
+use kalam_sql::statement::ResultColumns;
 use serde_json::Value as Json;
 
 use super::Executor;
@@ -83,40 +82,6 @@ impl Executor {
                 return Ok(env.run_utility_boxed(statement).await?.schema.to_vec());
             }
             describe::columns(&env, statement).await
-        })
-    }
-
-    /// Returns the foreign keys with which the table of a single-table query references itself.
-    pub fn self_references(
-        &self,
-        caller: &Caller,
-        request: &SqlRequest,
-    ) -> Result<SelfReferences, Error> {
-        let (request, _) = self.normalize(request)?;
-        let (script, env) = self.open(caller, &request, RequestMeta::default())?;
-        let id = match script.statements.first().map(|one| &one.parsed.statement) {
-            Some(Statement::Select(query)) => {
-                visibility::named_relations(query, &env.namespace).pop_first()
-            }
-            _ => None,
-        };
-        let catalog = self.state.engine.catalog();
-        let Some(def) = id.and_then(|id| catalog.table(&id)).map(|table| &table.def) else {
-            return Ok(SelfReferences::default());
-        };
-        let names = |ids: &[ColumnId]| {
-            Vec::from_iter(
-                ids.iter()
-                    .filter_map(|id| def.column(*id))
-                    .map(|column| column.name.clone()),
-            )
-        };
-        let own_keys = def
-            .foreign_keys()
-            .filter(|(_, key)| key.parent == def.number);
-        Ok(SelfReferences {
-            key: names(&def.primary_key),
-            foreign_keys: own_keys.map(|(_, key)| names(&key.columns)).collect(),
         })
     }
 

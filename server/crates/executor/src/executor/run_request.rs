@@ -128,7 +128,7 @@ impl Executor {
             });
         }
         let running = session.run(env, prepared, &self.cache, &self.open_transactions);
-        long_polls::write(env.sql.len(), Box::pin(running)).await
+        long_polls::write(env.input_bytes(), Box::pin(running)).await
     }
 }
 

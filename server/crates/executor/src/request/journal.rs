@@ -1,6 +1,7 @@
 //! The journal of an interactive transaction: everything that is needed to run its statements again, on any node.
 
 use std::hash::Hasher as _;
+use std::sync::Arc;
 
 use kalam_engine::DrawnIds;
 use kalam_link_core::{BytesEncoding, ErrorCode};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use twox_hash::XxHash64;
 
+use super::input_rows::InputRows;
 use super::statement_env::StatementEnv;
 
 /// The size above which a journal is discarded. The first conflict is then final.
@@ -37,6 +39,8 @@ pub(crate) struct JournalEntry {
     pub sql: String,
     pub params: Vec<Json>,
     pub rounded: Option<RoundedParams>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_rows: Option<Arc<InputRows>>,
     pub bytes: BytesEncoding,
     pub result_budget: ResultBudget,
     pub now: Timestamp,
@@ -66,6 +70,10 @@ impl Journal {
         self.entries.as_deref()
     }
 
+    pub fn has_input_rows(&self) -> bool {
+        (self.entries.iter().flatten()).any(|entry| entry.input_rows.is_some())
+    }
+
     pub const fn memory_bytes(&self) -> usize {
         self.bytes
     }
@@ -78,7 +86,7 @@ impl Journal {
         let params = env.params.get(..parameters).unwrap_or(env.params);
         let ids = env.ids.take_drawn();
         self.bytes += size_of::<JournalEntry>()
-            + env.sql.len()
+            + env.input_bytes()
             + params.iter().map(json_bytes).sum::<usize>()
             + ids.memory_bytes();
         if self.bytes > JOURNAL_BYTES_MAX {
@@ -91,6 +99,7 @@ impl Journal {
             sql: env.sql.to_owned(),
             params: params.to_vec(),
             rounded: env.meta.rounded.cloned(),
+            input_rows: env.meta.input_rows.cloned(),
             bytes: env.meta.bytes,
             result_budget: env.result_budget,
             now: env.now,

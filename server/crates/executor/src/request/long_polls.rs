@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The length from which SQL text takes milliseconds to parse and evaluate.
-const LONG_SQL_BYTES: usize = 64 << 10;
+/// The size from which SQL text or input rows take milliseconds to parse and evaluate.
+const LONG_INPUT_BYTES: usize = 64 << 10;
 
 /// The duration of one poll from which a statement counts as large.
 const LONG_POLL: Duration = Duration::from_millis(1);
 
-/// Parses `sql` with `parse`, outside the runtime's workers if the text is long.
-pub(crate) fn parse<T>(sql: &str, parse: impl FnOnce() -> T) -> T {
-    if sql.len() >= LONG_SQL_BYTES {
+/// Parses an input of `bytes` bytes, outside the runtime's workers if it is long.
+pub(crate) fn parse<T>(bytes: usize, parse: impl FnOnce() -> T) -> T {
+    if bytes >= LONG_INPUT_BYTES {
         outside_workers(parse)
     } else {
         parse()
     }
 }
 
-/// Runs a write. It continues outside the runtime's workers after its first long poll, or from the start if its SQL text
+/// Runs a write. It continues outside the runtime's workers after its first long poll, or from the start if its input
 /// is long.
-pub(crate) async fn write<T>(sql_bytes: usize, mut write: BoxFuture<'_, T>) -> T {
-    let mut is_large = sql_bytes >= LONG_SQL_BYTES;
+pub(crate) async fn write<T>(input_bytes: usize, mut write: BoxFuture<'_, T>) -> T {
+    let mut is_large = input_bytes >= LONG_INPUT_BYTES;
     poll_fn(move |context| {
         if is_large {
             return outside_workers(|| write.as_mut().poll(context));

@@ -29,6 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
+use super::input_rows::InputRows;
 use crate::request::transaction_counters::TransactionCounters;
 
 /// The context of a request that is not part of its body.
@@ -41,6 +42,8 @@ pub struct RequestMeta<'a> {
     pub ws_origin: Option<WsOrigin<'a>>,
     /// The parameters that lost precision during parsing. See [`rounded_params`](crate::rounded_params).
     pub rounded: Option<&'a RoundedParams>,
+    /// The rows of a request from [`InputRows::insert_into`]. Such a request always runs on this node.
+    pub input_rows: Option<&'a Arc<InputRows>>,
     /// The presence state of the WebSocket that carried the request, if any.
     pub presence: Option<&'a Arc<Presence>>,
     /// The client's chosen encoding for BYTES values.
@@ -189,6 +192,12 @@ impl<'a> StatementEnv<'a> {
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
         self.deadline = self.state.limits.deadline();
+    }
+
+    /// Returns the size of the statement's text and input rows.
+    pub fn input_bytes(&self) -> usize {
+        let rows = self.meta.input_rows;
+        self.sql.len() + rows.map_or(0, |rows| rows.size().memory_bytes())
     }
 
     /// Returns the statement's inputs for the planner.
@@ -376,14 +385,10 @@ impl<'a> StatementEnv<'a> {
         text: &str,
     ) -> Result<Option<RequestKey>, Error> {
         let create_key = |id: &String| {
-            RequestKey::new(
-                self.caller,
-                id,
-                part,
-                text,
-                self.namespace.as_str(),
-                self.params,
-            )
+            let namespace = self.namespace.as_str();
+            let mut key = RequestKey::new(self.caller, id, part, text, namespace, self.params)?;
+            key.hash ^= self.meta.input_rows.map_or(0, |rows| rows.hash);
+            Ok(key)
         };
         request.request_id.as_ref().map(create_key).transpose()
     }

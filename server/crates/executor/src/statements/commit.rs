@@ -208,7 +208,7 @@ impl Retries {
             old_rows: OldRows::Cold,
             rejections: 0,
             violations: 0,
-            may_forward: !env.is_forwarded,
+            may_forward: !env.is_forwarded && env.meta.input_rows.is_none(),
             group: RaftGroup::MAIN,
             changed_scan: None,
         }
@@ -222,7 +222,7 @@ impl Retries {
             && engine
                 .cluster()
                 .is_some_and(|cluster| cluster.leader_of(self.group) != Some(cluster.member()))
-            && (!unit.needs_upgraded_leader() || has_level_3(env))
+            && has_level(env, unit.forwarding_level())
     }
 
     /// Evaluates the unit. If that takes too long while locks are held, releases the locks and starts again. This
@@ -314,13 +314,13 @@ impl Retries {
     }
 }
 
-fn has_level_3(env: &StatementEnv<'_>) -> bool {
-    env.state.engine.require_level(3, "forwarding").is_ok()
+fn has_level(env: &StatementEnv<'_>, level: u32) -> bool {
+    env.state.engine.require_level(level, "forwarding").is_ok()
 }
 
 /// Returns whether a leader of the previous release may have rejected SQL that this node can run.
 fn is_unknown_to_leader(env: &StatementEnv<'_>, error: &Error) -> bool {
-    matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidSql) && !has_level_3(env)
+    matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidSql) && !has_level(env, 3)
 }
 
 /// Proposes the command to the engine. No deadline applies: once the engine has accepted a write, the client must

@@ -206,6 +206,7 @@ pub(crate) fn apply_assignments(
         if value.is_null() && !table.def.accepts_null(column) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
+                row: None,
             });
         }
         new_bytes += value.heap_bytes();

@@ -33,7 +33,7 @@ impl Error {
             | Self::Engine(EngineError::Exists { name, .. } | EngineError::NotFound { name, .. })
             | Self::Definition { name, .. }
             | Self::ColumnNotFound { column: name, .. }
-            | Self::NullColumn { column: name }
+            | Self::NullColumn { column: name, .. }
             | Self::DuplicateColumn { column: name }
             | Self::KeyColumn { column: name } => fields.subject = Some(name.clone()),
             _ => {}
@@ -73,9 +73,9 @@ impl Error {
 
     fn row(&self) -> Option<u64> {
         match self {
-            Self::PrimaryKey { row, .. } | Self::Constraint(ConstraintError::Check { row, .. }) => {
-                *row
-            }
+            Self::PrimaryKey { row, .. }
+            | Self::NullColumn { row, .. }
+            | Self::Constraint(ConstraintError::Check { row, .. }) => *row,
             Self::KeyTooLong { row }
             | Self::Unique { row, .. }
             | Self::IndexedTooLong { row, .. }

@@ -83,6 +83,15 @@ impl RequestMemory {
         Ok(input)
     }
 
+    /// Waits for the memory of the rows that are decoded from a message.
+    pub async fn reserve_rows(
+        &self,
+        user: &UserId,
+        bytes: usize,
+    ) -> Result<RequestReservation, Error> {
+        self.wait(&self.parameters, user, bytes).await
+    }
+
     /// Waits for the memory to parse and plan `sql`. Returns `None` if the request is too small to count.
     #[inline]
     pub async fn reserve_syntax(

@@ -165,6 +165,9 @@ impl CopyReader {
         if raw == self.format.null.as_bytes() {
             return Ok(None);
         }
+        if !raw.contains(&self.format.csv.map_or(b'\\', |csv| csv.quote)) {
+            return Ok(Some(utf8(raw)?.to_owned()));
+        }
         let (mut value, mut is_quoted) = (Vec::with_capacity(raw.len()), false);
         while let Ok(byte) = raw.try_get_u8() {
             match self.format.csv {

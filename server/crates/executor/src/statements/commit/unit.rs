@@ -11,6 +11,7 @@ use kalam_store::LastSeqs;
 
 use crate::prepared::statement_cache::StatementCache;
 use crate::request::idempotency::WriteResult;
+use crate::request::input_rows::InputRows;
 use crate::request::journal::Journal;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{self, PendingResult, Step};
@@ -73,13 +74,21 @@ impl<'a> CommitUnit<'a> {
         )
     }
 
-    /// Returns whether the unit may only be forwarded from cluster level 3 on. An older leader cannot replay a journal,
+    /// Returns the cluster level from which the unit may be forwarded. A leader below level 3 cannot replay a journal,
     /// and would ignore the isolation level.
-    pub(super) fn needs_upgraded_leader(self) -> bool {
+    pub(super) fn forwarding_level(self) -> u32 {
         match self {
-            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Source { .. } => false,
-            Self::Request { modes, .. } => modes.isolation == Some(IsolationLevel::Serializable),
-            Self::Session { .. } => true,
+            Self::Request { modes, .. }
+                if modes.isolation == Some(IsolationLevel::Serializable) =>
+            {
+                3
+            }
+            Self::Session { journal, .. } if journal.has_input_rows() => InputRows::LEVEL,
+            Self::Session { .. } => 3,
+            Self::Statement(_)
+            | Self::ForAllUsers { .. }
+            | Self::Source { .. }
+            | Self::Request { .. } => 1,
         }
     }
 

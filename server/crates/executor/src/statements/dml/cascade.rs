@@ -162,6 +162,7 @@ fn with_nulls(table: &Table, mut row: Row, columns: &[ColumnId]) -> Result<Row, 
         if !table.def.accepts_null(column) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
+                row: None,
             });
         }
         *value = Value::Null;

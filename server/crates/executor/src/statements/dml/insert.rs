@@ -1,4 +1,4 @@
-//! Evaluates INSERT: rows from VALUES or a query, defaults, and ON CONFLICT.
+//! Evaluates INSERT: rows from VALUES, a query or the request, defaults, and ON CONFLICT.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::{ComputedValues, PendingResult, apply_assignments, file_values, seria
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use crate::prepared::on_conflict::ConflictDetector;
 use crate::read::source_rows::{SourceRows, single_row};
+use crate::request::input_rows::InputRows;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::check_row;
 use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
@@ -49,8 +50,9 @@ pub(crate) async fn evaluate(
             Box::pin(file_values::catch_up(env)).await?;
         }
     }
-    let mut rows = match &statement.source {
-        InsertSource::Values(cells) => {
+    let mut rows = match (&statement.source, env.meta.input_rows) {
+        (_, Some(input)) => from_input(env, table, plan, input, write_set.budget())?,
+        (InsertSource::Values(cells), None) => {
             let with = statement.with.as_ref();
             from_values(
                 env,
@@ -61,7 +63,7 @@ pub(crate) async fn evaluate(
             )
             .await?
         }
-        InsertSource::Query(query) => {
+        (InsertSource::Query(query), None) => {
             Box::pin(from_query(env, table, plan, query, write_set.budget())).await?
         }
     };
@@ -389,28 +391,16 @@ async fn from_query(
     let mut rows = Vec::new();
     while let Some(batch) = found.next_batch(env).await? {
         for mut source in batch {
-            let context = env.eval();
-            let mut values = Vec::with_capacity(plan.positions.len());
-            for (column_index, column) in table.def.columns.iter().enumerate() {
-                let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
-                    (Some(position), _) => {
-                        let value = std::mem::replace(&mut source[position], Value::Null);
-                        check_rounded(&value, column, &rounded).and_then(|()| match value {
-                            Value::Decimal(_) | Value::Double(_)
-                                if selects_literal(query, position) =>
-                            {
-                                kalam_sql::coerce_literal(value, column)
-                            }
-                            _ => coerce_computed(value, column),
-                        })
+            let row = with_defaults(env, table, plan, rows.len(), |position, column| {
+                let value = std::mem::replace(&mut source[position], Value::Null);
+                check_rounded(&value, column, &rounded)?;
+                match value {
+                    Value::Decimal(_) | Value::Double(_) if selects_literal(query, position) => {
+                        kalam_sql::coerce_literal(value, column)
                     }
-                    (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
-                    (None, None) => Ok(Value::Null),
-                };
-                values.push(value.map_err(|source| value_error(source, rows.len()))?);
-            }
-            env.check_time_after(&context)?;
-            let row = Row(values);
+                    _ => coerce_computed(value, column),
+                }
+            })?;
             // ON CONFLICT may skip the row.
             if plan.conflict.is_none() {
                 budget.add_overhead(Mutation::INSERT_BYTES)?;
@@ -420,6 +410,48 @@ async fn from_query(
         }
     }
     Ok(rows)
+}
+
+fn from_input(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    plan: &Insert,
+    input: &InputRows,
+    mut budget: WriteBudget,
+) -> Result<Vec<Row>, Error> {
+    let mut rows = Vec::with_capacity(input.rows().len());
+    for source in input.rows() {
+        let row = with_defaults(env, table, plan, rows.len(), |position, column| {
+            kalam_sql::coerce_written(source[position].clone(), column)
+        })?;
+        budget.add_overhead(Mutation::INSERT_BYTES)?;
+        budget.add(row.encoded_bytes())?;
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+/// Builds the row at `index`. `value_at` returns the value at a position of the column list, with the column's type.
+#[inline]
+fn with_defaults(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    plan: &Insert,
+    index: usize,
+    mut value_at: impl FnMut(usize, &ColumnDef) -> Result<Value, kalam_sql::Error>,
+) -> Result<Row, Error> {
+    let context = env.eval();
+    let mut values = Vec::with_capacity(plan.positions.len());
+    for (column_index, column) in table.def.columns.iter().enumerate() {
+        let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
+            (Some(position), _) => value_at(position, column),
+            (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
+            (None, None) => Ok(Value::Null),
+        };
+        values.push(value.map_err(|source| value_error(source, index))?);
+    }
+    env.check_time_after(&context)?;
+    Ok(Row(values))
 }
 
 /// Returns whether the result column at `position` is written as a literal or a parameter.
@@ -486,9 +518,12 @@ fn value_error(source: kalam_sql::Error, index: usize) -> Error {
 
 fn check_nulls(table: &Table, rows: &[Row]) -> Result<(), Error> {
     for (column_index, column) in table.def.columns.iter().enumerate() {
-        if !table.def.accepts_null(column) && rows.iter().any(|row| row.0[column_index].is_null()) {
+        if !table.def.accepts_null(column)
+            && let Some(index) = rows.iter().position(|row| row.0[column_index].is_null())
+        {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
+                row: Some(index as u64 + 1),
             });
         }
     }

@@ -66,6 +66,7 @@ pub(crate) async fn replay(
             result_budget: entry.result_budget,
             meta: RequestMeta {
                 rounded: entry.rounded.as_ref(),
+                input_rows: entry.input_rows.as_ref(),
                 bytes: entry.bytes,
                 ..env.meta
             },

@@ -1,11 +1,12 @@
 //! Builds the executor's requests from a connection's settings, and runs them under the same checks as a WebSocket's.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
-use kalam_executor::{Freshness, RequestMeta, RowStream, StatementResult};
+use kalam_executor::{Freshness, InputRows, RequestMeta, RowStream, StatementResult};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
@@ -161,9 +162,19 @@ impl Connection {
         request: &SqlRequest,
         unit: Unit,
     ) -> Result<StatementResult, Error> {
+        self.call_with_rows(request, None, unit).await
+    }
+
+    pub(super) async fn call_with_rows(
+        &mut self,
+        request: &SqlRequest,
+        input_rows: Option<&Arc<InputRows>>,
+        unit: Unit,
+    ) -> Result<StatementResult, Error> {
         let is_committing = AtomicBool::new(unit == Unit::Uninterrupted);
         let meta = self.meta();
         let meta = RequestMeta {
+            input_rows,
             presence: Some(&self.presence),
             is_committing: Some(&is_committing),
             ..meta

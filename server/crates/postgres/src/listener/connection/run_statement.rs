@@ -57,7 +57,9 @@ impl Connection {
                     .run_in_executor(statement, *effect, values, position, fetch)
                     .await;
             }
-            Action::Session(session) => return Box::pin(self.run_session_statement(session)).await,
+            Action::Session(session) => {
+                return Box::pin(self.run_session_statement(session, position)).await;
+            }
             Action::Empty => {}
             Action::Begin(modes) => self.begin(*modes)?,
             Action::Commit => self.commit().await?,

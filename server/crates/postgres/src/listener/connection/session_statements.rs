@@ -4,6 +4,7 @@ use kalam_link_core::quote;
 use kalam_sql::parse::session::SessionStatement;
 
 use super::Connection;
+use super::run_statement::Position;
 use crate::listener::query_error;
 use crate::listener::rows::Rows;
 use crate::protocol::error::sqlstate;
@@ -15,11 +16,12 @@ impl Connection {
     pub(super) async fn run_session_statement(
         &mut self,
         statement: &SessionStatement,
+        position: Position,
     ) -> Result<Rows, Error> {
         use SessionStatement as S;
         match statement {
             S::Show(name) => return self.show(name),
-            S::Copy(copy) => return self.copy(copy).await.map(Rows::affected),
+            S::Copy(copy) => return self.copy(copy, position).await.map(Rows::affected),
             S::Set {
                 name,
                 values,
