@@ -6,7 +6,8 @@ export interface HttpRequest {
   /** Defaults to POST. */
   method?: "GET";
   path: string;
-  body?: string;
+  /** JSON text, or an Arrow IPC stream. */
+  body?: string | Uint8Array;
   token?: string | undefined;
   signal?: AbortSignal | undefined;
   /** The timeout per server. */
@@ -123,8 +124,11 @@ export class Servers {
     const init: RequestInit = { method, headers };
     if (token !== undefined) headers.authorization = `Bearer ${token}`;
     if (body !== undefined) {
-      headers["content-type"] = "application/json";
-      init.body = body;
+      headers["content-type"] =
+        typeof body === "string"
+          ? "application/json"
+          : "application/vnd.apache.arrow.stream";
+      init.body = body as BodyInit;
     }
     const limit = timeoutMs ? AbortSignal.timeout(timeoutMs) : signal;
     if (limit) init.signal = limit;

@@ -1,4 +1,5 @@
-// Uploads, downloads and signed links for FILE columns. `failover.ts` chooses the server.
+// Requests for one table that are not SQL: the uploads, downloads and signed links of FILE columns, and Arrow inserts.
+// `failover.ts` chooses the server.
 import type { TokenSource } from "./auth.js";
 import { invalid, parseTableName } from "./build-statements.js";
 import { loadCore } from "./core.js";
@@ -11,10 +12,12 @@ import type {
   FileOptions,
   UploadOptions,
 } from "./file-types.js";
-import { type Http, responseError } from "./http.js";
+import { type Envelope, type Http, responseError } from "./http.js";
 import type { Platform } from "./platform.js";
+import { newRequestId } from "./request-id.js";
 import { withToken } from "./run-query.js";
 import { postWithXhr, streamedRequest } from "./send-blob.js";
+import type { QueryOptions } from "./types.js";
 
 /**
  * A larger upload is checked first. A server that rejects an upload in flight resets the connection, and the error
@@ -39,7 +42,7 @@ export interface FileScope {
   user: string | undefined;
 }
 
-/** @internal The file requests of one client. All are safe to retry, because the server deletes unused uploads. */
+/** @internal The transfers of one client. File requests are safe to retry, because the server deletes unused uploads. */
 export class FileTransfers {
   readonly #http: Http;
   readonly #tokens: TokenSource;
@@ -119,6 +122,20 @@ export class FileTransfers {
     };
   }
 
+  async insertArrow(
+    scope: FileScope,
+    body: Uint8Array,
+    { signal, requestId }: QueryOptions,
+  ): Promise<number> {
+    if (!ArrayBuffer.isView(body)) throw invalid("expected a Uint8Array");
+    // An id costs an fsync, so there is a default only if the request can be sent twice.
+    const isResent = this.#http.hasFailover || this.#platform.resendsPosts;
+    const request_id = requestId ?? (isResent ? newRequestId() : undefined);
+    const path = pathOf(scope, "/rows", { request_id }, "api/tables");
+    const response = await this.#request({ path, body, signal });
+    return bodyOf<Envelope>(response, "results").results[0]?.row_count ?? 0;
+  }
+
   /** Throws the error that the server would return for an upload of this size. */
   async #checkUpload(
     scope: FileScope,
@@ -151,12 +168,13 @@ function pathOf(
   { table, namespace, user }: FileScope,
   suffix: string,
   parameters: Record<string, string | number | undefined> = {},
+  route = "files",
 ): string {
   const names = parseTableName(table, namespace).map(encodeURIComponent);
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries({ ...parameters, user_id: user }))
     if (value !== undefined) query.set(name, String(value));
-  return `/v1/files/${names.join("/")}${suffix}${String(query) && `?${query}`}`;
+  return `/v1/${route}/${names.join("/")}${suffix}${String(query) && `?${query}`}`;
 }
 
 function filePath(id: string): string {

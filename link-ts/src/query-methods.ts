@@ -227,6 +227,21 @@ export class Queries {
   }
 
   /**
+   * Inserts the rows of an Arrow IPC stream atomically, and returns their number. This is the fastest way to write many
+   * rows. The stream's fields name the columns. It cannot be part of a transaction.
+   */
+  async insertArrow(
+    table: string,
+    stream: Uint8Array,
+    options: Omit<QueryOptions, "maxStalenessMs"> = {},
+  ): Promise<number> {
+    if (!this.#context.transact)
+      throw invalid("insertArrow cannot be part of a transaction");
+    const scope = this.#fileScope(table, options);
+    return this.#context.files.insertArrow(scope, stream, options);
+  }
+
+  /**
    * Updates the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
    * Columns that are `undefined` in `set` are left unchanged.
    */

@@ -10,6 +10,7 @@ use kalam_link::core::quote;
 use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Transport};
 use tokio::sync::mpsc;
 
+use super::arrow_batches;
 use super::error::Error;
 use super::ordered_rows::OrderedRows;
 use super::progress_tracker::{BatchOutcome, Progress, RejectedRow};
@@ -141,6 +142,13 @@ struct BatchPart<'a> {
     rows: &'a [ReadyRow],
 }
 
+/// One INSERT, in the form in which it is sent.
+#[derive(Clone)]
+enum InsertRequest {
+    Sql(SqlRequest),
+    Arrow(Vec<u8>),
+}
+
 /// The server's verdict on one INSERT.
 enum InsertOutcome {
     /// The number of rows written.
@@ -210,28 +218,20 @@ impl BatchWriter {
 
     /// Sends one INSERT, retrying transient errors until the server accepts or rejects the rows.
     async fn send(&self, columns: &[Field], part: &BatchPart<'_>) -> Result<InsertOutcome, Error> {
-        let rows = part.rows;
-        let import_id = self.progress().state.import_id.clone();
-        let conflict_clause = self.table.conflict_clause(columns, self.on_conflict)?;
-        let request = SqlRequest {
-            sql: self.table.insert(
-                columns,
-                rows.iter().map(|row| &row.params),
-                &conflict_clause,
-            ),
-            params: Some(
-                rows.iter()
-                    .flat_map(|row| row.params.iter().flatten().cloned())
-                    .collect(),
-            ),
-            namespace_id: None,
-            request_id: Some(format!("{import_id}-{}", part.id)),
-        };
+        let request_id = format!("{}-{}", self.progress().state.import_id, part.id);
+        let request = self.request(columns, part.rows, &request_id)?;
         let mut delay = DELAY_FIRST;
         let mut attempt = 1;
         loop {
             self.progress().possible_writes += 1;
-            let answer = self.client.request(request.clone(), Transport::Http).await;
+            let answer = match request.clone() {
+                InsertRequest::Sql(request) => self.client.request(request, Transport::Http).await,
+                InsertRequest::Arrow(stream) => {
+                    let (namespace, name) = self.table.names();
+                    let insert = self.client.insert_arrow(namespace, name);
+                    insert.request_id(&request_id).send(stream).await
+                }
+            };
             let error = match answer {
                 Ok(response) => {
                     let rows = response
@@ -256,6 +256,29 @@ impl BatchWriter {
                 FailureKind::Transient | FailureKind::Fatal => return Err(error.into()),
             }
         }
+    }
+
+    fn request(
+        &self,
+        columns: &[Field],
+        rows: &[ReadyRow],
+        id: &str,
+    ) -> Result<InsertRequest, Error> {
+        let rows = Vec::from_iter(rows.iter().map(|row| &row.params));
+        let sends_arrow = self.progress().state.sends_arrow;
+        if sends_arrow && let Some(stream) = arrow_batches::encode(columns, &rows) {
+            return Ok(InsertRequest::Arrow(stream));
+        }
+        let conflict_clause = self.table.conflict_clause(columns, self.on_conflict)?;
+        let params = rows.iter().flat_map(|row| row.iter().flatten().cloned());
+        Ok(InsertRequest::Sql(SqlRequest {
+            sql: self
+                .table
+                .insert(columns, rows.iter().copied(), &conflict_clause),
+            params: Some(params.collect()),
+            namespace_id: None,
+            request_id: Some(id.to_owned()),
+        }))
     }
 
     /// Returns whether a row with a duplicate key was written by the run being resumed. This lookup is only needed once

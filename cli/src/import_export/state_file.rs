@@ -69,6 +69,9 @@ pub struct ImportState {
     /// The foreign keys that determine the order of the rows. A resumed import must keep that order.
     #[serde(default)]
     pub self_references: SelfReferences,
+    /// Whether batches are sent as Arrow where possible. A resent batch must have the same encoding.
+    #[serde(default)]
+    pub sends_arrow: bool,
     pub saved_ms: u64,
 }
 
@@ -90,6 +93,7 @@ impl ImportState {
             halved: BTreeSet::new(),
             ids_forgotten: false,
             self_references,
+            sends_arrow: false,
             saved_ms: now_ms(),
         })
     }

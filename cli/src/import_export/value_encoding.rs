@@ -66,7 +66,7 @@ fn data_type_of(field: &ArrowField) -> Option<DataType> {
     }
 }
 
-fn arrow_type(data_type: DataType) -> ArrowType {
+pub fn arrow_type(data_type: DataType) -> ArrowType {
     match data_type {
         DataType::Boolean => ArrowType::Boolean,
         DataType::SmallInt => ArrowType::Int16,

@@ -7,6 +7,7 @@ mod json;
 mod parquet;
 mod pipes;
 mod state_file;
+mod stream_tables;
 mod value_formats;
 mod workbook;
 

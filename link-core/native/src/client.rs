@@ -22,6 +22,7 @@ use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
 use crate::error::Error;
 use crate::files::Files;
 use crate::http::{Http, accept, millis};
+use crate::insert_arrow::ArrowInsert;
 use crate::live::{Live, RowCache, RowCacheWriter};
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
@@ -167,6 +168,22 @@ impl Client {
             namespace: namespace.into(),
             table: table.into(),
             user: None,
+        }
+    }
+
+    /// Prepares a bulk insert of an Arrow IPC stream. The names are case-sensitive and have no quotes.
+    pub fn insert_arrow(
+        &self,
+        namespace: impl Into<String>,
+        table: impl Into<String>,
+    ) -> ArrowInsert {
+        ArrowInsert {
+            http: Arc::clone(&self.shared.http),
+            tokens: Arc::clone(&self.shared.tokens),
+            namespace: namespace.into(),
+            table: table.into(),
+            user: None,
+            request_id: None,
         }
     }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use kalam_link_core::file::{FileInfo, FileLink, UploadLimits};
+use kalam_link_core::http::Method;
 use kalam_link_core::http::failover::Repeat;
-use kalam_link_core::http::{HttpRequest, Method};
 use kalam_link_core::{ErrorCode, ServerError};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{CONTENT_DISPOSITION, ETAG, HeaderName};
@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::auth::{Token, Tokens};
 use crate::error::Error;
-use crate::http::{Http, send_with_token};
+use crate::http::{Http, request, send_with_token, url};
 use crate::query_stream::QueryStream;
 use crate::transport::{Reply, Streaming};
 
@@ -136,16 +136,9 @@ impl Files {
     }
 
     fn url(&self, base: &str, path: &[&str], query: Option<(&str, &str)>) -> Url {
-        let mut url = Url::parse(base).expect("the builder has parsed the server's URL");
-        url.path_segments_mut()
-            .expect("an HTTP URL has a path")
-            .extend(["v1", "files", self.namespace.as_str(), self.table.as_str()])
-            .extend(path);
+        let path = [&["v1", "files", &self.namespace, &self.table], path].concat();
         let user = self.user.as_deref().map(|user| ("user_id", user));
-        for (name, value) in query.into_iter().chain(user) {
-            url.query_pairs_mut().append_pair(name, value);
-        }
-        url
+        url(base, &path, query.into_iter().chain(user))
     }
 }
 
@@ -183,15 +176,6 @@ fn read_chunks(
         check_size(sent, bytes_max)?;
         Ok((length > 0).then(|| (chunk.freeze(), (content, sent))))
     })
-}
-
-fn request(method: Method, url: Url, token: Option<&Token>) -> HttpRequest {
-    HttpRequest {
-        method,
-        url: url.into(),
-        authorization: token.map(|token| format!("Bearer {}", token.as_str())),
-        body: None,
-    }
 }
 
 /// Decodes the `filename*` parameter of a `Content-Disposition` header (RFC 8187).

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::{
-    HealthResponse, HttpRequest, LoginResponse, ReplyError, SqlRequest, SqlResponse, Status,
-    health_reply, login_reply, sql_reply,
+    HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
+    Status, health_reply, login_reply, sql_reply,
 };
 use kalam_link_core::message::Credentials;
+use reqwest::Url;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -61,7 +62,7 @@ impl Reply {
         login_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
 
-    fn result(&self) -> Result<SqlResponse, Error> {
+    pub fn result(&self) -> Result<SqlResponse, Error> {
         sql_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
 
@@ -134,10 +135,14 @@ impl Http {
         }
         let repeat = Repeat::of_sql(&request.sql);
         if repeat == Repeat::Safe && request.request_id.is_none() {
-            let number = self.last_id.fetch_add(1, Ordering::Relaxed);
-            request.request_id = Some(format!("{}-{number}", self.id_prefix));
+            request.request_id = Some(self.new_request_id());
         }
         repeat
+    }
+
+    pub fn new_request_id(&self) -> String {
+        let number = self.last_id.fetch_add(1, Ordering::Relaxed);
+        format!("{}-{number}", self.id_prefix)
     }
 
     pub async fn sql(
@@ -231,6 +236,32 @@ pub(crate) async fn send_with_token<F: Future<Output = Result<Reply, Error>>>(
             send_with(Some(newer)).await
         }
         _ => Ok(reply),
+    }
+}
+
+/// Appends path segments and query parameters to a server's URL.
+pub(crate) fn url<'a>(
+    base: &str,
+    path: &[&str],
+    query: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Url {
+    let mut url = Url::parse(base).expect("the builder has parsed the server's URL");
+    url.path_segments_mut()
+        .expect("an HTTP URL has a path")
+        .extend(path);
+    for (name, value) in query {
+        url.query_pairs_mut().append_pair(name, value);
+    }
+    url
+}
+
+/// Builds a request without a JSON body.
+pub(crate) fn request(method: Method, url: Url, token: Option<&Token>) -> HttpRequest {
+    HttpRequest {
+        method,
+        url: url.into(),
+        authorization: token.map(|token| format!("Bearer {}", token.as_str())),
+        body: None,
     }
 }
 

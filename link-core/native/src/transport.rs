@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kalam_link_core::http::failover::{
     Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, Next, Repeat,
 };
@@ -98,6 +99,30 @@ impl HttpTransport {
         streaming: Option<Streaming>,
         request: impl Fn(&str) -> HttpRequest,
     ) -> Result<Reply, Error> {
+        let prepare = |base: &str| self.prepare(request(base));
+        self.send_prepared(repeat, streaming, prepare).await
+    }
+
+    /// Works like [`send`](Self::send), with an Arrow IPC stream as the body.
+    pub async fn send_arrow(
+        &self,
+        repeat: Repeat,
+        stream: &Bytes,
+        request: impl Fn(&str) -> HttpRequest,
+    ) -> Result<Reply, Error> {
+        let prepare = |base: &str| {
+            let prepared = self.prepare(request(base)).body(stream.clone());
+            prepared.header(CONTENT_TYPE, StreamFormat::Arrow.content_type())
+        };
+        self.send_prepared(repeat, None, prepare).await
+    }
+
+    async fn send_prepared(
+        &self,
+        repeat: Repeat,
+        streaming: Option<Streaming>,
+        request: impl Fn(&str) -> RequestBuilder,
+    ) -> Result<Reply, Error> {
         let (servers, started) = (self.addresses.len(), Instant::now());
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failover = Failover::new(servers, first, repeat, Millis(0));
@@ -156,14 +181,11 @@ impl HttpTransport {
     async fn attempt(
         &self,
         address: &str,
-        request: HttpRequest,
+        request: RequestBuilder,
         streaming: Option<Streaming>,
     ) -> Attempt {
         let timeout = self.timeouts.request;
-        let exchange = tokio::time::timeout(
-            timeout,
-            Self::exchange(address, self.prepare(request), streaming),
-        );
+        let exchange = tokio::time::timeout(timeout, Self::exchange(address, request, streaming));
         match exchange.await {
             Ok(Ok(reply)) => {
                 let failure = Failure::of_response(reply.status, &reply.body);

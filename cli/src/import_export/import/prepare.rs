@@ -19,7 +19,7 @@ use crate::import_export::reader::{ExpectedColumns, Input};
 use crate::import_export::row_source::RowSource;
 use crate::import_export::schema_inference;
 use crate::import_export::state_file::{self, ImportPlan, ImportState, now_ms};
-use crate::import_export::target_table::{TargetTable, table_name};
+use crate::import_export::target_table::{OnConflict, TargetTable, table_name};
 
 const SPINNER_STEP: Duration = Duration::from_millis(200);
 // The server's default retention of request ids.
@@ -64,9 +64,12 @@ pub async fn prepare(
     };
     let mut plan = plan(args, &source, &table, file.unwrap_or_default());
     let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
+        let mut state = ImportState::new(plan, table.self_references(client).await?)?;
+        state.sends_arrow =
+            args.sending.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
         return Ok(PreparedImport {
             source,
-            state: ImportState::new(plan, table.self_references(client).await?)?,
+            state,
             table,
             state_path,
         });

@@ -103,3 +103,25 @@ async fn a_refresh_is_repeated_with_the_same_retry_key() {
     });
     response.unwrap();
 }
+
+#[tokio::test]
+async fn an_arrow_insert_is_resent_with_the_same_generated_request_id() {
+    let (mut first, mut second, client) = two_servers(Auth::none()).await;
+    let insert = client.insert_arrow("a", "b/c").on_behalf_of("ann & bob");
+    let servers = async {
+        let lost = first.request().await;
+        assert_eq!(lost.path, "/v1/api/tables/a/b%2Fc/rows");
+        let query = lost.query.clone();
+        lost.fail(503, "CLUSTER_UNAVAILABLE");
+        let repeated = second.request().await;
+        assert_eq!((&repeated.query, &repeated.body), (&query, &json!(42)));
+        repeated.succeed(&json!([{"row_count": 3, "as_user": "ann"}]));
+        query
+    };
+    let (response, query) = join!(insert.send("42"), servers);
+    assert_eq!(response.unwrap().results[0].row_count, 3);
+    assert!(
+        query.starts_with("request_id=") && query.ends_with("&user_id=ann+%26+bob"),
+        "{query}"
+    );
+}

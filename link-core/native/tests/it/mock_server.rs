@@ -30,6 +30,7 @@ pub struct Server {
 #[derive(Debug)]
 pub struct Exchange {
     pub path: String,
+    pub query: String,
     pub authorization: String,
     pub accept: String,
     pub body: Json,
@@ -134,6 +135,7 @@ impl Drop for Server {
 
 async fn exchange(State(channels): State<Channels>, request: Request) -> Response {
     let path = request.uri().path().to_owned();
+    let query = request.uri().query().unwrap_or_default().to_owned();
     let authorization = header(&request);
     let accept = request.headers().get(axum::http::header::ACCEPT);
     let accept = accept.map_or_else(String::new, |value| value.to_str().unwrap().to_owned());
@@ -141,6 +143,7 @@ async fn exchange(State(channels): State<Channels>, request: Request) -> Respons
     let (reply, pending_response) = oneshot::channel();
     let _ = channels.requests.send(Exchange {
         path,
+        query,
         authorization,
         accept,
         body: serde_json::from_slice(&body.unwrap()).unwrap_or(Json::Null),
