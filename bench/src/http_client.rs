@@ -18,6 +18,9 @@ pub struct Client {
     pub accept: &'static str,
 }
 
+/// The media type of an Arrow IPC stream.
+pub const ARROW: &str = "application/vnd.apache.arrow.stream";
+
 impl Client {
     pub async fn connect(port: u16) -> Result<Self, Failure> {
         let mut client = Self {
@@ -97,7 +100,12 @@ impl Client {
 
     /// Sends a pre-serialized body and returns the response. Fails unless the statement succeeds.
     pub async fn sql_body(&mut self, body: Bytes) -> Result<Bytes, Failure> {
-        let (status, response) = self.send("POST", "/v1/api/sql", body).await?;
+        self.post("/v1/api/sql", body).await
+    }
+
+    /// Sends a body to a route, and returns the response. Fails unless the status is 200.
+    pub async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, Failure> {
+        let (status, response) = self.send("POST", path, body).await?;
         if status == StatusCode::OK {
             Ok(response)
         } else {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hdrhistogram::Histogram;
 
 use crate::Failure;
-use crate::http_client::Client;
+use crate::http_client::{ARROW, Client};
 use crate::report::{Measurement, micros};
 use crate::row_marker::{find, leading_number};
 use crate::run_plan::RunPlan;
@@ -111,7 +111,7 @@ impl SqlLoadClient {
         for _ in 0..clients {
             let mut client = like.connect_again(port).await?;
             if let ExpectedResponse::ArrowRows(_) = expected {
-                client.accept = "application/vnd.apache.arrow.stream";
+                client.accept = ARROW;
             }
             all.push(Self {
                 client,

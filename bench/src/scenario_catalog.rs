@@ -102,7 +102,7 @@ pub const ALL: &[Entry] = &[
     },
     Entry {
         name: "W7",
-        workload: "STREAM inserts, single and in batches of 100",
+        workload: "STREAM inserts: single, in batches of 100, and as Arrow",
         target: "≥ 1.3 × W1; memory and disk flat after a TTL",
         goals: &[
             AtLeast("rows/s / W1", 1.3),

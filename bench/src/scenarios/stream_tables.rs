@@ -1,5 +1,7 @@
 //! W7: INSERTs into a STREAM table while older rows expire.
 
+mod arrow_batches;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +74,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
             measurement.add("disk ratio", after.disk_mib / before.disk_mib);
         });
     }
-    Ok(())
+    arrow_batches::run(plan, &server, &root, directory.path()).await
 }
 
 fn insert(rows: u64) -> MakeBody {
