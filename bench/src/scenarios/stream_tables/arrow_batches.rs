@@ -61,6 +61,12 @@ pub async fn run(
         plan.record(measure(name).await?.1);
     }
 
+    // A subscriber that falls behind does not receive the rows that expire meanwhile.
+    let keep = "ALTER TABLE bench.events SET TBLPROPERTIES (TTL_SECONDS = 600)";
+    root.connect_again(server.port)
+        .await?
+        .sql(keep, json!(null))
+        .await?;
     let sql = "SELECT * FROM bench.events WHERE sensor = 'sensor-7'";
     let script = SubscriberScript {
         port: server.port,
