@@ -32,8 +32,10 @@ impl LogGenerator {
                 }));
             }
             Some(def) if def.topic().is_none() && !self.one_in(4) => {
-                let from = source_position(&snapshot, def.number, 0).unwrap().next
-                    + u64::from(self.one_in(3));
+                let from = source_position(&snapshot, def.number, 0)
+                    .unwrap()
+                    .next
+                    .wrapping_add(self.one_in(3).into());
                 let step = SourceStep {
                     source: id,
                     number: def.number,
@@ -41,7 +43,7 @@ impl LogGenerator {
                     from,
                     to: SourcePosition {
                         partition: 0,
-                        next: from + 2,
+                        next: from.wrapping_add(2),
                         skipped: 1,
                         topic_id,
                         leader_epoch: topic_id.map(|_| 3),
