@@ -1,4 +1,4 @@
-//! Stops DataFusion's expression simplifier from losing NULL when it merges conditions on one column.
+//! Stops DataFusion's expression simplifier from losing NULL when it merges conditions on one column, or cancels operands.
 //!
 //! DataFusion 55 treats two IN lists that are combined by AND or OR as plain sets:
 //! - `SELECT a FROM t WHERE a IN (1, 2) AND a NOT IN (3, NULL)` returns 1 and 2 instead of no rows.
@@ -9,6 +9,8 @@
 //! that no rule looks through.
 //!
 //! Upstream: <https://github.com/apache/datafusion/pull/24258>
+//!
+//! The simplifier also cancels equal operands of exclusive or, so `SELECT a # a FROM t` returns 0 where `a` is NULL.
 
 use std::mem::{swap, take};
 
@@ -26,13 +28,15 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 use crate::common::plan_inspection::{any_expr, is_comparison};
 use crate::common::preserve_column_names::rewrite_expressions;
 
-/// Runs DataFusion's rule on one plan node, with barriers in its conditions.
+/// Runs DataFusion's rule on one plan node, with barriers in its expressions.
 pub(crate) fn simplify(
     rule: &SimplifyExpressions,
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    let simplified = if any_expr(&plan, combines_conditions)? {
+    let needs_barriers =
+        |expr: &Expr| combines_conditions(expr) || operator(expr) == Some(Operator::BitwiseXor);
+    let simplified = if any_expr(&plan, needs_barriers)? {
         rewrite_expressions(plan, |expr| expr.transform_down(add_barriers))?
             .transform_data(|plan| rule.rewrite(plan, config))?
             .transform_data(remove_barriers)?
@@ -54,9 +58,20 @@ fn operator(expr: &Expr) -> Option<Operator> {
     }
 }
 
-/// Wraps the direct operands of `expr` that could become IN lists.
-fn add_barriers(expr: Expr) -> Result<Transformed<Expr>> {
-    use Operator::{And, Eq, NotEq, Or};
+/// Wraps the direct operands of `expr` that could become IN lists, or cancel each other.
+fn add_barriers(mut expr: Expr) -> Result<Transformed<Expr>> {
+    use Operator::{And, BitwiseXor, Eq, NotEq, Or};
+    if let Expr::BinaryExpr(BinaryExpr {
+        left,
+        op: BitwiseXor,
+        right,
+    }) = &mut expr
+    {
+        // The second barrier makes equal operands differ.
+        **left = Barrier::around(take(left));
+        **right = Barrier::around(Barrier::around(take(right)));
+        return Ok(Transformed::yes(expr));
+    }
     let expr = push_down_not(expr);
     // Chains of AND and OR get no barrier inside, so that `a = 1 OR a = 2` still becomes a list and common factors are
     // still found.
