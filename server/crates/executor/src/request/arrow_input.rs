@@ -13,6 +13,7 @@ use arrow::compute::kernels::length::length;
 use arrow::compute::{CastOptions, cast_with_options, sum};
 use arrow::datatypes::{DataType as ArrowType, Field, Float64Type, Int64Type};
 use arrow::error::ArrowError;
+use arrow::temporal_conversions::MICROSECONDS_IN_DAY;
 use kalam_link_core::{DataType, Value};
 use kalam_planner::Error;
 use kalam_store::arrow_types::{arrow_type, data_type_of};
@@ -23,19 +24,17 @@ use super::input_rows::{InputRows, InputSize};
 use super::long_polls;
 use ipc_stream::IpcStream;
 
-const DAY_MICROS: i64 = 86_400_000_000;
-
 /// The record batches of a stream. They share the stream's memory.
 pub(crate) struct ArrowInput {
     body: Buffer,
-    columns: Vec<(String, ColumnType)>,
+    columns: Vec<(String, InputType)>,
     batches: Vec<RecordBatch>,
     pub size: InputSize,
 }
 
 /// The way in which an Arrow column is read. The INSERT converts its values to the type of the table's column.
 #[derive(Clone, Copy)]
-enum ColumnType {
+enum InputType {
     Plain(DataType),
     Uuid,
     /// Lists of numbers, for an embedding.
@@ -90,8 +89,8 @@ impl ArrowInput {
 
     fn read_batch(&self, batch: &RecordBatch, rows: &mut InputRows) -> Result<(), Error> {
         let mut readers = Vec::with_capacity(self.columns.len());
-        for ((name, column_type), array) in self.columns.iter().zip(batch.columns()) {
-            let read = reader(*column_type, array)
+        for ((name, input_type), array) in self.columns.iter().zip(batch.columns()) {
+            let read = reader(*input_type, array)
                 .map_err(|error| invalid(format!("column '{name}': {error}")))?;
             readers.push((name, array.logical_nulls(), read));
         }
@@ -111,26 +110,26 @@ impl ArrowInput {
     }
 }
 
-fn column_of(field: &Field) -> Result<(String, ColumnType), Error> {
-    let column_type = match field.data_type() {
+fn column_of(field: &Field) -> Result<(String, InputType), Error> {
+    let input_type = match field.data_type() {
         ArrowType::FixedSizeBinary(16) if field.extension_type_name() == Some("arrow.uuid") => {
-            Some(ColumnType::Uuid)
+            Some(InputType::Uuid)
         }
         ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _) => {
-            item.data_type().is_numeric().then_some(ColumnType::List)
+            item.data_type().is_numeric().then_some(InputType::List)
         }
         ArrowType::Dictionary(_, values) if values.is_nested() => None,
-        // Without the metadata, a string is never taken for valid JSON.
-        other => data_type_of(&Field::new("", other.clone(), true)).map(ColumnType::Plain),
+        // The metadata is ignored. A field that claimed to be JSON would skip the validation of its strings.
+        other => data_type_of(&Field::new("", other.clone(), true)).map(InputType::Plain),
     };
     let name = field.name();
-    let column_type = column_type.ok_or_else(|| {
+    let input_type = input_type.ok_or_else(|| {
         invalid(format!(
             "column '{name}' has the unsupported type {}",
             field.data_type()
         ))
     })?;
-    Ok((name.clone(), column_type))
+    Ok((name.clone(), input_type))
 }
 
 /// Returns the size of an array's strings, bytes or lists.
@@ -147,42 +146,42 @@ fn heap_bytes(array: &ArrayRef) -> Result<usize, ArrowError> {
     })
 }
 
-fn reader(column_type: ColumnType, array: &ArrayRef) -> Result<ValueReader, ArrowError> {
+fn reader(input_type: InputType, array: &ArrayRef) -> Result<ValueReader, ArrowError> {
     // A cast would expand the dictionary entries and the views that no row uses, which were not measured.
     if let Some(dictionary) = array.as_any_dictionary_opt() {
-        let read = reader(column_type, dictionary.values())?;
+        let read = reader(input_type, dictionary.values())?;
         let keys = cast(dictionary.keys(), &ArrowType::Int64)?;
         let keys = keys.as_primitive::<Int64Type>().values().clone();
         return Ok(Box::new(move |row| read(keys[row] as usize)));
     }
     if let Some(views) = array.as_binary_view_opt().cloned() {
         return Ok(Box::new(move |row| {
-            match (column_type, views.value(row).to_vec()) {
-                (ColumnType::Plain(DataType::Bytes), bytes) => Ok(Value::Bytes(bytes)),
+            match (input_type, views.value(row).to_vec()) {
+                (InputType::Plain(DataType::Bytes), bytes) => Ok(Value::Bytes(bytes)),
                 (_, text) => String::from_utf8(text)
                     .map(Value::Text)
                     .map_err(|error| error.to_string()),
             }
         }));
     }
-    Ok(match column_type {
-        ColumnType::Plain(data_type) => {
+    Ok(match input_type {
+        InputType::Plain(data_type) => {
             let read = value_reader(data_type, &cast(array, &arrow_type(data_type))?);
             Box::new(move |row| match read(row) {
-                Ok(Value::Time(micros)) if !(0..DAY_MICROS).contains(&micros) => {
+                Ok(Value::Time(micros)) if !(0..MICROSECONDS_IN_DAY).contains(&micros) => {
                     Err("the time is not within a day".to_owned())
                 }
                 value => value.map_err(|error| error.to_string()),
             })
         }
-        ColumnType::Uuid => {
+        InputType::Uuid => {
             let array = array.as_fixed_size_binary().clone();
             Box::new(move |row| {
                 let bytes = array.value(row).try_into();
                 Ok(Value::Uuid(bytes.expect("the type has 16 bytes")))
             })
         }
-        ColumnType::List => {
+        InputType::List => {
             let lists = cast(array, &ArrowType::new_list(ArrowType::Float64, true))?;
             Box::new(move |row| embedding(&lists.as_list::<i32>().value(row)))
         }

@@ -72,6 +72,7 @@ impl InputRows {
                 names.join(", "),
                 placeholders.join(", ")
             ),
+            // These only satisfy the check of the parameter count. The INSERT reads the input rows instead.
             params: Some(vec![Json::Null; names.len()]),
             ..SqlRequest::default()
         }

@@ -22,7 +22,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Creates a scan. `floor` is usually the table's [`floor_of`].
+    /// Creates a scan. `floor` is usually the table's [`floor_of`](super::floor_of).
     pub fn new(
         snapshot: &Snapshot,
         slice: &Slice,
