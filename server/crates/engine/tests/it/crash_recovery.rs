@@ -347,6 +347,8 @@ async fn i12_removals_are_synced_unless_rows_of_streams_are_at_risk() {
     drop(engine);
 
     let engine = open(dir.path(), Durability::Sync);
+    // The job that reclaims disk space waits for older snapshots, so it adds no commits of its own to the log.
+    let _snapshot = engine.store().snapshot();
     let later = Timestamp::now().plus_ms(3_600_000);
     let expire = Command::ExpireStream {
         table: events.def.number,
