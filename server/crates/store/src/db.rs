@@ -33,6 +33,7 @@ use crate::error::Error;
 use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
+use crate::record_cache::RecordCache;
 use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
 use crate::sync_marker::SyncMarker;
@@ -258,6 +259,7 @@ pub struct Store {
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     cache: Cache,
+    pub(crate) record_cache: RecordCache,
     pub(crate) row_cache: RowCache,
     pub(crate) search_cache: SearchCache,
     pub(crate) garbage: Garbage,
@@ -398,6 +400,7 @@ impl Store {
             inner: Arc::new(StoreState {
                 database,
                 cache,
+                record_cache: RecordCache::new(),
                 row_cache: RowCache::new(options.row_cache_bytes),
                 search_cache: SearchCache::new(options.vector_cache_bytes),
                 garbage: Garbage::default(),

@@ -26,6 +26,7 @@ pub mod presence_records;
 pub mod raft_groups;
 pub mod raft_records;
 pub mod read_log;
+mod record_cache;
 pub mod remote;
 pub mod replicated_keys;
 pub mod restored_database;

@@ -21,6 +21,7 @@ use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
+use crate::record_cache::{Generation, RecordCache};
 use crate::remote::RemoteView;
 
 /// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
@@ -39,7 +40,8 @@ pub struct Snapshot {
 pub(crate) enum BorrowedValue<'a> {
     Stored(DBPinnableSlice<'a>),
     Pending(&'a [u8]),
-    Remote(Bytes),
+    /// A value from another node or from the record cache.
+    Shared(Bytes),
 }
 
 impl Deref for BorrowedValue<'_> {
@@ -49,7 +51,7 @@ impl Deref for BorrowedValue<'_> {
         match self {
             Self::Stored(value) => value,
             Self::Pending(value) => value,
-            Self::Remote(value) => value,
+            Self::Shared(value) => value,
         }
     }
 }
@@ -60,6 +62,7 @@ struct Pinned {
     reading: ReadOptions,
     /// The snapshot borrows from `inner`. It is declared first, so that it is dropped first.
     snapshot: SnapshotWithThreadMode<'static, Database>,
+    generation: Option<Generation>,
     inner: Arc<StoreState>,
 }
 
@@ -69,13 +72,16 @@ impl Snapshot {
         let database = std::ptr::from_ref(&inner.database);
         // SAFETY: the database is inside the `Arc`, so it neither moves nor is freed before `inner` is dropped, and
         // `Pinned` drops the snapshot before `inner`. The reference does not escape.
-        let snapshot = SnapshotWithThreadMode::new(unsafe { &*database });
+        let database = unsafe { &*database };
+        let (snapshot, generation) =
+            (inner.record_cache).with_generation(|| SnapshotWithThreadMode::new(database));
         let mut reading = ReadOptions::default();
         reading.set_snapshot(&snapshot);
         Self {
             pinned: Arc::new(Pinned {
                 reading,
                 snapshot,
+                generation,
                 inner,
             }),
             pending: None,
@@ -178,10 +184,19 @@ impl Snapshot {
         key: &[u8],
     ) -> Result<Option<BorrowedValue<'_>>, Error> {
         let Pinned { reading, inner, .. } = &*self.pinned;
-        let value = inner
-            .database
-            .get_pinned_cf_opt(inner.family(family), key, reading);
-        Ok(value.map_err(Error::Read)?.map(BorrowedValue::Stored))
+        let read = || {
+            (inner.database)
+                .get_pinned_cf_opt(inner.family(family), key, reading)
+                .map_err(Error::Read)
+        };
+        match self.pinned.generation {
+            Some(generation) if RecordCache::is_cached(family, key) => {
+                let copy = || Ok(read()?.map(|value| Bytes::copy_from_slice(&value)));
+                let value = inner.record_cache.get(generation, key, copy)?;
+                Ok(value.map(BorrowedValue::Shared))
+            }
+            _ => Ok(read()?.map(BorrowedValue::Stored)),
+        }
     }
 
     /// Returns the values of several keys, in the order of the keys. One multi-get is cheaper than separate reads.

@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::hot_tier::Direction;
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
+use crate::record_cache::RecordCache;
 use crate::snapshot::Snapshot;
 use crate::{inspect_wal, system_records};
 
@@ -62,6 +63,7 @@ pub struct Batch {
     encoded: Option<EncodedWrites>,
     /// The snapshot that serves all reads and takes all writes, if the batch is [over](Self::over) one.
     over: Option<Snapshot>,
+    may_change_cached_records: bool,
 }
 
 /// Writes in RocksDB's format.
@@ -112,6 +114,7 @@ impl Batch {
             reads: None,
             encoded: None,
             over: None,
+            may_change_cached_records: false,
         }
     }
 
@@ -209,6 +212,7 @@ impl Batch {
         if let Some(snapshot) = &mut self.over {
             return snapshot.pending_mut().delete_range(family, range);
         }
+        self.may_change_cached_records |= family == Family::Meta;
         let overlay = &mut self.overlays[family as usize];
         let mut removed = overlay.entries.split_off(&range.start);
         overlay.entries.append(&mut removed.split_off(&range.end));
@@ -406,8 +410,12 @@ impl Batch {
         // Read this before the write. Afterwards it could include a later commit from another thread, which is not
         // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;
-        self.inner
-            .track_space(|| database.write_opt(writes, &options))?;
+        let write = || (self.inner).track_space(|| database.write_opt(writes, &options));
+        if self.may_change_cached_records {
+            self.inner.record_cache.change(write)?;
+        } else {
+            write()?;
+        }
         if sync == Sync::Yes {
             self.inner.record_synced(reached);
         }
@@ -468,6 +476,7 @@ impl Batch {
         if let Some(snapshot) = &mut self.over {
             return snapshot.set_pending(family, &key, entry.as_deref());
         }
+        self.may_change_cached_records |= RecordCache::is_cached(family, &key);
         let entries = &mut self.overlays[family as usize].entries;
         match &mut self.undo {
             Some(undo) => {

@@ -24,6 +24,7 @@ impl Store {
         slots: &BTreeSet<Slot>,
         purged_until: Timestamp,
     ) -> Result<(), Error> {
+        self.inner.record_cache.clear();
         self.inner.row_cache.clear();
         self.inner.search_cache.clear();
         self.check_backlog()?;

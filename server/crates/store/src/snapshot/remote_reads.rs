@@ -69,7 +69,7 @@ impl Snapshot {
         key: &[u8],
     ) -> Result<Option<BorrowedValue<'_>>, Error> {
         if let Some(value) = fetched.get(key) {
-            return Ok(Some(BorrowedValue::Remote(value.clone())));
+            return Ok(Some(BorrowedValue::Shared(value.clone())));
         }
         match self.stored_locally(family, key)? {
             Some(value) if !view.owns(family, key, &value)? => Ok(Some(value)),
