@@ -137,14 +137,20 @@ impl Prepared {
         namespace: &Namespace,
         query: &ast::Query,
     ) -> Arc<DirectPlan> {
-        if let Some(plan) = &*self.direct.read()
-            && plan.is_current(catalog)
-        {
-            return Arc::clone(plan);
+        if let Some(plan) = self.cached_direct(catalog) {
+            return plan;
         }
         let plan = Arc::new(DirectPlan::compile(catalog, namespace, query));
         *self.direct.write() = Some(Arc::clone(&plan));
         plan
+    }
+
+    /// Returns the direct plan of a query if it is compiled and current.
+    pub fn cached_direct(&self, catalog: &Catalog) -> Option<Arc<DirectPlan>> {
+        self.direct
+            .read()
+            .clone()
+            .filter(|plan| plan.is_current(catalog))
     }
 
     /// Returns the tables and views of a query, or `None` if its result can change without a write to them.

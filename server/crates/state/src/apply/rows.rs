@@ -162,7 +162,8 @@ impl<'a> SliceWriter<'a> {
         }
     }
 
-    /// Updates a row. `old_seq` must be the live version of the row's key (I10).
+    /// Updates a row. `old_seq` must be the live version of the row's key (I10). A version that is found in the hot tier
+    /// is live, which saves looking up its key.
     fn update(
         &mut self,
         batch: &mut Batch,
@@ -172,10 +173,18 @@ impl<'a> SliceWriter<'a> {
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
         let key = self.key(&row)?;
-        self.require_live(batch, &key, old_seq)?;
+        let reads_old_row = self.needs_old_rows() || batch.may_have_segments();
+        let stored = if reads_old_row {
+            hot_tier::get(batch, self.slice, old_seq)?
+        } else {
+            None
+        };
+        match &stored {
+            Some(stored) if row_codec::key_of(self.layouts, stored)?.as_ref() == Some(&key) => {}
+            _ => self.require_live(batch, &key, old_seq)?,
+        }
         let bytes = self.encode(&row)?;
-        let old = if self.needs_old_rows() || batch.may_have_segments() {
-            let stored = hot_tier::get(batch, self.slice, old_seq)?;
+        let old = if reads_old_row {
             self.gained += u64::from(stored.is_none());
             self.retire_version(batch, &key, old_seq, stored, cold_row)?
         } else {

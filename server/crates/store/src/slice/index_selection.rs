@@ -199,6 +199,12 @@ impl<'a> IndexSelector<'a> {
                 .race(&paths, rows_max)?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed));
         };
+        // Looking up one key is much cheaper than opening a cursor.
+        if paths[at].is_point_lookup()
+            && let Some(listed) = self.race(&paths[at..=at], rows_max)?
+        {
+            return Ok(TopNStrategy::Listed(listed));
+        }
         let path = paths.remove(at);
         paths.retain(|other| !path.is_as_narrow_as(other));
         if let Some(listed) = self.race(&paths, rows.max(SORTED_ROWS_MAX).min(rows_max))? {

@@ -142,7 +142,7 @@ impl NearestSearch<'_> {
                 break;
             }
             let chunk = &best[checked..][..count];
-            let matching = self.matching_rows(Some(&self.candidates(chunk))).await?;
+            let matching = self.matching_candidates(&self.candidates(chunk)).await?;
             for (seq, estimate) in chunk
                 .iter()
                 .filter(|(seq, _)| matching.binary_search(seq).is_ok())
@@ -184,6 +184,17 @@ impl NearestSearch<'_> {
         codes
             .visit(&mut |seq, code| visit(seq, self.estimator.estimate(code)))
             .await
+    }
+
+    /// Works like [`matching_rows`](Self::matching_rows). Without a filter, one multi-get is cheaper than a scan.
+    async fn matching_candidates(&self, candidates: &CandidateRows) -> Result<Vec<SeqId>, Error> {
+        if self.request.filter.is_some() {
+            return self.matching_rows(Some(candidates)).await;
+        }
+        let reader = self.reader.clone().of_columns(Arc::default());
+        let rows = reader.rows_at(&candidates.seqs, usize::MAX).await?;
+        let found = candidates.seqs.iter().zip(rows.into_iter().flatten());
+        Ok(found.filter_map(|(seq, row)| row.map(|_| *seq)).collect())
     }
 
     /// Returns the live, visible rows that match the filter, in ascending order.

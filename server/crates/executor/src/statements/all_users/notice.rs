@@ -36,6 +36,9 @@ pub(crate) fn add(
     let is_use = |one: &Prepared| matches!(one.parsed.statement, Statement::UseNamespace { .. });
     let first = statements.iter().rposition(is_use).unwrap_or(0);
     for (prepared, result) in statements.iter().zip(results).skip(first) {
+        if result.row_count <= 1 && has_plan_without_user_tables(env, prepared) {
+            continue;
+        }
         match notice(env, &prepared.parsed.statement, result.row_count) {
             Ok(None) => {}
             Ok(Some(notice)) => result.notify(Severity::Notice, notice),
@@ -43,6 +46,15 @@ pub(crate) fn add(
             Err(error) => tracing::warn!(%error, "could not look for the rows of other users"),
         }
     }
+}
+
+/// Returns whether the plan of a query shows that it needs no notice, which saves resolving its names again.
+fn has_plan_without_user_tables(env: &StatementEnv<'_>, prepared: &Prepared) -> bool {
+    matches!(prepared.parsed.statement, Statement::Select(_))
+        && (prepared.cached_direct(&env.state.engine.catalog())).is_some_and(|plan| {
+            let mut types = plan.tables.iter().map(|table| table.def.kind);
+            plan.query.is_ok() && types.all(|kind| kind != TableKind::User)
+        })
 }
 
 fn notice(
