@@ -210,7 +210,12 @@ fn index_line(row: &[Json]) -> String {
         "" | "btree" => String::new(),
         method => format!(" USING {method}"),
     };
-    let line = format!("{}{unique}{method} ({})", cell(row, 2), cell(row, 3));
+    let include = match cell(row, 10) {
+        "" => String::new(),
+        columns => format!(" INCLUDE ({columns})"),
+    };
+    let (name, columns) = (cell(row, 2), cell(row, 3));
+    let line = format!("{name}{unique}{method} ({columns}){include}");
     match cell(row, 5) {
         "ready" => line,
         status => format!("{line}, {status}"),

@@ -72,10 +72,11 @@ fn an_awkward_schema_keeps_its_meaning() {
 }
 
 #[test]
-fn unvalidated_constraints_and_the_search_language_are_kept() {
+fn unvalidated_constraints_and_index_options_are_kept() {
     let source = Server::start();
     source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY, parent INT, body TEXT);
         ALTER TABLE t ADD CHECK (id > 0) NOT VALID; ALTER TABLE t ADD FOREIGN KEY (parent) REFERENCES t NOT VALID;
+        CREATE INDEX c ON t (parent) INCLUDE (body, id);
         CREATE INDEX z ON t USING fulltext (body) WITH (LANGUAGE = 'english');
         CREATE INDEX a ON t USING fulltext (body) WITH (LANGUAGE = 'simple')"]);
     let (dump, target) = copy_schema(&source);
@@ -83,4 +84,6 @@ fn unvalidated_constraints_and_the_search_language_are_kept() {
     target.out(&["-c", "INSERT INTO t VALUES (7, NULL, 'running')"]);
     let probe = "SELECT count(*) FROM system.constraints WHERE NOT is_validated; SELECT id FROM text_search('t', 'body', 'runs')";
     assert_eq!(target.out(&["-Atc", probe]), "2\n7\n");
+    let described = target.out(&["-c", r"\d t"]);
+    assert!(described.contains("c (parent) INCLUDE (body, id)"));
 }

@@ -111,7 +111,7 @@ async fn start() -> TestNode {
     node.create_user("bob", "user").await;
     node.create_user("worker", "service").await;
     let tables =
-        "CREATE USER TABLE notes (id TEXT PRIMARY KEY, body TEXT); CREATE INDEX ON notes (body);
+        "CREATE USER TABLE notes (id TEXT PRIMARY KEY, body TEXT); CREATE INDEX ON notes (body) INCLUDE (body);
         CREATE INDEX ON notes USING fulltext (body);
         CREATE STREAM TABLE typing (body TEXT) WITH (TTL_SECONDS = 3600);
         CREATE SHARED TABLE log (id TEXT PRIMARY KEY)";

@@ -34,6 +34,9 @@ pub struct IndexDef {
     /// The version that computes the entries of a full-text index. Other indexes have the default.
     #[serde(default, skip_serializing_if = "AnalyzerVersion::is_first")]
     pub analyzer_version: AnalyzerVersion,
+    /// The columns after INCLUDE, whose values a B-tree index stores in its entries. Needs cluster level 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub included: Vec<ColumnId>,
 }
 
 /// The method after USING, which determines the entries of a row. Any method but `BTree` needs cluster level 5.
@@ -124,15 +127,24 @@ pub struct IndexValues {
     pub bytes: Vec<u8>,
     /// True if no other row may have the same values.
     pub is_exclusive: bool,
-    /// The data of a full-text or vector entry that is not part of its key.
+    /// The data of a full-text, vector or covering entry that is not part of its key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub payload: Vec<u8>,
 }
 
 impl IndexDef {
+    /// Returns whether the column is indexed or included.
     #[must_use]
     pub fn has_column(&self, id: ColumnId) -> bool {
-        self.columns.iter().any(|column| column.id == id)
+        self.columns.iter().any(|column| column.id == id) || self.included.contains(&id)
+    }
+
+    /// Returns whether the entries store the value of the column at this position. An index with INCLUDE stores its own
+    /// columns and those of the primary key.
+    #[must_use]
+    pub fn covers(&self, table: &TableDef, position: usize) -> bool {
+        let id = table.columns[position].id;
+        !self.included.is_empty() && (self.has_column(id) || table.is_key(id))
     }
 
     /// Returns whether this is a full-text index whose entries queries cannot use, because an older analyzer computes them.
@@ -158,13 +170,15 @@ impl IndexDef {
         self.table == other.table
             && self.method == other.method
             && self.columns == other.columns
+            && self.included == other.included
             && self.is_unique == other.is_unique
     }
 
-    /// Returns whether this version of the table has all indexed columns.
+    /// Returns whether this version of the table has all indexed and included columns.
     #[must_use]
     pub fn fits(&self, table: &TableDef) -> bool {
         self.positions(table).count() == self.columns.len()
+            && self.included_columns(table).count() == self.included.len()
     }
 
     /// Returns the positions of the indexed columns in the table.
@@ -177,5 +191,10 @@ impl IndexDef {
     pub fn columns_of<'a>(&self, table: &'a TableDef) -> impl Iterator<Item = &'a ColumnDef> {
         self.positions(table)
             .map(|position| &table.columns[position])
+    }
+
+    pub fn included_columns<'a>(&self, table: &'a TableDef) -> impl Iterator<Item = &'a ColumnDef> {
+        let positions = self.included.iter().filter_map(|id| table.position_of(*id));
+        positions.map(|position| &table.columns[position])
     }
 }

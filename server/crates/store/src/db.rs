@@ -47,7 +47,7 @@ pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
 pub(crate) const FORMAT_VERSION: u32 = 15;
 
-/// A directory with a record of version 14 has this version until its first pack of STREAM rows.
+/// A directory with a record of version 14 has this version until its first pack of STREAM rows or covering index.
 pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 14;
 
 /// A directory with a connector has this version until it stores a record of version 14.

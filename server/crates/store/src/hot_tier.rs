@@ -492,15 +492,21 @@ impl KeyScan {
         Ok(range)
     }
 
-    fn next_seq(&mut self) -> Result<Option<SeqId>, Error> {
+    /// Passes the sequence number and payload of the next entry to `read`.
+    #[inline]
+    pub fn read_next<T>(
+        &mut self,
+        read: impl FnOnce(SeqId, &[u8]) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
         while let Some((stored, value)) = self.scan.next()? {
-            let (seq, key_bytes) = split_seq(value)?;
-            let Some(policy_check) = &self.policy_check else {
-                return Ok(Some(seq));
+            let (seq, value) = split_seq(value)?;
+            let entry = index::split_entry(&stored[self.prefix_bytes..], value)?;
+            let is_allowed = match &self.policy_check {
+                Some(policy_check) => policy_check.allows_key(&RowKey(entry.key.to_vec()))?,
+                None => true,
             };
-            let key = index::split_entry(&stored[self.prefix_bytes..], key_bytes)?.key;
-            if policy_check.allows_key(&RowKey(key.to_vec()))? {
-                return Ok(Some(seq));
+            if is_allowed {
+                return read(seq, entry.payload).map(Some);
             }
         }
         Ok(None)
@@ -511,7 +517,7 @@ impl Iterator for KeyScan {
     type Item = Result<SeqId, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_seq().transpose()
+        self.read_next(|seq, _| Ok(seq)).transpose()
     }
 }
 

@@ -16,7 +16,8 @@ use kalam_model::{
 };
 
 pub use entry_values::{
-    COMMAND_POSTINGS_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of, posting_weight, values_of,
+    COMMAND_POSTINGS_MAX, COVERED_ROW_BYTES_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of,
+    posting_weight, stored_entries_of, values_of,
 };
 pub(crate) use entry_values::{PostingCounts, postings, term_prefix};
 

@@ -15,7 +15,7 @@ use crate::system_records::{INDEX_COPIES, SWEEPS};
 /// The maximum number of entries. Each recently read slice and index has one.
 const ENTRIES_MAX: usize = 4_096;
 
-/// The number of commits that have changed a cached kind of record.
+/// The number of commits that may have changed a cached kind of record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Generation(u64);
 

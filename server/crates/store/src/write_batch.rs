@@ -329,7 +329,8 @@ impl Batch {
         self.raise_format(FORMAT_WITHOUT_PACKS)
     }
 
-    /// Raises the storage format to 15, so that servers that cannot read packs of STREAM rows reject the directory.
+    /// Raises the storage format to 15, so that servers without packs of STREAM rows and covering indexes reject the
+    /// directory.
     pub fn use_format_15(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }

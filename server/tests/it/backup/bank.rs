@@ -16,7 +16,7 @@ const OPENING_BALANCE: u64 = 1_000;
 pub async fn open(session: &Session, storage: &str) {
     let sql = format!(
         "CREATE SHARED TABLE accounts (id INT PRIMARY KEY, name TEXT, balance INT) WITH (STORAGE_ID = '{storage}');
-         CREATE UNIQUE INDEX account_names ON accounts (name);
+         CREATE UNIQUE INDEX account_names ON accounts (name) INCLUDE (balance);
          CREATE POLICY first ON accounts FOR SELECT USING (id = 1);
          CREATE SHARED TABLE transfers (id INT PRIMARY KEY, payer INT, payee INT);
          CREATE TOPIC payments; ALTER TOPIC payments ADD SOURCE transfers ON INSERT;

@@ -571,33 +571,36 @@ async fn i11_indexes_conditions_and_source_positions_of_format_14_are_readable()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_the_first_insert_of_16_stream_rows_upgrades_to_format_15() {
-    for (rows, version) in [(15, 14), (16, 15)] {
+async fn i11_an_insert_of_16_stream_rows_or_a_covering_index_upgrades_to_format_15() {
+    for (sql, version) in [
+        ("INSERT INTO pings SELECT * FROM generate_series(1, 15)", 14),
+        ("INSERT INTO pings SELECT * FROM generate_series(1, 16)", 15),
+        (
+            "CREATE TABLE c (a INT PRIMARY KEY, b INT); CREATE INDEX ON c (b) INCLUDE (a)",
+            15,
+        ),
+    ] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(14, data))
             .await;
-        run(
-            &node,
-            &[&format!(
-                "INSERT INTO pings SELECT * FROM generate_series(1, {rows})"
-            )],
-        )
-        .await;
+        run(&node, &[sql]).await;
         let check = |data: &Path| assert_eq!(format_of(data).0, version);
         node.restart_after(check).await.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_packed_rows_of_format_15_are_readable() {
+async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
     // The rows expire one day, so they are read at their own time, before the server starts.
     let unpack_and_read = |data: &Path| {
         unpack(15, data);
         assert_eq!(format_of(data).0, 15);
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let snapshot = store.snapshot();
-        let layouts = Layouts::new(system_records::TABLES.all(&snapshot).unwrap());
+        let mut tables = system_records::TABLES.all(&snapshot).unwrap();
+        tables.retain(|table| &*table.id.name == "readings");
+        let layouts = Layouts::new(tables);
         let owner = Scope::User(UserId::new("root").unwrap());
         let slice = Slice::new(layouts.current().number, &owner);
         let mut scan = StreamScan::new(&snapshot, &slice, SeqId::ZERO, Direction::Forward).unwrap();
@@ -611,5 +614,12 @@ async fn i11_packed_rows_of_format_15_are_readable() {
     let node = TestNode::start().await.restart_after(unpack_and_read).await;
     let delete = "INSERT INTO readings (id) VALUES (0); DELETE FROM readings WHERE true";
     node.sql_ok("root", delete).await;
+    let page = "SELECT id, length(body) FROM posts ORDER BY sent DESC LIMIT 3";
+    assert_eq!(
+        run(&node, &[page]).await,
+        json!([[3, 2000], [2, null], [1, 5]])
+    );
+    let plan = run(&node, &[&format!("EXPLAIN {page}")]).await;
+    assert!(plan.to_string().contains("covering"), "{plan}");
     node.stop().await;
 }

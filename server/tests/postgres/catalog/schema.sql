@@ -18,6 +18,7 @@ CREATE TABLE books (
   FOREIGN KEY (author_id) REFERENCES authors (id) ON DELETE CASCADE
 );
 CREATE INDEX books_by_price ON books (price DESC, title);
+CREATE INDEX ON books (pages DESC) INCLUDE (title, price);
 CREATE TABLE shop."Orders" (
   book_id BIGINT REFERENCES books (id),
   "Number" UUID DEFAULT gen_random_uuid(),

@@ -26,6 +26,7 @@ type Index = Record<
   string
 > & {
   is_unique: boolean;
+  included_columns: string | null;
   /** The constraints that need the index, if any. */
   constraints: string | null;
 };
@@ -92,7 +93,12 @@ export function Page(): ReactNode {
                     </Link>
                   ),
                   name: (index) => <strong>{index.index_name}</strong>,
-                  columns: (index) => <code>{index.column_names}</code>,
+                  columns: ({ column_names, included_columns }) => (
+                    <code>
+                      {column_names}
+                      {included_columns && ` INCLUDE (${included_columns})`}
+                    </code>
+                  ),
                   method: (index) => index.method,
                   unique: (index) =>
                     index.is_unique ? <Badge tone="info">unique</Badge> : "–",

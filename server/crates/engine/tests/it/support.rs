@@ -111,6 +111,7 @@ pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
         origin: IndexOrigin::Statement,
         method: IndexMethod::BTree,
         analyzer_version: AnalyzerVersion::default(),
+        included: Vec::new(),
     };
     Command::PutIndexes {
         table,

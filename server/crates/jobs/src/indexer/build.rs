@@ -1,6 +1,6 @@
 //! Backfills a new index with the rows that existed before it. Later rows get their entries when they are written.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use kalam_model::{
 use kalam_segment::Error::{Missing, Unavailable};
 use kalam_segment::{block_on, storage_lease};
 use kalam_state::{Error, Table};
-use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
+use kalam_store::index::{VALUES_BYTES_MAX, stored_entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
@@ -191,9 +191,11 @@ impl IndexWorker {
         let layouts = cold_tier::layouts(snapshot, index.table)?
             .ok_or_else(|| Error::IndexNotFound(index.name.clone()))?;
         let table = layouts.current();
-        let columns = Arc::from_iter(BTreeSet::from_iter(
-            index.positions(table).chain(table.key_indexes()),
-        ));
+        let is_read = |position: &usize| {
+            let id = table.columns[*position].id;
+            index.has_column(id) || table.is_key(id)
+        };
+        let columns = Arc::from_iter((0..table.columns.len()).filter(is_read));
         while let Some(scope) = build.scopes.front().cloned() {
             let reader = SliceReader::new(
                 snapshot,
@@ -206,7 +208,7 @@ impl IndexWorker {
                 .rows(build.unread, Direction::Forward)?;
             while let Some((seq, row)) = block_on(rows.next())? {
                 let key = layouts.key_of(&row).unwrap_or_default();
-                for values in entries_of(index, table, &row) {
+                for values in stored_entries_of(index, &layouts, &row)? {
                     build.add(
                         &scope,
                         IndexEntry {

@@ -17,6 +17,7 @@ pub const COLUMNS: &[(&str, DataType)] = &[
     ("created_at", DataType::DateTime),
     ("method", DataType::Text),
     ("language", DataType::Text),
+    ("included_columns", DataType::Text),
 ];
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -53,6 +54,8 @@ fn row(table: &Table, index: &IndexDef) -> Vec<Value> {
                 if indexed.is_descending { " DESC" } else { "" }
             )
         });
+    let included = index.included_columns(&table.def);
+    let included = Vec::from_iter(included.map(|column| column.name.as_str()));
     vec![
         text(table.def.id.namespace.as_str()),
         text(&*table.def.id.name),
@@ -72,5 +75,9 @@ fn row(table: &Table, index: &IndexDef) -> Vec<Value> {
             .method
             .analyzer()
             .map_or(Value::Null, |analyzer| text(analyzer.language())),
+        match included.as_slice() {
+            [] => Value::Null,
+            names => text(names.join(", ")),
+        },
     ]
 }

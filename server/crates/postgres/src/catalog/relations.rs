@@ -72,8 +72,9 @@ pub(crate) struct Attribute<'a> {
 /// An entry of `pg_index`.
 pub(crate) struct Index {
     table: Oid,
-    /// The attribute numbers in the table.
+    /// The attribute numbers in the table: those of the key columns, then those of the included columns.
     columns: Vec<i64>,
+    /// The sort direction of each key column.
     descending: Vec<bool>,
     method: IndexMethod,
     is_primary: bool,

@@ -36,6 +36,8 @@ pub struct CreateIndex {
     pub method: IndexMethod,
     pub table: TableRef,
     pub columns: Vec<IndexedName>,
+    /// The columns after INCLUDE.
+    pub included: Vec<String>,
 }
 
 /// A column of an index, with its sort direction.
@@ -89,18 +91,17 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
     let table = input.table("the name of a table")?;
     let mut method = method(input)?;
     let columns = input.parenthesized_list(column)?;
+    let included = if input.eat("INCLUDE") {
+        input.parenthesized_list(|input| input.name("the name of a column"))?
+    } else {
+        Vec::new()
+    };
     if method.analyzer().is_some() && input.eat("WITH") {
         method = IndexMethod::FullText(option_list::index_language(input)?);
     }
     reject_clauses(
         input,
-        &[
-            "WHERE",
-            "INCLUDE",
-            "NULLS NOT DISTINCT",
-            "WITH",
-            "TABLESPACE",
-        ],
+        &["WHERE", "NULLS NOT DISTINCT", "WITH", "TABLESPACE"],
     )?;
     Ok(CreateIndex {
         name,
@@ -109,6 +110,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
         method,
         table,
         columns,
+        included,
     })
 }
 
@@ -178,6 +180,7 @@ fn alter_table(input: &mut TokenReader<'_>) -> Result<IndexStatement, Error> {
             name: column,
             is_descending: false,
         }],
+        included: Vec::new(),
     }))
 }
 

@@ -12,7 +12,7 @@ use kalam_model::{
 use kalam_store::index::{
     self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX,
 };
-use kalam_store::{Batch, Slice, system_records};
+use kalam_store::{Batch, Layouts, Slice, system_records};
 
 use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
 
@@ -121,6 +121,9 @@ pub(super) fn store_new_index(
     }
     if !index.analyzer_version.is_first() {
         batch.use_format_14()?;
+    }
+    if !index.included.is_empty() {
+        batch.use_format_15()?;
     }
     if !index.origin.is_statement() {
         batch.use_format_8()?;
@@ -241,7 +244,7 @@ pub(super) fn finish_deferred(
 
 /// The index maintenance of one slice during one write.
 pub(super) struct IndexWriter<'a> {
-    table: &'a TableDef,
+    layouts: &'a Layouts,
     indexes: Vec<(&'a IndexDef, IndexEntries<'a>)>,
     /// The command's first seq. Subtracting it from a row's seq gives the mutation's position in the command.
     first: SeqId,
@@ -273,7 +276,7 @@ impl Default for PostingBudget {
 
 impl<'a> IndexWriter<'a> {
     pub fn new(
-        table: &'a TableDef,
+        layouts: &'a Layouts,
         indexes: &'a [IndexDef],
         slice: &'a Slice,
         first: SeqId,
@@ -283,7 +286,7 @@ impl<'a> IndexWriter<'a> {
             .map(|index| (index, IndexEntries::new(slice, index.number)))
             .collect();
         Self {
-            table,
+            layouts,
             indexes,
             first,
             exclusive: Vec::new(),
@@ -308,12 +311,12 @@ impl<'a> IndexWriter<'a> {
     ) -> Result<(), ApplyError> {
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
             if let Some(rows) = &mut self.deferred
-                && can_skip_analysis(index, self.table, row)
+                && can_skip_analysis(index, self.layouts.current(), row)
             {
                 rows.last = seq;
                 continue;
             }
-            for values in index::entries_of(index, self.table, row) {
+            for values in index::stored_entries_of(index, self.layouts, row)? {
                 let left = self
                     .postings
                     .additions
@@ -352,7 +355,7 @@ impl<'a> IndexWriter<'a> {
                 self.needs_sweep = true;
                 continue;
             };
-            let mut old_entries = index::entries_of(index, self.table, old);
+            let mut old_entries = index::entries_of(index, self.layouts.current(), old);
             for values in old_entries.by_ref().take(entries_max) {
                 self.postings.removals -= weight;
                 entries.remove(batch, &values, key);

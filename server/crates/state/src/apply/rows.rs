@@ -58,7 +58,7 @@ impl<'a> SliceWriter<'a> {
             group: RaftGroup::MAIN,
             slice,
             index_defs: indexes,
-            indexes: IndexWriter::new(layouts.current(), indexes, slice, first),
+            indexes: IndexWriter::new(layouts, indexes, slice, first),
             attachments: None,
             watched: false,
             pending_segment: None,

@@ -41,6 +41,7 @@ fn i11_commands_and_values_of_indexes_are_readable() {
         origin: IndexOrigin::Statement,
         method: IndexMethod::BTree,
         analyzer_version: AnalyzerVersion::default(),
+        included: Vec::new(),
     };
     check_commands(
         "v3/commands.txt",

@@ -4,7 +4,8 @@ use kalam_model::{IndexDef, IndexMethod, IndexValues, Row, RowKey, TableDef, Val
 use kalam_search::{Analyzer, AnalyzerVersion, Term, quantization};
 
 use crate::error::Error;
-use crate::key_encoding;
+use crate::row_layout::Layouts;
+use crate::{key_encoding, row_codec};
 
 /// The maximum length of a string in a full-text index. `apply` analyzes it while other writes wait.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -20,6 +21,9 @@ const TERM_END: u8 = 0;
 
 /// The maximum encoded size of one row's indexed values.
 pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;
+
+/// The maximum size of the row in an entry of a covering index. Fetching a larger row costs little more than copying it.
+pub const COVERED_ROW_BYTES_MAX: usize = 1 << 10;
 
 /// Encodes the values of a row of `table` in a B-tree index.
 #[must_use]
@@ -59,6 +63,41 @@ pub fn entries_of(
         _ => (None, Vec::new()),
     };
     single.into_iter().chain(several)
+}
+
+/// Works like [`entries_of`], and adds the payload of a covering index. Only storing an entry needs it.
+pub fn stored_entries_of(
+    index: &IndexDef,
+    layouts: &Layouts,
+    row: &Row,
+) -> Result<impl Iterator<Item = IndexValues> + use<>, Error> {
+    let mut covered = covered_row(index, layouts, row)?;
+    let entries = entries_of(index, layouts.current(), row);
+    Ok(entries.map(move |values| IndexValues {
+        payload: covered.take().unwrap_or(values.payload),
+        ..values
+    }))
+}
+
+/// Encodes a row with NULL in the columns that the index does not cover. Returns `None` if the index has no INCLUDE, or if
+/// the result is too large.
+fn covered_row(index: &IndexDef, layouts: &Layouts, row: &Row) -> Result<Option<Vec<u8>>, Error> {
+    if index.included.is_empty() {
+        return Ok(None);
+    }
+    let values = row.0.iter().enumerate().map(|(position, value)| {
+        if index.covers(layouts.current(), position) {
+            value
+        } else {
+            &Value::Null
+        }
+    });
+    // This check avoids copying large values.
+    if values.clone().map(Value::heap_bytes).sum::<usize>() > COVERED_ROW_BYTES_MAX {
+        return Ok(None);
+    }
+    let bytes = row_codec::encode(layouts, &Row(values.cloned().collect()))?;
+    Ok(Some(bytes).filter(|bytes| bytes.len() <= COVERED_ROW_BYTES_MAX))
 }
 
 /// Returns how often a posting counts towards a limit. Every posting repeats its row's primary key, which can be long.

@@ -189,12 +189,12 @@ impl<'a> IndexSelector<'a> {
             may_follow(&key) && key.sorted(order).is_some_and(|own| own.is_complete);
         let mut paths = self.paths(|path| {
             let is_sorted = path.sorted(order).is_some();
-            let is_redundant =
-                path.index.is_some() && key.is_as_narrow_as(path) && (is_key_sorted || !is_sorted);
+            let beats_key = is_sorted && (!is_key_sorted || self.is_covering(path));
+            let is_redundant = path.index.is_some() && key.is_as_narrow_as(path) && !beats_key;
             (path.narrows() || is_sorted) && !is_redundant
         })?;
         paths.retain(|path| path.narrows() || may_follow(path));
-        let Some((at, sorted)) = best_sorted(&paths, may_follow, order) else {
+        let Some((at, sorted)) = self.best_sorted(&paths, may_follow, order) else {
             return Ok(self
                 .race(&paths, rows_max)?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed));
@@ -229,8 +229,49 @@ impl<'a> IndexSelector<'a> {
             index: path.index_number(),
             range,
         });
-        let scan = TopNScan::new(via(path), scan, logged, sorted, rows);
+        let mut scan = TopNScan::new(via(path), scan, logged, sorted, rows);
+        scan.is_covering = self.is_covering(path);
         TopNStrategy::Sorted(Box::new(scan))
+    }
+
+    /// Returns the position of the narrowest path that provides some of `order`, and how much it provides.
+    fn best_sorted(
+        self,
+        paths: &[AccessPath<'_>],
+        may_follow: impl Fn(&AccessPath<'_>) -> bool,
+        order: &[OrderColumn],
+    ) -> Option<(usize, PathOrder)> {
+        let sorted = paths
+            .iter()
+            .enumerate()
+            .filter(|(_, path)| may_follow(path))
+            .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
+        sorted.rev().max_by_key(|(at, sorted)| {
+            (
+                paths
+                    .iter()
+                    .filter(|other| paths[*at].is_as_narrow_as(other))
+                    .count(),
+                sorted.is_complete,
+                sorted.columns.len(),
+                self.is_covering(&paths[*at]),
+            )
+        })
+    }
+
+    /// Returns whether the entries of a path contain all columns that the reader needs. A reader that checks whole rows
+    /// fetches every row anyway.
+    fn is_covering(self, path: &AccessPath<'_>) -> bool {
+        let (reader, table) = (self.reader, self.reader.layouts.current());
+        let Some(index) = path.index.filter(|index| !index.included.is_empty()) else {
+            return false;
+        };
+        let is_covered = |position: usize| index.covers(table, position);
+        !reader.checks_whole_rows()
+            && match &reader.columns {
+                Some(columns) => columns.iter().copied().all(is_covered),
+                None => (0..table.columns.len()).all(is_covered),
+            }
     }
 
     /// Returns an access method that a restriction on this column narrows, if there is one.
@@ -344,29 +385,6 @@ impl<'a> IndexSelector<'a> {
         };
         scan.with_policy_check(self.reader.key_check().cloned())
     }
-}
-
-/// Returns the position of the narrowest path that provides some of `order`, and how much it provides.
-fn best_sorted(
-    paths: &[AccessPath<'_>],
-    may_follow: impl Fn(&AccessPath<'_>) -> bool,
-    order: &[OrderColumn],
-) -> Option<(usize, PathOrder)> {
-    let sorted = paths
-        .iter()
-        .enumerate()
-        .filter(|(_, path)| may_follow(path))
-        .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
-    sorted.rev().max_by_key(|(at, sorted)| {
-        (
-            paths
-                .iter()
-                .filter(|other| paths[*at].is_as_narrow_as(other))
-                .count(),
-            sorted.is_complete,
-            sorted.columns.len(),
-        )
-    })
 }
 
 /// Returns the paths for which no other path is known to yield fewer rows.

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 
 use kalam_model::{IndexNumber, Row, SeqId, Value};
 
+use super::SliceReader;
 use super::access_path::PathOrder;
 use super::index_selection::AccessMethod;
 use super::verify_candidates::VisibleEntries;
@@ -22,6 +23,8 @@ const FETCH_ROWS_MAX: usize = 1_024;
 /// at the first for which [`reaches`](Self::reaches) returns false.
 pub struct TopNScan {
     pub via: AccessMethod,
+    /// Whether the index covers the reader's columns, so that [`next_rows`](Self::next_rows) may be used.
+    pub is_covering: bool,
     scan: KeyScan,
     logged: Option<LoggedScan>,
     sorted: PathOrder,
@@ -63,6 +66,7 @@ impl TopNScan {
         };
         Self {
             via,
+            is_covering: false,
             scan,
             logged,
             sorted,
@@ -98,6 +102,25 @@ impl TopNScan {
         self.visible = Some(visible);
         self.record_read()?;
         Ok(seqs)
+    }
+
+    /// Like [`next_seqs`](Self::next_seqs), but also decodes the rows that the entries of a covering index contain. The other
+    /// rows must be fetched: those that were too large for their entry, and all rows while entries may be stale (I15).
+    pub fn next_rows(&mut self, reader: &SliceReader) -> Result<Vec<(SeqId, Option<Row>)>, Error> {
+        let are_live = reader.has_only_live_entries()?;
+        let decode = |seq, payload: &[u8]| {
+            let row = (are_live && !payload.is_empty()).then(|| reader.decode(payload));
+            Ok((seq, row.transpose()?))
+        };
+        let count = self.next_count();
+        let mut rows = Vec::with_capacity(count);
+        while rows.len() < count
+            && let Some(row) = self.scan.read_next(decode)?
+        {
+            rows.push(row);
+        }
+        self.record_read()?;
+        Ok(rows)
     }
 
     /// Returns whether the row can still be in the result. It is false from the first row that sorts after all needed

@@ -125,7 +125,7 @@ async fn i21_jobs_reach_every_group_and_a_single_node_gets_all_of_them_back() {
     let mut cluster = filled_cluster().await;
     let node = &cluster[cluster.follower().await];
     node.sql_ok(SPLIT).await;
-    let work = "EXECUTE FOR ALL USERS (INSERT INTO notes VALUES (3, 'new')); CREATE UNIQUE INDEX ON notes (body);
+    let work = "EXECUTE FOR ALL USERS (INSERT INTO notes VALUES (3, 'new')); CREATE UNIQUE INDEX ON notes (body) INCLUDE (id);
         ALTER TABLE notes ALTER COLUMN body SET NOT NULL; STORAGE FLUSH ALL;
         EXECUTE FOR ALL USERS (UPDATE notes SET body = 'changed' WHERE id = 2); STORAGE COMPACT ALL";
     assert_eq!(node.sql_ok(work).await["results"][0]["row_count"], USERS);

@@ -36,7 +36,7 @@ const QUERIES: [&str; 16] = [
 
 /// The statements that precede the rounds, in rotation.
 const MAINTENANCE: [&str; 6] = [
-    "CREATE INDEX by_author ON messages (author, n DESC)",
+    "CREATE INDEX by_author ON messages (author, n DESC) INCLUDE (room)",
     "STORAGE FLUSH ALL IN app",
     "CREATE POLICY drafts ON messages AS RESTRICTIVE FOR SELECT USING (n IS DISTINCT FROM 3 OR author = CURRENT_USER())",
     "DROP INDEX by_author; STORAGE FLUSH ALL IN app",

@@ -58,6 +58,8 @@ impl LogGenerator {
             .under(&self.fixture.store.snapshot(), &table)
             .unwrap();
         let Some(existing) = self.try_pick(&indexes) else {
+            let method = self.pick(&[IndexMethod::BTree, IndexMethod::FullText(Analyzer::English)]);
+            let is_covering = method.is_btree() && !self.one_in(4);
             let index = IndexDef {
                 number: IndexNumber(0),
                 table,
@@ -70,8 +72,9 @@ impl LogGenerator {
                 state: self.pick(&[IndexState::Building, IndexState::Ready]),
                 created_at: at(0),
                 origin: IndexOrigin::Statement,
-                method: self.pick(&[IndexMethod::BTree, IndexMethod::FullText(Analyzer::English)]),
+                method,
                 analyzer_version: AnalyzerVersion::default(),
+                included: Vec::from_iter(is_covering.then_some(BODY)),
             };
             return Some(Command::Meta(MetaCommand::CreateIndex { index }));
         };

@@ -87,6 +87,7 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (hot_tier::PURGE_KEYS_MAX, 10_000),
         (key_encoding::KEY_BYTES_MAX, 4 << 10),
         (index::VALUES_BYTES_MAX, 4 << 10),
+        (index::COVERED_ROW_BYTES_MAX, 1 << 10),
         (index::TEXT_BYTES_MAX, 1 << 20),
         (index::COMMAND_POSTINGS_MAX, 250_000),
         (index::posting_weight(&[0; 4 << 10]), 65),

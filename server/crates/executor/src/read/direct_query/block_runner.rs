@@ -62,6 +62,8 @@ pub(super) enum Access {
     Buffered,
     Listed(AccessMethod),
     Sorted(AccessMethod),
+    /// Like `Sorted`, with the values from the entries of a covering index.
+    Covered(AccessMethod),
     JoinedByKey,
 }
 
@@ -327,6 +329,7 @@ pub(super) fn explanation(
             Access::Buffered => format!("table={id}, scan into memory"),
             Access::Listed(via) => format!("table={id}, {via}"),
             Access::Sorted(via) => format!("table={id}, {via}, in order"),
+            Access::Covered(via) => format!("table={id}, {via}, in order, covering"),
             Access::JoinedByKey => format!("joined_by_key={id}"),
         }
     };

@@ -129,13 +129,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
     }
 
     async fn walk(&mut self, mut first: TopNScan) -> Result<(), FetchError> {
-        loop {
-            let seqs = first.next_visible_seqs().await?;
-            if seqs.is_empty() {
-                self.runner.accesses[self.table] = Access::Sorted(first.via);
-                return Ok(());
-            }
-            let rows = self.live_rows(&seqs).await?;
+        while let Some(rows) = self.next_sorted_rows(&mut first).await? {
             // Even a row that a condition discards can show that all ties have been read.
             let last = rows.last().filter(|_| self.query.has_conditions()).cloned();
             let (mut counted, earlier) = (None, self.matching.len());
@@ -154,6 +148,37 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
                 first.reaches(&last);
             }
         }
+        self.runner.accesses[self.table] = if first.is_covering {
+            Access::Covered(first.via)
+        } else {
+            Access::Sorted(first.via)
+        };
+        Ok(())
+    }
+
+    /// Returns the live rows of the next entries, or `None` at the end.
+    async fn next_sorted_rows(&mut self, first: &mut TopNScan) -> Result<Option<Rows>, FetchError> {
+        if !first.is_covering {
+            return match &first.next_visible_seqs().await?[..] {
+                [] => Ok(None),
+                seqs => self.live_rows(seqs).await.map(Some),
+            };
+        }
+        let entries = first.next_rows(self.reader)?;
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        let mut missing = Vec::new();
+        for (seq, row) in &entries {
+            match row {
+                Some(row) => self.runner.budget.spend(1, row.memory_bytes())?,
+                None => missing.push(*seq),
+            }
+        }
+        let mut fetched = self.read(&missing).await?.into_iter();
+        let complete =
+            |(seq, row): (SeqId, Option<Row>)| Some((seq, row.or_else(|| fetched.next()?)?));
+        Ok(Some(entries.into_iter().filter_map(complete).collect()))
     }
 
     async fn read_listed(

@@ -24,6 +24,7 @@ use crate::request::statement_env::StatementEnv;
 use crate::statements::forwarding;
 
 const COLUMNS_MAX: usize = 16;
+const INCLUDED_COLUMNS_MAX: usize = 32;
 
 /// The maximum number of indexes per table. Each index adds to the cost of every write.
 pub(super) const INDEXES_MAX: usize = 32;
@@ -45,6 +46,9 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
     require_permission(env, Action::ChangeTable)?;
     if !statement.method.is_btree() {
         env.state.engine.require_level(5, "this index method")?;
+    }
+    if !statement.included.is_empty() {
+        env.state.engine.require_level(10, "INCLUDE")?;
     }
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
@@ -158,11 +162,8 @@ pub(super) fn definition(
         .name
         .clone()
         .unwrap_or_else(|| default_name(table, statement));
-    if statement.columns.len() > COLUMNS_MAX {
-        return Err(Error::definition(
-            name,
-            format!("an index has at most {COLUMNS_MAX} columns"),
-        ));
+    if let Some(reason) = invalid_column_lists(statement) {
+        return Err(Error::definition(name, reason));
     }
     let mut index = IndexDef {
         number: IndexNumber(0),
@@ -175,6 +176,7 @@ pub(super) fn definition(
         origin: IndexOrigin::Statement,
         method: statement.method,
         analyzer_version: AnalyzerVersion::default(),
+        included: Vec::new(),
     };
     for named in &statement.columns {
         let column = &def.columns[dml_plan::column(&named.name, table)?];
@@ -189,7 +191,24 @@ pub(super) fn definition(
             is_descending: named.is_descending,
         });
     }
+    for name in &statement.included {
+        let position = dml_plan::column(name, table)?;
+        index.included.push(def.columns[position].id);
+    }
     Ok(index)
+}
+
+/// Returns the reason why an index cannot have as many columns as the statement lists.
+fn invalid_column_lists(statement: &CreateIndex) -> Option<String> {
+    Some(if statement.columns.len() > COLUMNS_MAX {
+        format!("an index has at most {COLUMNS_MAX} columns")
+    } else if statement.included.len() > INCLUDED_COLUMNS_MAX {
+        format!("an index includes at most {INCLUDED_COLUMNS_MAX} columns")
+    } else if !statement.included.is_empty() && !statement.method.is_btree() {
+        format!("a {} index cannot have INCLUDE", statement.method.name())
+    } else {
+        return None;
+    })
 }
 
 /// Returns the reason why the statement cannot index this column.
@@ -220,8 +239,8 @@ fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
 /// Returns the name that PostgreSQL would generate: `messages_room_id_idx`, or `messages_room_id_key` for a unique
 /// index.
 fn default_name(table: &Table, statement: &CreateIndex) -> String {
-    let columns =
-        Vec::from_iter(statement.columns.iter().map(|column| column.name.as_str())).join("_");
+    let indexed = statement.columns.iter().map(|column| &column.name);
+    let columns = Vec::from_iter(indexed.chain(&statement.included).map(String::as_str)).join("_");
     let suffix = if statement.is_unique { "key" } else { "idx" };
     format!("{}_{columns}_{suffix}", table.def.id.name)
 }

@@ -157,8 +157,14 @@ impl Generator {
                 .iter()
                 .map(|name| format!("{name}{}", self.pick(&["", "", " DESC"]))),
         );
+        let include = match names.len() {
+            1 => format!("INCLUDE ({})", COLUMNS.map(|column| column.0).join(", ")),
+            2 => String::new(),
+            _ => "INCLUDE (room, body, n)".to_owned(),
+        };
+        let name = format!("{table}_{}", columns.join("_").replace(' ', "_"));
         format!(
-            "CREATE INDEX IF NOT EXISTS ON {table} ({})",
+            "CREATE INDEX IF NOT EXISTS {name} ON {table} ({}) {include}",
             columns.join(", ")
         )
     }

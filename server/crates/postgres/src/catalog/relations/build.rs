@@ -197,11 +197,12 @@ impl<'a> Catalog<'a> {
 
     fn add_secondary_index(&mut self, def: &'a TableDef, index: &IndexDef) {
         let (table, oid) = (numbered_oid(def.number.0), numbered_oid(index.number.0));
-        let (ids, descending): (Vec<_>, _) = index
+        let (mut ids, descending): (Vec<_>, _) = index
             .columns
             .iter()
             .map(|one| (one.id, one.is_descending))
             .unzip();
+        ids.extend(&index.included);
         let (columns, is_valid) = (numbers(def, &ids), index.state != IndexState::Building);
         if index.origin == IndexOrigin::UniqueConstraint {
             self.add_constraint(Constraint {

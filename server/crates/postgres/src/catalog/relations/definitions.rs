@@ -34,8 +34,12 @@ impl Catalog<'_> {
             .method
             .analyzer()
             .map(|analyzer| format!(" WITH (language='{}')", analyzer.language()));
+        let include = match &index.columns[index.descending.len()..] {
+            [] => String::new(),
+            numbers => format!(" INCLUDE ({})", self.column_list(index.table, numbers)),
+        };
         format!(
-            "CREATE {}INDEX {} ON {table} USING {} ({}){}",
+            "CREATE {}INDEX {} ON {table} USING {} ({}){include}{}",
             if index.is_unique { "UNIQUE " } else { "" },
             postgres_identifier(&relation.name),
             index.method.name(),

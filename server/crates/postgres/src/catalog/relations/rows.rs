@@ -233,9 +233,10 @@ fn indexes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> 
         let RelationKind::Index(index) = &relation.kind else {
             continue;
         };
-        let (count, attributes) = (index.columns.len(), relation.attributes.iter());
+        let count = index.descending.len();
+        let attributes = relation.attributes[..count].iter();
         add_row! { writer;
-            indexrelid: *oid, indrelid: index.table, indnatts: count, indnkeyatts: count,
+            indexrelid: *oid, indrelid: index.table, indnatts: index.columns.len(), indnkeyatts: count,
             indisunique: index.is_unique, indisprimary: index.is_primary, indisvalid: index.is_valid,
             indimmediate: true, indisready: true, indislive: true,
             indkey: Value::vector(index.columns.clone()), indclass: Value::vector(vec![OPCLASS_OID; count]),

@@ -13,7 +13,7 @@ use kalam_model::{IndexNumber, OrderColumn, PolicyFilter, Restriction, RuleRestr
 
 use super::{
     AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, SORTED_ROWS_MAX, TopNStrategy,
-    best_sorted, narrowest, via,
+    narrowest, via,
 };
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
@@ -132,7 +132,7 @@ impl IndexSelector<'_> {
             restrictions: &restrictions,
         };
         let paths = selector.paths(|path| path.sorted(order).is_some())?;
-        let Some((at, sorted)) = best_sorted(&paths, |_| true, order) else {
+        let Some((at, sorted)) = selector.best_sorted(&paths, |_| true, order) else {
             return Ok(None);
         };
         let path = &paths[at];

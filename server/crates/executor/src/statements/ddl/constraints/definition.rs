@@ -81,6 +81,7 @@ fn index(
             name: table.def.id.name.to_string(),
         },
         columns: columns.iter().map(ascending).collect(),
+        included: Vec::new(),
         is_unique: origin == IndexOrigin::UniqueConstraint,
         if_exists: IfExists::Fail,
         method: IndexMethod::BTree,

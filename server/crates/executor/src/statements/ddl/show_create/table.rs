@@ -208,8 +208,13 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
         .analyzer()
         .map(|analyzer| format!(" WITH (LANGUAGE = '{}')", analyzer.language()))
         .unwrap_or_default();
+    let included = index.included_columns(def);
+    let include = match Vec::from_iter(included.map(|column| identifier(&column.name))).as_slice() {
+        [] => String::new(),
+        names => format!(" INCLUDE ({})", names.join(", ")),
+    };
     format!(
-        "CREATE {}INDEX {} ON {}{method} ({}){options}",
+        "CREATE {}INDEX {} ON {}{method} ({}){include}{options}",
         if index.is_unique { "UNIQUE " } else { "" },
         identifier(&index.name),
         qualified(&def.id),
