@@ -197,6 +197,15 @@ class Comparison:
             small, large = self.medians(lambda: self.pgbench(statement, urls[0]), lambda: self.pgbench(statement, urls[1]))
             print(f"| {statement.name} | {small / large:.2f} |", flush=True)
 
+    def compare_covering(self, statements: list[Statement]) -> None:
+        """Compares pages whose rows are not cached, before and after both systems get a covering index."""
+        pages = [statement for statement in statements if statement.name in ["page by key", "rooms with last message"]]
+        self.port = self.server.listen(KALAMDB_STORAGE_ROW_CACHE_BYTES="0")
+        self.compare("Without the row cache", pages)
+        for url in [self.kalamdb(), self.postgres()]:
+            psql(url, "CREATE INDEX ON posts (room, id) INCLUDE (author, sent_at, likes, body)")
+        self.compare("With a covering index", pages)
+
 
 def user_of(statement: Statement) -> str:
     return MEMBER if "member" in statement.options else "root"
@@ -212,7 +221,7 @@ def main() -> None:
     parser.add_argument("server", help="the path of kalamdb-server")
     parser.add_argument("postgres_url", help="a URL without a query string")
     parser.add_argument("--only", default="", help="a regular expression that selects statements by name")
-    parser.add_argument("--parts", default="hot,sizes,cold", help="default: %(default)s; `vectors` needs pgvector")
+    parser.add_argument("--parts", default="hot,sizes,cold,covering", help="default: %(default)s; `vectors` needs pgvector")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2, help="the duration of each measurement")
     arguments = parser.parse_args()
@@ -240,6 +249,8 @@ def main() -> None:
             if "cold" in arguments.parts:
                 server.sql("STORAGE FLUSH ALL IN chat")
                 comparison.compare("Cold rows", reads)
+            if "covering" in arguments.parts:
+                comparison.compare_covering(reads)
         finally:
             server.stop()
 
