@@ -1,4 +1,4 @@
-//! Tests that the entries of an index with INCLUDE stand in for their rows.
+//! Tests that queries read their values from a covering index, without fetching rows.
 
 use kalam_link_core::ErrorCode;
 use kalam_model::Caller;
