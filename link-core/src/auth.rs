@@ -1,6 +1,10 @@
 //! Reads a token's expiry on the client, to decide when to refresh it. Only the server verifies tokens.
 
-use crate::json::Reader;
+mod token_machine;
+
+pub use token_machine::{Login, TokenFailure, TokenMachine, TokenNeed, TokenStep};
+
+use crate::json::{Reader, text_field};
 
 // How long before expiry a token is refreshed, capped at half of its lifetime. The server warns 60 s before expiry, and
 // the rest of the margin allows for clock skew.
@@ -20,13 +24,18 @@ impl Token {
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         let text = text.into();
-        let payload = text.split('.').nth(1).and_then(decode_base64url);
+        let payload = payload_of(&text);
         let (issued_at, expires_at) = payload.map_or((None, None), |json| times(&json));
         Self {
             text,
             issued_at,
             expires_at,
         }
+    }
+
+    /// Returns the `sub` claim of a JWT.
+    pub(crate) fn subject_of(text: &str) -> Option<String> {
+        text_field(&payload_of(text)?, "sub")
     }
 
     #[must_use]
@@ -88,9 +97,11 @@ fn times(payload: &str) -> (Option<u64>, Option<u64>) {
     }
 }
 
-/// Decodes base64url (RFC 4648, section 5), with or without padding.
-fn decode_base64url(encoded: &str) -> Option<String> {
-    String::from_utf8(crate::bytes_encoding::decode_base64(encoded)?).ok()
+fn payload_of(token: &str) -> Option<String> {
+    String::from_utf8(crate::bytes_encoding::decode_base64(
+        token.split('.').nth(1)?,
+    )?)
+    .ok()
 }
 
 impl std::fmt::Debug for Token {

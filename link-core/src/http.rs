@@ -2,6 +2,7 @@
 
 pub mod failover;
 mod request;
+pub mod write_queue;
 
 pub use request::{
     HttpRequest, Method, ReplyError, health_reply, login_reply, logout_reply, me_reply, sql_reply,

@@ -3,10 +3,13 @@
 //! Clients use it instead of serde so that rows stay unparsed text and the WebAssembly build stays small. The reader
 //! validates everything, including the values that it skips.
 
+mod fields;
 mod object_builder;
 
 use std::borrow::Cow;
 
+pub use fields::{array, field, items, number_field, text_field};
+pub(crate) use fields::{fields, raw_field};
 pub use object_builder::Object;
 
 // The same limit as `serde_json`'s.

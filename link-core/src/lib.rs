@@ -20,11 +20,13 @@ pub mod json;
 mod json_text;
 pub mod live_rows;
 pub mod message;
+pub mod offline;
 #[doc(hidden)]
 pub mod parents_first;
 #[doc(hidden)]
 pub mod quote;
 mod random;
+pub mod retry;
 pub mod session;
 mod sorted_map;
 pub mod statements;

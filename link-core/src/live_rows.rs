@@ -4,6 +4,7 @@
 //! it. For a query with LIMIT, the server maintains the window and sends a change whenever a row enters or leaves it.
 
 mod change_log;
+mod patching;
 mod row_set;
 mod sort_key;
 

@@ -25,6 +25,7 @@ mod output;
 mod queries;
 mod state_machine;
 mod subscriptions;
+mod sync;
 mod wire_ids;
 
 use std::collections::VecDeque;
@@ -39,7 +40,7 @@ pub use output::{
 };
 
 use crate::BytesEncoding;
-use crate::ids::{SeqId, SubscriptionId};
+use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::live_rows::LiveRows;
 use crate::sorted_map::SortedMap;
 use crate::subscription::Subscription;
@@ -47,6 +48,7 @@ use crate::time::Millis;
 use backoff::Backoff;
 use queries::Queries;
 use state_machine::{Link, ReconnectState};
+use sync::Syncs;
 use wire_ids::WireIds;
 
 /// The maximum number of subscriptions in a session, including failed ones whose rows are still kept.
@@ -99,6 +101,9 @@ pub struct Session {
     subscriptions: SortedMap<SubscriptionId, Subscription>,
     wire_ids: WireIds,
     queries: Queries,
+    syncs: Syncs,
+    /// The only user that the session may be connected as.
+    required_user: Option<UserId>,
     /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
     outputs: VecDeque<Output>,
 }
@@ -119,6 +124,8 @@ impl Session {
             subscriptions: SortedMap::default(),
             wire_ids: WireIds::default(),
             queries: Queries::default(),
+            syncs: Syncs::default(),
+            required_user: None,
             outputs: VecDeque::new(),
         }
     }
@@ -193,11 +200,22 @@ impl Session {
         self.requests_deltas = true;
     }
 
+    /// Treats the credentials of any other user as rejected.
+    pub(crate) fn require_user(&mut self, user: UserId) {
+        self.required_user = Some(user);
+    }
+
     /// Returns the driver's next action, or [`Output::Wait`] if there is none.
     pub fn poll_output(&mut self, now: Millis) -> Output {
         self.outputs
             .pop_front()
             .unwrap_or_else(|| Output::Wait(self.deadline().map(|deadline| deadline.max(now))))
+    }
+
+    /// Returns whether [`poll_output`](Self::poll_output) has an action.
+    #[must_use]
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     fn deadline(&self) -> Option<Millis> {
@@ -228,6 +246,11 @@ impl Session {
     #[must_use]
     pub fn resume_point(&self, id: &SubscriptionId) -> Option<SeqId> {
         self.subscriptions.get(id)?.resume_point()
+    }
+
+    /// Encodes the rows of a subscription with their resume point. Returns `None` unless the two match.
+    pub(crate) fn saved_result(&self, id: &SubscriptionId) -> Option<String> {
+        self.subscriptions.get(id)?.save()
     }
 
     /// Returns whether `connection` is the current socket.

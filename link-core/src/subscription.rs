@@ -8,6 +8,7 @@
 //!   the same range of sequence numbers are still to come in the next batch.
 
 mod kept_rows;
+mod saved_result;
 
 use crate::ids::{SeqId, SubscriptionId};
 use crate::live_rows::LiveRows;
@@ -22,7 +23,7 @@ use kept_rows::KeptRows;
 /// The state of a subscription, which outlives connections.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    request: Subscribe,
+    pub(crate) request: Subscribe,
     state: State,
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
@@ -63,6 +64,16 @@ enum LoadOrder {
     Other,
     /// LIMIT: the server maintains the window per connection, so it can never be resumed.
     Window,
+}
+
+impl LoadOrder {
+    fn of(ack: &SubscriptionAck) -> Self {
+        match (ack.limit, ack.order_by.is_empty()) {
+            (Some(_), _) => Self::Window,
+            (None, false) => Self::Other,
+            (None, true) => Self::Seq,
+        }
+    }
 }
 
 /// The flow control state for snapshot batches.
@@ -203,11 +214,7 @@ impl Subscription {
             Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
-        self.order = match (ack.limit, ack.order_by.is_empty()) {
-            (Some(_), _) => LoadOrder::Window,
-            (None, false) => LoadOrder::Other,
-            (None, true) => LoadOrder::Seq,
-        };
+        self.order = LoadOrder::of(&ack);
         if load == Load::Fresh {
             self.forget_resume_point();
         }

@@ -15,6 +15,9 @@ use kalam_link_core::SubscriptionId;
 use kalam_link_core::http::{ReplyError, websocket_url};
 use kalam_link_core::message::Params;
 use kalam_link_core::session::{Delivery, SessionError, Subscribe, SubscriptionError};
+use serde::Serialize as _;
+use serde_wasm_bindgen::Serializer;
+use wasm_bindgen::{JsError, JsValue};
 
 pub use http::Auth;
 pub use kalam_link_core::http::SqlResponse;
@@ -94,6 +97,18 @@ impl Client {
         self.0.http.query(sql, params).await
     }
 
+    /// Like [`query`](Self::query), for code that exchanges values with JavaScript. `params` is an array, and the result has
+    /// the form of the HTTP response.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a JavaScript `Error` if a statement fails, or if `params` cannot be represented as JSON.
+    pub async fn query_js(&self, sql: &str, params: JsValue) -> Result<JsValue, JsValue> {
+        let params: Vec<Json> = serde_wasm_bindgen::from_value(params)?;
+        let response = self.query(sql, &params).await.map_err(JsError::from)?;
+        Ok(response.serialize(&Serializer::json_compatible())?)
+    }
+
     /// Starts a live query. `listener` is called with the complete rows after each commit and each status change, or
     /// with an error if the query or the connection fails.
     pub fn live(
@@ -115,6 +130,16 @@ impl Client {
         Message::Subscribe(request, Box::new(listener)).post(&self.0.task);
         live
     }
+}
+
+/// Converts the rows of a live query to a JavaScript array of objects.
+///
+/// # Errors
+///
+/// Fails if a number is too large for JavaScript, such as a timestamp after the year 2255.
+pub fn rows_to_js(rows: &LiveRows) -> Result<JsValue, JsValue> {
+    let rows = Vec::from_iter(rows.rows().map(|(_, row)| row.cells()));
+    Ok(rows.serialize(&Serializer::json_compatible())?)
 }
 
 /// The handle of a live query. Dropping it unsubscribes.

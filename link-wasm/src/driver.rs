@@ -1,5 +1,8 @@
 //! Connects a session to a JavaScript host: feeds it the host's events and forwards its outputs to the host.
 
+#[cfg(all(feature = "offline", target_arch = "wasm32"))]
+mod offline;
+
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
@@ -56,6 +59,33 @@ pub struct Link {
     session: Session,
     host: Host,
     row_positions: Vec<(SubscriptionId, RowPositions)>,
+    /// The last value of [`Session::synced`] that the host has received.
+    synced: Option<u64>,
+    offline: offline::Extension,
+}
+
+/// The stand-in for offline mode in the module that has none.
+#[cfg(not(all(feature = "offline", target_arch = "wasm32")))]
+mod offline {
+    use super::{Link, Millis, SessionEvent, SubscriptionId};
+
+    /// The state, which is empty.
+    pub type Extension = Option<std::convert::Infallible>;
+
+    impl Link {
+        pub(super) const fn observe_offline(&self, _: &SessionEvent) -> bool {
+            self.offline.is_some()
+        }
+
+        pub(super) const fn poll_offline(
+            &self,
+            deadline: Option<Millis>,
+        ) -> Option<Option<Millis>> {
+            Some(deadline)
+        }
+
+        pub(super) const fn unsubscribe_offline(&self, _: &SubscriptionId) {}
+    }
 }
 
 #[wasm_bindgen]
@@ -81,10 +111,13 @@ impl Link {
         let mut session = Session::new(options, seed.to_bits());
         session.set_bytes_encoding(BytesEncoding::Base64);
         session.request_deltas();
+        session.request_sync();
         Self {
             session,
             host,
             row_positions: Vec::new(),
+            synced: Some(0),
+            offline: None,
         }
     }
 
@@ -219,7 +252,17 @@ impl Link {
     pub fn unsubscribe(&mut self, id: &str) {
         let id = SubscriptionId::new(id);
         self.forget(&id);
+        self.unsubscribe_offline(&id);
         self.feed(Input::Unsubscribe { id });
+    }
+
+    /// Starts a `sync` and returns its number. A `synced` event reports the highest number that is complete.
+    pub fn sync(&mut self) -> f64 {
+        let sync = self.session.sync();
+        // A server without `sync` is reported again.
+        self.synced = self.synced.or(Some(0));
+        self.perform_outputs(self.now());
+        number(sync)
     }
 
     /// Runs SQL over the WebSocket. The result is an `answer` event with the same `number`. `transaction` is the id of
@@ -300,6 +343,13 @@ impl Link {
         loop {
             match self.session.poll_output(now) {
                 Output::Wait(deadline) => {
+                    let Some(deadline) = self.poll_offline(deadline) else {
+                        continue;
+                    };
+                    let synced = self.session.synced();
+                    if std::mem::replace(&mut self.synced, synced) != synced {
+                        self.host.event(&events::of_sync(synced));
+                    }
                     let at = deadline.map_or(-1.0, |at| number(at.0));
                     let state = self.session.state();
                     let away = matches!(state, LinkState::Offline | LinkState::Closed);
@@ -332,6 +382,9 @@ impl Link {
     }
 
     fn event(&mut self, event: &SessionEvent) {
+        if self.observe_offline(event) {
+            return;
+        }
         let SessionEvent::Subscription {
             id,
             event: SubscriptionEvent::RowsChanged,
@@ -347,7 +400,7 @@ impl Link {
     }
 }
 
-fn backoff(delay_first_ms: f64, delay_max_ms: f64, attempts_max: i32) -> BackoffOptions {
+pub(crate) fn backoff(delay_first_ms: f64, delay_max_ms: f64, attempts_max: i32) -> BackoffOptions {
     BackoffOptions {
         delay_first_ms: whole(delay_first_ms),
         delay_max_ms: whole(delay_max_ms),
@@ -380,6 +433,6 @@ pub(crate) fn whole(number: f64) -> u64 {
     clippy::cast_precision_loss,
     reason = "times and counters stay below 2^53"
 )]
-fn number(whole: u64) -> f64 {
+pub(crate) fn number(whole: u64) -> f64 {
     whole as f64
 }

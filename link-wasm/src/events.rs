@@ -2,7 +2,7 @@
 
 use kalam_link_core::codec::append_schema;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
-use kalam_link_core::json::Object;
+use kalam_link_core::json::{Object, append_string, array};
 use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 use kalam_link_core::message::{
     BatchControl, BatchStatus, Change, ChangeReason, ChangeType, ResyncReason, Row, SubscriptionAck,
@@ -92,12 +92,26 @@ fn subscription(id: &SubscriptionId, event: &SubscriptionEvent, object: &mut Obj
 
 /// Encodes an update of the rows that the session maintains: their status, and the edits to the host's array.
 pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, positions: &mut RowPositions) -> String {
+    let (name, value) = positions.edits(rows);
+    of_edits(id, rows.status(), name, &value)
+}
+
+/// Encodes the progress of `sync`. The event has no number if the server does not support it.
+pub fn of_sync(synced: Option<u64>) -> String {
+    let mut object = Object::new();
+    object.text("type", "synced");
+    object.number("number", synced);
+    object.end()
+}
+
+/// Encodes a `rows` event, whose field `name` has the JSON text `value`.
+pub fn of_edits(id: &SubscriptionId, status: LiveStatus, name: &str, value: &str) -> String {
     let mut object = Object::new();
     object.text("type", "rows");
     object.text("id", id.as_str());
     object.text(
         "status",
-        match rows.status() {
+        match status {
             LiveStatus::Loading => "loading",
             LiveStatus::Live => "live",
             LiveStatus::CatchingUp => "catching_up",
@@ -105,8 +119,7 @@ pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, positions: &mut RowPosition
             LiveStatus::Failed => "failed",
         },
     );
-    let (name, value) = positions.edits(rows);
-    object.raw(name, &value);
+    object.raw(name, value);
     object.end()
 }
 
@@ -122,6 +135,19 @@ fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
     object.number("total_rows", Some(ack.total_rows));
     object.number("limit", ack.limit);
     object.number("ttl_ms", ack.ttl_ms);
+    if let Some((ttl_ms, now_ms)) = ack.ttl_ms.zip(ack.server_time_ms) {
+        let (mut expiry, mut key) = (Object::new(), Vec::new());
+        for column in &ack.key {
+            append_string(&column.name, key.push_mut(String::new()));
+        }
+        expiry.raw("key", &array(key.iter().map(String::as_str)));
+        seq(
+            "seq",
+            Some(SeqId::at_time(now_ms.saturating_sub(ttl_ms))),
+            &mut expiry,
+        );
+        object.raw("expiry", &expiry.end());
+    }
     object.raw("batch_control", &batch_control(&ack.batch_control));
 }
 
@@ -213,18 +239,8 @@ fn seq(name: &str, seq: Option<SeqId>, object: &mut Object) {
 }
 
 /// Encodes rows as a JSON array.
-pub fn list(rows: &[Row]) -> String {
-    let bytes: usize = rows.iter().map(|row| row.as_json().len() + 1).sum();
-    let mut list = String::with_capacity(bytes + 2);
-    list.push('[');
-    for row in rows {
-        if list.len() > 1 {
-            list.push(',');
-        }
-        list.push_str(row.as_json());
-    }
-    list.push(']');
-    list
+fn list(rows: &[Row]) -> String {
+    array(rows.iter().map(Row::as_json))
 }
 
 const fn resync_reason(reason: ResyncReason) -> &'static str {

@@ -10,13 +10,20 @@
 pub mod browser;
 mod driver;
 mod events;
+#[cfg(all(feature = "offline", target_arch = "wasm32"))]
+mod indexed_db;
+mod requests;
 mod row_positions;
 mod statements;
-mod token_expiry_and_urls;
 
 pub use driver::{Host, Link};
+#[cfg(all(feature = "offline", target_arch = "wasm32"))]
+pub use indexed_db::{IndexedDbStorage, Tabs};
+pub use requests::{
+    Failover, TokenMachine, WriteQueue, is_ordered, is_repeatable, refresh_at_ms, retry_delay,
+    websocket_url,
+};
 pub use statements::{enclosable, renumbered, with_namespace};
-pub use token_expiry_and_urls::{refresh_at_ms, websocket_url};
 
 #[cfg(all(feature = "small-allocator", target_arch = "wasm32"))]
 #[global_allocator]

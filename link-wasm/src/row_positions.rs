@@ -74,7 +74,7 @@ fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut Stri
     }
 }
 
-fn write_edit(out: &mut String, kind: u8, index: usize, row: Option<&str>) {
+pub(crate) fn write_edit(out: &mut String, kind: u8, index: usize, row: Option<&str>) {
     // Writing to a string cannot fail.
     if out.len() > 1 {
         out.push(',');

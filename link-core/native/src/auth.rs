@@ -4,15 +4,16 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared, WeakShared};
-use kalam_link_core::http::LoginResponse;
+use futures::future::{BoxFuture, WeakShared};
+use kalam_link_core::auth::{Login, TokenFailure, TokenMachine, TokenNeed, TokenStep};
 use kalam_link_core::message::Credentials;
 use kalam_link_core::session::{CredentialsFailure, CredentialsReason};
 
 use crate::error::Error;
-use crate::http::Http;
+use crate::http::{Http, millis};
 
 /// The credentials of a [`Client`](crate::Client). Its `Debug` output contains no secrets.
 #[derive(Clone)]
@@ -168,78 +169,54 @@ pub(crate) struct Tokens {
     state: Mutex<State>,
 }
 
-/// The cached tokens and the request for new ones.
-#[derive(Debug, Default)]
+/// The tokens and the request for new ones.
+#[derive(Debug)]
 struct State {
-    current: Option<TokenPair>,
-    /// The fetch in flight, which concurrent callers share. It is weak because the fetch holds a reference to
-    /// [`Tokens`].
-    fetch: Option<WeakShared<Fetch>>,
+    machine: TokenMachine,
+    /// The error of the last sign-in or refresh.
+    error: Error,
+    /// The renewal in flight, which concurrent callers share. It is weak because it holds a reference to [`Tokens`].
+    renewal: Option<WeakShared<Renewal>>,
 }
 
-type Fetch = BoxFuture<'static, Result<Token, Error>>;
-
-/// An access token and the refresh token that came with it.
-#[derive(Clone, Debug)]
-struct TokenPair {
-    access: Token,
-    refresh: Option<Token>,
-}
-
-impl From<LoginResponse> for TokenPair {
-    fn from(response: LoginResponse) -> Self {
-        Self {
-            access: Token::new(&response.access_token),
-            refresh: Some(Token::new(&response.refresh_token)),
-        }
-    }
-}
+type Renewal = BoxFuture<'static, Result<Option<Token>, Error>>;
 
 impl Tokens {
     pub fn new(auth: Auth, http: Arc<Http>) -> Arc<Self> {
-        let current = match &auth.0 {
-            Kind::Basic { token, .. } => token.clone().map(|access| TokenPair {
-                access,
-                refresh: None,
-            }),
-            Kind::None | Kind::Jwt { .. } | Kind::Exchange { .. } | Kind::Provider(_) => None,
-        };
-        Arc::new(Self {
-            http,
-            auth,
-            state: Mutex::new(State {
-                current,
-                fetch: None,
-            }),
-        })
+        let mut machine = TokenMachine::new(matches!(auth.0, Kind::Provider(_)));
+        if let Kind::Basic {
+            token: Some(token), ..
+        } = &auth.0
+        {
+            machine.renew(TokenNeed::Call, Login::Password, "", unix_ms());
+            machine.signed_in(token.as_str().to_owned(), None, unix_ms());
+        }
+        let state = Mutex::new(State {
+            machine,
+            error: Error::NoCredentials,
+            renewal: None,
+        });
+        Arc::new(Self { http, auth, state })
     }
 
-    /// Returns whether a new token can be obtained.
-    pub fn are_renewable(&self) -> bool {
-        !matches!(self.auth.0, Kind::None | Kind::Jwt { .. })
+    /// Returns whether a request with this status is sent once more, with a new token.
+    pub fn should_renew_after(&self, status: u16) -> bool {
+        self.lock().machine.should_renew_after(status)
     }
 
     /// Returns whether the application may supply different credentials later.
-    pub fn have_provider(&self) -> bool {
-        matches!(self.auth.0, Kind::Provider(_))
+    pub fn may_change(&self) -> bool {
+        self.lock().machine.may_change()
     }
 
-    /// Returns the cached token, or fetches the first one. Returns `None` if the client has no credentials.
+    /// Allows a rejected password to be sent again.
+    pub fn allow_password(&self) {
+        self.lock().machine.allow_password();
+    }
+
+    /// Returns a token for the application's call, or `None` if the client has no credentials.
     pub async fn current_or_fetch(self: &Arc<Self>) -> Result<Option<Token>, Error> {
-        match &self.auth.0 {
-            Kind::None => Ok(None),
-            Kind::Jwt { token } => Ok(Some(token.clone())),
-            Kind::Basic { .. } | Kind::Exchange { .. } | Kind::Provider(_) => self
-                .obtain(CredentialsReason::Connect, |_| true)
-                .await
-                .map(Some),
-        }
-    }
-
-    /// Returns a replacement for a token that the server rejected.
-    pub async fn newer_than(self: &Arc<Self>, rejected: &Token) -> Result<Token, Error> {
-        self.obtain(CredentialsReason::Refused, |current| current != rejected)
-            .await
+        self.get(TokenNeed::Call, None).await
     }
 
     /// Returns the token for the WebSocket. `last_sent` is the one that it used last.
@@ -248,113 +225,115 @@ impl Tokens {
         reason: CredentialsReason,
         last_sent: Option<Token>,
     ) -> Result<Token, Error> {
-        match (&self.auth.0, reason) {
-            (Kind::None, _) => Err(Error::NoCredentials),
-            (Kind::Jwt { .. }, CredentialsReason::Expiring) => Err(Error::TokenEnded),
-            // If the server rejects it again, the session fails with the server's message.
-            (Kind::Jwt { token }, _) => Ok(token.clone()),
-            (Kind::Provider(_), CredentialsReason::Connect) => self.obtain(reason, |_| false).await,
-            (Kind::Basic { .. } | Kind::Exchange { .. }, CredentialsReason::Connect) => {
-                self.obtain(reason, |_| true).await
-            }
-            (
-                Kind::Basic { .. } | Kind::Exchange { .. } | Kind::Provider(_),
-                CredentialsReason::Expiring | CredentialsReason::Refused,
-            ) => {
-                self.obtain(reason, |current| last_sent.as_ref() != Some(current))
-                    .await
-            }
-        }
+        // A fixed token is sent again, so that the session fails with the server's message.
+        let need = match (&self.auth.0, reason) {
+            (Kind::Jwt { .. }, CredentialsReason::Refused) => TokenNeed::Connect,
+            _ => reason.into(),
+        };
+        self.get(need, last_sent.as_ref())
+            .await?
+            .ok_or(Error::NoCredentials)
     }
 
-    async fn obtain(
+    /// Returns a token that serves `need`. `last` is the caller's last one.
+    pub async fn get(
         self: &Arc<Self>,
-        reason: CredentialsReason,
-        is_usable: impl Fn(&Token) -> bool,
-    ) -> Result<Token, Error> {
-        let fetch = {
+        need: TokenNeed,
+        last: Option<&Token>,
+    ) -> Result<Option<Token>, Error> {
+        let renewal = {
             let mut state = self.lock();
-            if let Some(current) = &state.current
-                && is_usable(&current.access)
+            if let Some(token) = state
+                .machine
+                .usable(need, last.map(Token::as_str), unix_ms())
             {
-                return Ok(current.access.clone());
+                return Ok(Some(Token::new(token)));
             }
-            match state.fetch.as_ref().and_then(WeakShared::upgrade) {
-                Some(running) => running,
-                None => self.begin_fetch(reason, &mut state),
+            state
+                .renewal
+                .as_ref()
+                .and_then(WeakShared::upgrade)
+                .unwrap_or_else(|| {
+                    let tokens = Arc::clone(self);
+                    let renewal = async move {
+                        let renewed = tokens.renew(need).await;
+                        tokens.lock().renewal = None;
+                        renewed
+                    };
+                    let renewal = renewal.boxed().shared();
+                    state.renewal = renewal.downgrade();
+                    renewal
+                })
+        };
+        renewal.await
+    }
+
+    async fn renew(&self, need: TokenNeed) -> Result<Option<Token>, Error> {
+        let (login, credentials) = match &self.auth.0 {
+            Kind::None => (Login::None, String::new()),
+            Kind::Basic { .. } => (Login::Password, String::new()),
+            Kind::Exchange { .. } => (Login::Exchange, String::new()),
+            Kind::Jwt { token } => (Login::Token, token.as_str().to_owned()),
+            Kind::Provider(provider) => {
+                let reason = match need {
+                    TokenNeed::Rejected => CredentialsReason::Refused,
+                    _ if self.lock().machine.stale(need, unix_ms()).is_some() => {
+                        CredentialsReason::Expiring
+                    }
+                    _ => CredentialsReason::Connect,
+                };
+                (Login::Token, provider(reason).await?)
             }
         };
-        fetch.await
-    }
-
-    fn begin_fetch(
-        self: &Arc<Self>,
-        reason: CredentialsReason,
-        state: &mut State,
-    ) -> Shared<Fetch> {
-        let tokens = Arc::clone(self);
-        let refresh = state
-            .current
-            .as_ref()
-            .and_then(|current| current.refresh.clone());
-        let fetch = async move {
-            let fetched = tokens.fetch(reason, refresh).await;
-            let mut state = tokens.lock();
-            state.fetch = None;
-            let current = fetched?;
-            let access = current.access.clone();
-            state.current = Some(current);
-            Ok(access)
-        };
-        let fetch = fetch.boxed().shared();
-        state.fetch = fetch.downgrade();
-        fetch
-    }
-
-    async fn fetch(
-        &self,
-        reason: CredentialsReason,
-        refresh: Option<Token>,
-    ) -> Result<TokenPair, Error> {
-        match &self.auth.0 {
-            Kind::None => Err(Error::NoCredentials),
-            Kind::Jwt { .. } => Err(Error::TokenEnded),
-            Kind::Provider(provider) => Ok(TokenPair {
-                access: Token::new(&provider(reason).await?),
-                refresh: None,
-            }),
-            Kind::Basic { user, password, .. } => {
-                self.refresh_or(refresh, self.http.login(user, password))
-                    .await
-            }
-            Kind::Exchange { token } => self.refresh_or(refresh, self.http.exchange(token)).await,
-        }
-    }
-
-    /// Refreshes the session, or signs in again if there is none or it has expired.
-    async fn refresh_or(
-        &self,
-        refresh: Option<Token>,
-        sign_in: impl Future<Output = Result<LoginResponse, Error>>,
-    ) -> Result<TokenPair, Error> {
-        if let Some(refresh) = refresh {
-            match self.http.refresh(&refresh).await {
-                Ok(response) => return Ok(response.into()),
-                Err(error @ Error::SignIn { .. })
-                    if error.credentials_failure() == CredentialsFailure::Permanent =>
-                {
-                    tracing::debug!(%error, "refresh token rejected");
+        let mut step = self
+            .lock()
+            .machine
+            .renew(need, login, &credentials, unix_ms());
+        loop {
+            let refresh = self.lock().machine.refresh_token().map(Token::new);
+            let session = match (step, &self.auth.0, refresh) {
+                (TokenStep::Refresh, _, Some(refresh)) => self.http.refresh(&refresh).await,
+                (TokenStep::SignIn, Kind::Basic { user, password, .. }, _) => {
+                    self.http.login(user, password).await
                 }
-                Err(error) => return Err(error),
-            }
+                (TokenStep::SignIn, Kind::Exchange { token }, _) => self.http.exchange(token).await,
+                (TokenStep::Fail(TokenFailure::Request), ..) => {
+                    return Err(self.lock().error.clone());
+                }
+                (TokenStep::Fail(_), ..) => return Err(Error::TokenEnded),
+                _ => return Ok(self.lock().machine.token().map(Token::new)),
+            };
+            let mut state = self.lock();
+            step = match session {
+                Ok(session) => {
+                    state.machine.signed_in(
+                        session.access_token,
+                        Some(session.refresh_token),
+                        unix_ms(),
+                    );
+                    TokenStep::Ready
+                }
+                Err(error) => {
+                    let status = if let Error::SignIn { status, .. } = error {
+                        status
+                    } else {
+                        0
+                    };
+                    state.error = error;
+                    state.machine.failed(status, unix_ms())
+                }
+            };
         }
-        Ok(sign_in.await?.into())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // The lock only guards assignments, so a poisoned state is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(crate) fn unix_ms() -> u64 {
+    millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 impl From<Token> for Credentials {

@@ -127,6 +127,7 @@ impl Client {
 
     /// Signs in if necessary and returns the current access token, or `None` if the client has no credentials.
     pub async fn sign_in(&self) -> Result<Option<String>, Error> {
+        self.shared.tokens.allow_password();
         let token = self.shared.tokens.current_or_fetch().await?;
         Ok(token.map(|token| token.as_str().to_owned()))
     }

@@ -556,7 +556,7 @@ impl Driver {
 
     fn failed(&mut self, error: SessionError) {
         let will_retry = matches!(error, SessionError::CredentialsRefused { .. })
-            && self.parts.tokens.have_provider()
+            && self.parts.tokens.may_change()
             && self.recovery.schedule(&self.parts.backoff);
         let error = match (error, &self.token_error) {
             (SessionError::NoCredentials { .. }, Some(error)) => error.clone(),

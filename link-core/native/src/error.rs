@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kalam_link_core::ServerError;
 use kalam_link_core::http::QueryResult;
+use kalam_link_core::retry::TEMPORARY_STATUSES;
 use kalam_link_core::session::{
     CredentialsFailure, DisconnectReason, QueryError, SessionError, SubscriptionError,
 };
@@ -189,11 +190,11 @@ impl Error {
 
     /// Returns whether requesting credentials again may succeed.
     pub(crate) fn credentials_failure(&self) -> CredentialsFailure {
-        const TOO_MANY_REQUESTS: u16 = 429;
-        const SERVER_ERRORS: u16 = 500;
         match self {
             Self::SignIn { status, .. }
-                if *status != TOO_MANY_REQUESTS && *status < SERVER_ERRORS =>
+                if !TEMPORARY_STATUSES
+                    .iter()
+                    .any(|range| range.contains(status)) =>
             {
                 CredentialsFailure::Permanent
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_link_core::auth::TokenNeed;
 use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::{
     HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
@@ -19,8 +20,6 @@ use crate::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::transport::{HttpTransport, Reply, Streaming};
-
-const UNAUTHORIZED: u16 = 401;
 
 /// An HTTP client. It stores no tokens.
 #[derive(Debug)]
@@ -231,9 +230,8 @@ pub(crate) async fn send_with_token<F: Future<Output = Result<Reply, Error>>>(
     let token = tokens.current_or_fetch().await?;
     let reply = send_with(token.clone()).await?;
     match token {
-        Some(token) if reply.status == UNAUTHORIZED && tokens.are_renewable() => {
-            let newer = tokens.newer_than(&token).await?;
-            send_with(Some(newer)).await
+        Some(token) if tokens.should_renew_after(reply.status) => {
+            send_with(tokens.get(TokenNeed::Rejected, Some(&token)).await?).await
         }
         _ => Ok(reply),
     }

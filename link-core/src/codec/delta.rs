@@ -6,7 +6,7 @@
 //! that a `change` message would have had.
 
 use crate::ids::{SeqId, SubscriptionId};
-use crate::json::{JsonError, Object, Reader};
+use crate::json::{JsonError, Object, Reader, fields};
 use crate::message::{Change, ChangeType, Row, SEQ, ServerMessage};
 
 use super::server::missing;
@@ -28,7 +28,7 @@ impl RowDelta {
     /// Compares two JSON rows. Returns `None` unless they have the same distinct columns in the same order.
     #[must_use]
     pub fn between(old: &str, new: &str, seq: SeqId) -> Option<Self> {
-        let (old, new) = (columns_of(old).ok()?, columns_of(new).ok()?);
+        let (old, new) = (fields(old).ok()?, fields(new).ok()?);
         let names = std::collections::BTreeSet::from_iter(new.iter().map(|(name, _)| name));
         if old.len() != new.len() || names.len() != new.len() {
             return None;
@@ -103,7 +103,7 @@ impl DeltaDecoder {
     ///
     /// Fails if the message is malformed, or does not fit the row in its slot.
     pub fn decode(&mut self, text: &str) -> Result<ServerMessage, JsonError> {
-        let fields = columns_of(text)?;
+        let fields = fields(text)?;
         let field = |name: &str| {
             fields
                 .iter()
@@ -148,10 +148,10 @@ const EMPTY: &str = "{}";
 
 /// Builds the new row. `set` and `append` list their columns in the order of the row.
 fn apply(old: &Row, set: &str, append: &str, seq: SeqId) -> Result<Row, JsonError> {
-    let (set, append) = (columns_of(set)?, columns_of(append)?);
+    let (set, append) = (fields(set)?, fields(append)?);
     let (mut set, mut append) = (set.iter().peekable(), append.iter().peekable());
     let mut new = Object::new();
-    for (name, old) in &columns_of(old.as_json())? {
+    for (name, old) in &fields(old.as_json())? {
         if let Some((_, value)) = set.next_if(|column| column.0 == *name) {
             new.raw(name, value);
         } else if let Some((_, suffix)) = append.next_if(|column| column.0 == *name) {
@@ -168,16 +168,6 @@ fn apply(old: &Row, set: &str, append: &str, seq: SeqId) -> Result<Row, JsonErro
         None => Row::from_json(&new.end()),
         Some(_) => Err(missing("a known column")),
     }
-}
-
-/// Returns the names of an object's fields, each with the JSON text of its value.
-fn columns_of(object: &str) -> Result<Vec<(String, &str)>, JsonError> {
-    let mut columns = Vec::new();
-    Reader::new(object).object(&mut |name, value| {
-        columns.push((name.to_owned(), value.raw()?));
-        Ok(())
-    })?;
-    Ok(columns)
 }
 
 /// Returns the JSON text of a row's `_seq`.

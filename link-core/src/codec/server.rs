@@ -153,7 +153,7 @@ impl<'a> Fields<'a> {
         }
         match name {
             "type" => self.kind = Some(value.text()?),
-            "id" => self.id = Some(value.text()?),
+            "id" if value.is_text() => self.id = Some(value.text()?),
             "subscription_id" => self.subscription_id = Some(value.text()?),
             "message" => self.message = Some(value.text()?),
             "code" => self.code = Some(value.text()?),

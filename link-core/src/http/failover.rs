@@ -1,8 +1,8 @@
 //! Decides whether and where an HTTP request is sent again when a node of a cluster fails. The driver sends the
 //! requests and keeps the time. `docs/sdk/failover.md` describes the rules.
 
-use super::{ReplyError, sql_reply};
 use crate::error::ErrorCode;
+use crate::json::{field, items, text_field};
 use crate::statements::{Piece, pieces, split};
 use crate::time::Millis;
 
@@ -78,12 +78,25 @@ impl Failure {
         if !(502..=504).contains(&status) {
             return None;
         }
-        match sql_reply(status, body) {
-            Err(ReplyError::Sql { error, response }) => {
-                Self::of_statement(error.code, response.results.len())
-            }
-            _ => Some(Self::Incomplete),
-        }
+        let body = str::from_utf8(body).unwrap_or_default();
+        let Some(code) = field(body, "error").and_then(|error| text_field(error, "code")) else {
+            return Some(Self::Incomplete);
+        };
+        // The last outcome of a batch is that of the failed write.
+        let completed =
+            items(body, "results").len() + items(body, "outcomes").len().saturating_sub(1);
+        Self::of_code(&code, completed)
+    }
+
+    fn of_code(code: &str, completed: usize) -> Option<Self> {
+        let code = match code {
+            "LEADER_NOT_AVAILABLE" => ErrorCode::LeaderNotAvailable,
+            "NOT_LEADER" => ErrorCode::NotLeader,
+            "SHUTTING_DOWN" => ErrorCode::ShuttingDown,
+            "CLUSTER_UNAVAILABLE" => ErrorCode::ClusterUnavailable,
+            _ => return None,
+        };
+        Self::of_statement(code, completed)
     }
 
     /// Classifies the error of a statement that follows `completed` successful ones.

@@ -15,6 +15,12 @@ impl Object {
         Self(String::from("{"))
     }
 
+    /// Continues an object that has no surrounding whitespace.
+    #[must_use]
+    pub fn extending(object: &str) -> Self {
+        Self(object.strip_suffix('}').unwrap_or("{").to_owned())
+    }
+
     /// Adds a string field.
     pub fn text(&mut self, name: &str, value: &str) {
         self.name(name);

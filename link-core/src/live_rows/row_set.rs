@@ -14,9 +14,10 @@ use crate::value::{Field, FieldFlag};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RowLayout {
     pub(super) schema: Vec<Field>,
-    order: Vec<Term>,
+    pub(super) order: Vec<Term>,
     /// The primary key. If it is empty, rows are identified by `_seq`.
-    key: Vec<Term>,
+    pub(super) key: Vec<Term>,
+    pub(super) limit: Option<u64>,
     pub(super) ttl_ms: Option<u64>,
 }
 
@@ -41,6 +42,7 @@ impl RowLayout {
             schema: ack.schema.clone(),
             order: ack.order_by.iter().map(Term::from).collect(),
             key,
+            limit: ack.limit,
             ttl_ms: ack.ttl_ms,
         }
     }
@@ -51,7 +53,7 @@ impl RowLayout {
     }
 
     /// Returns the bytes that identify `row`, whose own `_seq` is `seq`.
-    fn identity(&self, row: &Row, seq: SeqId) -> Arc<[u8]> {
+    pub(super) fn identity(&self, row: &Row, seq: SeqId) -> Arc<[u8]> {
         if self.key.is_empty() {
             return seq_identity(seq);
         }
@@ -62,7 +64,7 @@ impl RowLayout {
         Arc::from(bytes)
     }
 
-    fn position(&self, row: &Row, identity: &Arc<[u8]>) -> Position {
+    pub(super) fn position(&self, row: &Row, identity: &Arc<[u8]>) -> Position {
         if self.order.is_empty() {
             return Position(Arc::clone(identity));
         }
@@ -130,6 +132,14 @@ impl RowSet {
 
     pub(super) fn shown(&self) -> &SortedMap<Position, Arc<Row>> {
         &self.visible
+    }
+
+    /// Returns the position of the row with this identity, if it can have one.
+    pub(super) fn position_of(&self, identity: Arc<[u8]>) -> Option<Position> {
+        match self.layout.order.is_empty() {
+            true => Some(Position(identity)),
+            false => self.positions.get(&identity).cloned(),
+        }
     }
 
     /// Switches to another layout, keeping the current rows.

@@ -22,10 +22,10 @@ const NULL_LAST: u8 = 3;
 /// A sort column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Term {
-    column: String,
-    data_type: DataType,
-    descending: bool,
-    nulls_first: bool,
+    pub(super) column: String,
+    pub(super) data_type: DataType,
+    pub(super) descending: bool,
+    pub(super) nulls_first: bool,
 }
 
 impl From<&OrderBy> for Term {

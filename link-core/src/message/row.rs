@@ -5,7 +5,7 @@
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value as Json;
 
-use crate::json::{JsonError, Reader};
+use crate::json::{JsonError, Reader, raw_field};
 use crate::json_text::JsonText;
 
 /// A row's values, keyed by column name.
@@ -53,19 +53,7 @@ impl Row {
     /// Returns the JSON text of one column, or `None` if the row has no such column.
     #[must_use]
     pub fn raw(&self, column: &str) -> Option<&str> {
-        let mut found = None;
-        let mut reader = Reader::new(self.as_json());
-        let read = reader.object(&mut |name, value| {
-            let cell = value.raw()?;
-            if name == column {
-                found = Some(cell);
-                // Stop early. The rest of the row was validated when it arrived.
-                return Err(value.unexpected("nothing more"));
-            }
-            Ok(())
-        });
-        debug_assert!(read.is_ok() || found.is_some(), "a row is an object");
-        found
+        raw_field(self.as_json(), column)
     }
 
     /// Parses the value of one column. Returns `None` if the row has no such column.

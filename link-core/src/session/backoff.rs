@@ -3,9 +3,6 @@
 use super::BackoffOptions;
 use crate::random::Random;
 
-// More doublings than this would exceed any sensible maximum delay.
-const DOUBLINGS_MAX: u32 = 20;
-
 /// The count of consecutive failures, and the jitter that spreads out clients when a server comes back.
 #[derive(Clone, Debug)]
 pub(super) struct Backoff {
@@ -68,12 +65,11 @@ impl Backoff {
             return None;
         }
         let addresses = u32::try_from(addresses.max(1)).unwrap_or(u32::MAX);
-        let doublings = ((self.failures - 1) / addresses).min(DOUBLINGS_MAX);
-        let bound = self
-            .options
-            .delay_first_ms
-            .saturating_mul(1 << doublings)
-            .min(self.options.delay_max_ms);
+        let unlimited = BackoffOptions {
+            attempts_max: None,
+            ..self.options
+        };
+        let bound = unlimited.delay_bound_ms((self.failures - 1) / addresses)?;
         Some(self.random.up_to(bound))
     }
 }

@@ -5,6 +5,7 @@ use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_server, encode_client};
 use crate::ids::SubscriptionId;
+use crate::json::{field, number_field};
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
 use crate::time::Millis;
 
@@ -33,8 +34,18 @@ impl Session {
             }
             (decoded, _) => decoded,
         };
+        let text = || str::from_utf8(frame.as_bytes()).unwrap_or_default();
         match decoded {
-            Ok(message) => self.message(message, now),
+            Ok(message) => {
+                let was_authenticating = matches!(self.link, Link::Authenticating { .. });
+                self.message(message, now);
+                if was_authenticating {
+                    self.restart_sync(field(text(), "sync") == Some("true"));
+                }
+            }
+            Err(DecodeError::UnknownKind(kind)) if kind == "synced" => {
+                self.on_synced(number_field(text(), "id").unwrap_or_default());
+            }
             // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}
             Err(error) => self.unreadable(&error, now),

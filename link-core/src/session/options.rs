@@ -79,6 +79,20 @@ pub struct BackoffOptions {
     pub attempts_max: Option<u32>,
 }
 
+impl BackoffOptions {
+    /// Returns the upper bound of the delay after `failures` earlier failures, or `None` if no attempt is left.
+    #[must_use]
+    pub fn delay_bound_ms(&self, failures: u32) -> Option<u64> {
+        // More doublings than this would exceed any sensible maximum delay.
+        const DOUBLINGS_MAX: u32 = 20;
+        let bound = self
+            .delay_first_ms
+            .saturating_mul(1 << failures.min(DOUBLINGS_MAX));
+        let has_attempt = self.attempts_max.is_none_or(|most| failures < most);
+        has_attempt.then_some(bound.min(self.delay_max_ms))
+    }
+}
+
 impl Default for BackoffOptions {
     fn default() -> Self {
         Self {

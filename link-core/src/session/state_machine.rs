@@ -293,6 +293,9 @@ impl Session {
             if self.requests_deltas {
                 dial.url.push_str("&deltas=true");
             }
+            if self.syncs.is_requested {
+                dial.url.push_str("&sync=true");
+            }
             dial.bearer = Some(token.clone());
         }
         self.reconnect.connection = dial.connection;
@@ -332,6 +335,9 @@ impl Session {
         if self.requests_deltas {
             message.raw("deltas", "true");
         }
+        if self.syncs.is_requested {
+            message.raw("sync", "true");
+        }
         // Always send JSON, which every server accepts regardless of the negotiated serialization.
         self.outputs.push_back(Output::Send {
             connection: self.reconnect.connection,
@@ -346,6 +352,13 @@ impl Session {
         protocol: Protocol,
         now: Millis,
     ) {
+        if self
+            .required_user
+            .as_ref()
+            .is_some_and(|required| *required != user)
+        {
+            return self.auth_error("they belong to another user".to_owned(), now);
+        }
         self.reconnect.rejections = 0;
         let Link::Authenticating { .. } = self.link else {
             // This confirms a renewal on an open connection.

@@ -13,10 +13,23 @@ use crate::time::Millis;
 
 impl Session {
     pub(super) fn subscribe(&mut self, request: Subscribe) {
-        let id = request.id.clone();
+        self.add(Subscription::new(request));
+    }
+
+    /// Starts a live query with the rows of [`saved_result`](Self::saved_result), and resumes after them.
+    pub(crate) fn subscribe_from(&mut self, request: Subscribe, saved: &str, now: Millis) {
+        let (id, mut subscription) = (request.id.clone(), Subscription::new(request));
+        subscription.restore(saved, now);
+        self.add(subscription);
+        self.emit_events(&id);
+    }
+
+    fn add(&mut self, subscription: Subscription) {
+        let (id, options) = (
+            subscription.request.id.clone(),
+            subscription.request.options,
+        );
         self.unsubscribe(&id);
-        let options = request.options;
-        let subscription = Subscription::new(request);
         let bytes = text_of(&ClientMessage::Subscribe {
             subscription: subscription.message(id.clone(), options),
         })

@@ -54,6 +54,11 @@ impl KeptRows {
         }
     }
 
+    /// Returns whether the rows are complete, and include everything that has been received.
+    pub(super) fn is_settled(&self) -> bool {
+        self.buffered.is_empty() && self.rows.is_settled()
+    }
+
     pub(super) fn clear(&mut self) {
         self.buffered = Vec::new();
         self.rows.clear();

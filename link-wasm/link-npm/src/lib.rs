@@ -1,4 +1,4 @@
-//! The WebAssembly module of the npm package `kalam-link`, which wasm-pack builds.
+//! The WebAssembly modules of the npm package, which wasm-pack builds: `kalam-link`, and with a feature `kalam-link/offline`.
 //!
 //! This is a separate crate because Cargo skips link-time optimisation for a crate that is also a Rust library.
 

@@ -11,6 +11,7 @@ use gloo_timers::callback::Timeout;
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::ReplyError;
+use kalam_link_core::message::Credentials;
 use kalam_link_core::session::{
     CredentialsFailure, CredentialsReason, Dial, HeartbeatOptions, Input, NetworkHint, Output,
     Session, SessionEvent, SessionOptions, Subscribe, SubscriptionEvent,
@@ -169,10 +170,8 @@ impl Task {
             .filter_map(|id| self.session.rows(id))
             .any(|rows| rows.status() != LiveStatus::Loading);
         wasm_bindgen_futures::spawn_local(async move {
-            if reason != CredentialsReason::Connect {
-                http.forget_token().await;
-            }
-            send_input(http.credentials().await.map_or_else(
+            let token = http.token(reason.into(), None).await;
+            send_input(token.map(|token| Credentials::Jwt { token }).map_or_else(
                 |error| {
                     let failure = match error {
                         Error::Reply(ReplyError::Auth {

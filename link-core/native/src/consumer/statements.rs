@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::{QueryResult, SqlRequest};
+use kalam_link_core::retry::PAUSE_MS;
 use kalam_link_core::session::QueryError;
 use kalam_link_core::statements::{Piece, pieces};
 use serde_json::json;
@@ -19,9 +20,6 @@ const WAIT: Duration = Duration::from_secs(20);
 
 /// The highest LIMIT that the server accepts for CONSUME.
 const LIMIT_MAX: usize = 10_000;
-
-/// The delay before a failed statement is retried.
-const PAUSE: Duration = Duration::from_millis(250);
 
 /// The partition and offset that identify a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,7 +160,7 @@ impl Group {
             Ok(mut response) => Ok(response.results.pop()),
             Err(error) if is_transient(&error) => {
                 tracing::debug!(%error, verb, "consumer statement failed");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
                 Ok(None)
             }
             Err(error) => Err(error),

@@ -18,13 +18,13 @@ pub(super) struct Recovery {
 impl Recovery {
     /// Schedules the next attempt. Returns false if the attempts are used up.
     pub fn schedule(&mut self, backoff: &BackoffOptions) -> bool {
-        if backoff.attempts_max.is_some_and(|max| self.attempts >= max) {
+        let Some(delay) = backoff
+            .delay_bound_ms(self.attempts)
+            .map(Duration::from_millis)
+        else {
             *self = Self::default();
             return false;
-        }
-        let factor = 2_u64.saturating_pow(self.attempts);
-        let delay_ms = backoff.delay_first_ms.saturating_mul(factor);
-        let delay = Duration::from_millis(delay_ms.min(backoff.delay_max_ms));
+        };
         self.attempts = self.attempts.saturating_add(1);
         self.retry_at = Instant::now().checked_add(delay);
         true

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use kalam_link_core::ErrorCode;
+use kalam_link_core::retry::{NOT_COMMITTED_CODES, TEMPORARY_CODES, TRANSACTION_BACKOFF};
 
 use super::{Transaction, TransactionOptions};
 use crate::client::Client;
 use crate::error::Error;
-
-/// The upper bound of the first delay. It doubles with each retry, and the delay is a random part of it.
-const DELAY_FIRST_MS: u64 = 10;
-const DELAY_MAX_MS: u64 = 1_000;
 
 /// The error of an attempt, by whether another attempt may succeed.
 enum Failure<E> {
@@ -45,7 +41,7 @@ impl Client {
         Body: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let (mut retries, mut bound_ms) = (options.retries, DELAY_FIRST_MS);
+        let mut failures = 0;
         loop {
             let attempt = match self.begin(&options).await {
                 Ok(transaction) => finish(body(transaction.clone()).await, transaction).await,
@@ -53,12 +49,13 @@ impl Client {
             };
             match attempt {
                 Ok(value) => return Ok(value),
-                Err(Failure::Transient(_)) if retries > 0 => retries -= 1,
+                Err(Failure::Transient(_)) if failures < options.retries => {}
                 Err(Failure::Transient(error) | Failure::Final(error)) => return Err(error),
             }
             let random = getrandom::u64().map_err(Error::Random)?;
+            let bound_ms = TRANSACTION_BACKOFF.delay_bound_ms(failures).unwrap_or(1);
             tokio::time::sleep(Duration::from_millis(random % bound_ms)).await;
-            bound_ms = DELAY_MAX_MS.min(2 * bound_ms);
+            failures += 1;
         }
     }
 }
@@ -82,7 +79,7 @@ async fn finish<T, E: From<Error>>(
         Ok(value) => transaction.commit().await.map(|()| value).map_err(|error| {
             // After other transient errors, the commit may still take effect.
             let is_rolled_back = matches!(error, Error::TransactionLost)
-                || error.code() == Some(ErrorCode::Conflict.as_str());
+                || matches!(&error, Error::Server { error, .. } if NOT_COMMITTED_CODES.contains(&error.code));
             Failure::new(is_rolled_back, error.into())
         }),
         Err(error) => {
@@ -98,16 +95,7 @@ async fn finish<T, E: From<Error>>(
 pub(super) fn is_transient(error: &Error) -> bool {
     match error {
         Error::TransactionLost => true,
-        Error::Server { error, .. } => matches!(
-            error.code,
-            ErrorCode::Conflict
-                | ErrorCode::RateLimitExceeded
-                | ErrorCode::StorageUnavailable
-                | ErrorCode::NotLeader
-                | ErrorCode::ClusterUnavailable
-                | ErrorCode::LeaderNotAvailable
-                | ErrorCode::ShuttingDown
-        ),
+        Error::Server { error, .. } => TEMPORARY_CODES.contains(&error.code),
         _ => false,
     }
 }

@@ -114,11 +114,8 @@ async fn a_wrong_password_is_reported() {
     let error = response.unwrap_err();
     assert_eq!(error.code(), Some("unauthorized"));
     assert!(matches!(error, Error::SignIn { status: 401, .. }));
-    // Every use of the WebSocket reports it too.
-    let (response, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
-        let request = server.request().await;
-        request.reject_sign_in(401, "unauthorized");
-    });
+    // The WebSocket reports it too, without sending the password again.
+    let response = client.query_over_socket("SELECT 1", &[]).await;
     assert!(
         matches!(response, Err(Error::SignIn { .. })),
         "{response:?}"

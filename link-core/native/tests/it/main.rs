@@ -10,6 +10,7 @@ mod http;
 mod live;
 mod mock_server;
 mod query_streams;
+mod retry_rules;
 mod slow_reader;
 mod socket;
 mod subscriptions;

@@ -1,0 +1,38 @@
+//! Generates the retry rules of the JavaScript client.
+
+use kalam_link::BackoffOptions;
+use kalam_link::core::ErrorCode;
+use kalam_link::core::retry::{
+    NOT_COMMITTED_CODES, PAUSE_MS, TEMPORARY_CODES, TEMPORARY_STATUSES, TRANSACTION_BACKOFF,
+};
+
+fn typescript() -> String {
+    let names = |codes: &[ErrorCode]| Vec::from_iter(codes.iter().map(|code| code.as_str()));
+    let statuses = TEMPORARY_STATUSES.map(|range| [*range.start(), *range.end()]);
+    let BackoffOptions {
+        delay_first_ms,
+        delay_max_ms,
+        ..
+    } = TRANSACTION_BACKOFF;
+    format!(
+        "// Generated from link-core/src/retry.rs. To update it, run the tests with KALAMDB_UPDATE_REFERENCE=1.\n\
+        // biome-ignore-all format: generated\n\
+        export const TEMPORARY_CODES: string[] = {:?};\n\
+        export const NOT_COMMITTED_CODES: string[] = {:?};\n\
+        export const TEMPORARY_STATUSES: [number, number][] = {statuses:?};\n\
+        export const TRANSACTION_BACKOFF: [number, number] = [{delay_first_ms}, {delay_max_ms}];\n\
+        export const PAUSE_MS: number = {PAUSE_MS};\n",
+        names(&TEMPORARY_CODES),
+        names(&NOT_COMMITTED_CODES),
+    )
+}
+
+#[test]
+fn the_typescript_rules_are_up_to_date() {
+    let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+    let path = format!("{directory}/../../link-ts/src/retry-rules.ts");
+    if std::env::var_os("KALAMDB_UPDATE_REFERENCE").is_some() {
+        std::fs::write(&path, typescript()).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), typescript());
+}

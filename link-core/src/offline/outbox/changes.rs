@@ -1,0 +1,125 @@
+//! Builds the commits that add writes, store outcomes, dismiss rejections and erase the storage.
+
+use super::{Outbox, Outputs, Step, close};
+use crate::json::Object;
+use crate::offline::OfflineOutput;
+use crate::offline::storage::{
+    COMMITTED, Commit, HEAD, IDENTITY, PENDING, REJECTED, error, write_key,
+};
+
+impl Outbox {
+    /// Returns the step for all waiting work, or `None` if there is none.
+    pub(super) fn next_change(&mut self, outputs: &mut Outputs) -> Option<Step> {
+        let has_writes = !self.outcomes.is_empty() || !self.unstored.is_empty();
+        if !has_writes && self.dismissed.is_empty() && self.obsolete.is_empty() {
+            return self.start_erasure(outputs);
+        }
+        let (mut commit, mut head) = (self.commit(), self.head.clone());
+        for (write, (_, outcome)) in self
+            .pending
+            .iter()
+            .filter_map(|write| {
+                Some((
+                    write,
+                    self.outcomes
+                        .iter()
+                        .find(|outcome| outcome.0 == write.number)?,
+                ))
+            })
+            .take(self.outcomes.len())
+        {
+            commit.deletes.push(write_key(PENDING, write.number));
+            head.settled = write.number;
+            match outcome {
+                Ok(_) => {
+                    head.confirmed = write.number;
+                    let kept = (
+                        write_key(COMMITTED, write.number),
+                        write.reduced_to("patches"),
+                    );
+                    commit
+                        .puts
+                        .extend(Some(kept).filter(|_| !write.patches.is_empty()));
+                }
+                Err(error) => {
+                    head.rejections += 1;
+                    let mut rejected = Object::extending(&write.text);
+                    rejected.raw("error", error);
+                    commit
+                        .puts
+                        .push((write_key(REJECTED, write.number), rejected.end()));
+                }
+            }
+        }
+        if self.needs_new_writer {
+            (head.writer, head.confirmed) = (format!("{}-{}", self.random, head.last), 0);
+        }
+        let find = |id: &String| {
+            self.rejected
+                .iter()
+                .find(|write| write.id == *id && write.request().is_some())
+        };
+        self.dismissed.retain(|id| find(id).is_some());
+        for write in self.dismissed.iter().filter_map(find) {
+            head.rejections += 1;
+            commit
+                .puts
+                .push((write_key(REJECTED, write.number), write.reduced_to("error")));
+        }
+        for write in &self.unstored {
+            head.last += 1;
+            commit
+                .puts
+                .push((write_key(PENDING, head.last), write.text.clone()));
+        }
+        if head == self.head && (self.obsolete.is_empty() || self.erasure.is_some()) {
+            self.outcomes.clear();
+            return self.start_erasure(outputs);
+        }
+        commit.deletes.append(&mut self.obsolete);
+        commit.puts.push((HEAD.to_owned(), head.encode()));
+        let added = self.unstored.len();
+        Some(Step::Change {
+            commit,
+            head,
+            added,
+        })
+    }
+
+    /// Starts a commit that fails if another tab has changed the outbox.
+    fn commit(&self) -> Commit {
+        let mut commit = Commit::expecting(self.identity());
+        commit
+            .expected
+            .push((HEAD.to_owned(), Some(self.head.encode())));
+        commit
+    }
+
+    fn start_erasure(&mut self, outputs: &mut Outputs) -> Option<Step> {
+        if self.erasure? || self.pending.is_empty() {
+            return Some(Step::ReadAll);
+        }
+        self.erasure = None;
+        let message = "the outbox has pending writes: flush it, or discard them";
+        outputs.push_back(OfflineOutput::EraseFailed(error("CONFLICT", message)));
+        None
+    }
+
+    /// Deletes what a scan of the whole storage has found.
+    pub(super) fn erase_entries(
+        &self,
+        entries: Vec<(String, String)>,
+        outputs: &mut Outputs,
+    ) -> Step {
+        let deletes = Vec::from_iter(entries.into_iter().map(|entry| entry.0));
+        let commit = match self.identity {
+            Some(_) => self.commit(),
+            // A new client may already have created the storage again.
+            None if deletes.is_empty() || deletes.iter().any(|key| key == IDENTITY) => {
+                return close(None, outputs);
+            }
+            None => Commit::expecting(None),
+        };
+        Step::Erase(Commit { deletes, ..commit })
+    }
+}

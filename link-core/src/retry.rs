@@ -1,0 +1,36 @@
+//! Which failures a client retries, and after what delay. [`failover`](crate::http::failover) decides where a request goes.
+//!
+//! JavaScript creates errors before the WebAssembly module has loaded. A test of `kalam-link` therefore generates `link-ts/src/retry-rules.ts`
+//! from these constants.
+
+use std::ops::RangeInclusive;
+
+use crate::error::ErrorCode;
+use crate::session::BackoffOptions;
+
+/// The errors after which the same request may succeed.
+pub const TEMPORARY_CODES: [ErrorCode; 7] = [
+    ErrorCode::Conflict,
+    ErrorCode::RateLimitExceeded,
+    ErrorCode::StorageUnavailable,
+    ErrorCode::NotLeader,
+    ErrorCode::ClusterUnavailable,
+    ErrorCode::LeaderNotAvailable,
+    ErrorCode::ShuttingDown,
+];
+
+/// The temporary errors with which a COMMIT is known to have had no effect.
+pub const NOT_COMMITTED_CODES: [ErrorCode; 2] = [ErrorCode::Conflict, ErrorCode::RateLimitExceeded];
+
+/// The statuses of temporary failures, for responses that have no [`ErrorCode`].
+pub const TEMPORARY_STATUSES: [RangeInclusive<u16>; 2] = [429..=429, 500..=599];
+
+/// The delays between the attempts of a transaction.
+pub const TRANSACTION_BACKOFF: BackoffOptions = BackoffOptions {
+    delay_first_ms: 10,
+    delay_max_ms: 1_000,
+    attempts_max: None,
+};
+
+/// The delay before a statement that the client sends on its own, such as a consumer's, is sent again.
+pub const PAUSE_MS: u64 = 250;

@@ -1,0 +1,70 @@
+//! The `sync` exchange, with which a client learns that its live queries reflect all earlier commits.
+
+use super::state_machine::Link;
+use super::{Output, Session};
+use crate::codec::Frame;
+use crate::json::Object;
+
+/// The numbers of a session's `sync` messages. One is in flight at a time, and stands for all lower numbers.
+#[derive(Debug, Default)]
+pub(super) struct Syncs {
+    pub is_requested: bool,
+    /// Whether the server of the current connection has confirmed its support.
+    is_supported: bool,
+    wanted: u64,
+    is_in_flight: bool,
+    done: u64,
+}
+
+impl Session {
+    /// Negotiates [`sync`](Self::sync), starting with the next connection.
+    pub fn request_sync(&mut self) {
+        self.syncs.is_requested = true;
+    }
+
+    /// Asks the server to bring all subscriptions up to date, and returns a number. Drain the outputs afterwards.
+    ///
+    /// Once [`synced`](Self::synced) has reached that number, every subscription that is live reflects the commits from before
+    /// this call. The request survives reconnects.
+    pub fn sync(&mut self) -> u64 {
+        self.syncs.wanted += 1;
+        self.send_sync();
+        self.syncs.wanted
+    }
+
+    /// Returns the highest completed number of [`sync`](Self::sync), or `None` while connected to a server without it.
+    #[must_use]
+    pub fn synced(&self) -> Option<u64> {
+        let is_unsupported = matches!(self.link, Link::Ready(_)) && !self.syncs.is_supported;
+        (!is_unsupported).then_some(self.syncs.done)
+    }
+
+    /// Starts the exchange on a new connection, after its subscriptions have been sent.
+    pub(super) fn restart_sync(&mut self, is_supported: bool) {
+        (self.syncs.is_supported, self.syncs.is_in_flight) = (is_supported, false);
+        self.send_sync();
+    }
+
+    pub(super) fn on_synced(&mut self, id: u64) {
+        (self.syncs.done, self.syncs.is_in_flight) = (id, false);
+        self.send_sync();
+    }
+
+    fn send_sync(&mut self) {
+        let syncs = &mut self.syncs;
+        if matches!(self.link, Link::Ready(_))
+            && syncs.is_supported
+            && !syncs.is_in_flight
+            && syncs.done < syncs.wanted
+        {
+            syncs.is_in_flight = true;
+            let mut message = Object::new();
+            message.text("type", "sync");
+            message.number("id", Some(syncs.wanted));
+            self.outputs.push_back(Output::Send {
+                connection: self.reconnect.connection,
+                frame: Frame::Text(message.end()),
+            });
+        }
+    }
+}
