@@ -24,6 +24,7 @@ pub(crate) mod starting;
 mod stream_result;
 mod topics;
 mod user_tokens;
+mod writes;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -200,6 +201,7 @@ fn documented_routes(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))
+                .routes(routes!(writes::run))
                 .routes(routes!(insert_rows::insert))
                 .routes(routes!(cluster_health::show))
                 .with_state(sql.clone()),

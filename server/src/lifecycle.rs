@@ -409,6 +409,7 @@ fn limits(config: &Config) -> Limits {
         spill_bytes_max: config.limits.spill_bytes_max,
         slow_query_ms: config.log.slow_query_ms,
         unsent_answers_bytes: config.limits.unsent_answers_bytes,
+        writers_per_hour: config.limits.writers_per_hour,
         command_bytes_max: config.limits.command_bytes_max,
         sql_bytes_max: config.limits.sql_bytes_max,
         statement_cache_bytes: config.limits.statement_cache_bytes,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{FromRequestParts, Query, Request, State};
 use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use chrono::{DateTime, SecondsFormat, Utc};
@@ -21,7 +22,9 @@ use kalam_serving::auth::{Auth, Authenticated, Session};
 use kalam_serving::config::{Origins, Scheme};
 use kalam_serving::metrics::Metrics;
 use kalam_serving::response::{RequestError, json};
+use serde::Deserialize;
 use serde_json::json as object;
+use utoipa::IntoParams;
 
 use super::cors::check_browser_origin;
 use super::read_body::BodyLimits;
@@ -33,6 +36,53 @@ pub(super) const REFRESH_COOKIE: &str = "kalamdb_refresh";
 
 /// The length of a retry key. A short key could be guessed by someone who has stolen a used refresh token.
 const RETRY_KEY_BYTES: RangeInclusive<usize> = 16..=128;
+
+/// The maximum length of a session name.
+const SESSION_NAME_BYTES_MAX: usize = 32;
+
+/// The cookie names of a request. With `?session=name`, a web app has cookies of its own.
+#[derive(Clone)]
+pub(crate) struct Cookies {
+    access: String,
+    refresh: String,
+}
+
+/// The query string of the routes that use cookies.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SessionName {
+    /// A name that is appended to the names of the cookies.
+    session: Option<String>,
+}
+
+impl<S: Sync> FromRequestParts<S> for Cookies {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+        let is_valid = |name: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+            (1..=SESSION_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+        };
+        let suffix = match Query::<SessionName>::try_from_uri(&parts.uri)
+            .map(|query| query.0.session)
+        {
+            Ok(None) => String::new(),
+            Ok(Some(name)) if is_valid(&name) => format!("_{name}"),
+            _ => {
+                let message = format!(
+                    "`session` must be 1 to {SESSION_NAME_BYTES_MAX} letters, digits, `_` or `-`"
+                );
+                return Err(
+                    RequestError::new(ErrorCode::InvalidInput, message).into_auth_response()
+                );
+            }
+        };
+        Ok(Self {
+            access: format!("{ACCESS_COOKIE}{suffix}"),
+            refresh: format!("{REFRESH_COOKIE}{suffix}"),
+        })
+    }
+}
 
 /// The state of the auth routes.
 #[derive(Clone)]
@@ -47,7 +97,7 @@ pub(crate) struct AuthState {
 }
 
 /// Logs in with a user name and password, and returns an access token and a refresh token.
-#[utoipa::path(post, path = "/v1/api/auth/login", tag = "auth", request_body = openapi::LoginRequest, responses(
+#[utoipa::path(post, path = "/v1/api/auth/login", tag = "auth", params(SessionName), request_body = openapi::LoginRequest, responses(
     (status = 200, body = openapi::LoginResponse),
     (status = 400, body = openapi::AuthError),
     (status = 401, body = openapi::AuthError),
@@ -57,6 +107,7 @@ pub(crate) struct AuthState {
 pub(crate) async fn login(
     State(state): State<AuthState>,
     Extension(peer): Extension<Peer>,
+    cookies: Cookies,
     request: Request,
 ) -> Response {
     let (parts, mut body) = request.into_parts();
@@ -76,18 +127,22 @@ pub(crate) async fn login(
         Err(failure) => Err(failure),
     };
     state.metrics.login(session.is_ok());
-    session_response(&state, session)
+    session_response(&state, &cookies, session)
 }
 
 /// Exchanges an OIDC provider's token for a refreshable session.
-#[utoipa::path(post, path = "/v1/api/auth/exchange", tag = "auth", security(("bearer" = [])), responses(
+#[utoipa::path(post, path = "/v1/api/auth/exchange", tag = "auth", params(SessionName), security(("bearer" = [])), responses(
     (status = 200, body = openapi::LoginResponse),
     (status = 401, body = openapi::AuthError),
     (status = 403, body = openapi::AuthError, description = "the provider lacks `allow_exchange`, or the origin is not allowed"),
     (status = 429, body = openapi::AuthError, description = "retry after the delay in Retry-After"),
     (status = 503, body = openapi::AuthError, description = "the provider's keys cannot be fetched"),
 ))]
-pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap) -> Response {
+pub(crate) async fn exchange(
+    State(state): State<AuthState>,
+    cookies: Cookies,
+    headers: HeaderMap,
+) -> Response {
     // The response sets cookies, so the origin is checked as for a login.
     if let Err(failure) = check_browser_origin(&headers, &state.origins, state.exposure) {
         return failure.into_auth_response();
@@ -102,29 +157,33 @@ pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap)
         )),
     };
     state.metrics.login(session.is_ok());
-    session_response(&state, session)
+    session_response(&state, &cookies, session)
 }
 
 /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
 ///
 /// With the optional body `{"retry_key": "<random string>"}`, the refresh can be repeated with the same key.
-#[utoipa::path(post, path = "/v1/api/auth/refresh", tag = "auth",
+#[utoipa::path(post, path = "/v1/api/auth/refresh", tag = "auth", params(SessionName),
     security(("bearer" = []), ("refresh_cookie" = [])),
     responses(
         (status = 200, body = openapi::LoginResponse),
         (status = 401, body = openapi::AuthError),
     ),
 )]
-pub(crate) async fn refresh(State(state): State<AuthState>, request: Request) -> Response {
+pub(crate) async fn refresh(
+    State(state): State<AuthState>,
+    cookies: Cookies,
+    request: Request,
+) -> Response {
     let (parts, mut body) = request.into_parts();
-    let session = match token(&parts.headers, &[REFRESH_COOKIE]) {
+    let session = match token(&parts.headers, &[&cookies.refresh]) {
         Ok(token) => match retry_key(state.body_limits, &parts.headers, &mut body).await {
             Ok(key) => state.auth.refresh(token, key).await,
             Err(failure) => Err(failure),
         },
         Err(failure) => Err(failure),
     };
-    session_response(&state, session)
+    session_response(&state, &cookies, session)
 }
 
 /// Reads the optional body of a refresh. Any other body is ignored, because older clients may send one.
@@ -151,22 +210,26 @@ async fn retry_key(
 }
 
 /// Revokes the session of an access or refresh token.
-#[utoipa::path(post, path = "/v1/api/auth/logout", tag = "auth",
+#[utoipa::path(post, path = "/v1/api/auth/logout", tag = "auth", params(SessionName),
     security(("bearer" = []), ("refresh_cookie" = []), ("access_cookie" = [])),
     responses(
         (status = 200, body = openapi::Message),
         (status = 401, body = openapi::AuthError),
     ),
 )]
-pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -> Response {
-    let result = match token(&headers, &[REFRESH_COOKIE, ACCESS_COOKIE]) {
+pub(crate) async fn logout(
+    State(state): State<AuthState>,
+    cookies: Cookies,
+    headers: HeaderMap,
+) -> Response {
+    let result = match token(&headers, &[&cookies.refresh, &cookies.access]) {
         Ok(token) => state.auth.logout(token).await,
         Err(failure) => Err(failure),
     };
     match result {
         Ok(()) => {
             let mut response = json(StatusCode::OK, &object!({"message": "Logged out"}));
-            for name in [ACCESS_COOKIE, REFRESH_COOKIE] {
+            for name in [&cookies.access, &cookies.refresh] {
                 set_cookie(&mut response, name, "", 0, &state);
             }
             response
@@ -176,15 +239,19 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
 }
 
 /// Returns the account that an access token, API key or OIDC token belongs to.
-#[utoipa::path(get, path = "/v1/api/auth/me", tag = "auth",
+#[utoipa::path(get, path = "/v1/api/auth/me", tag = "auth", params(SessionName),
     security(("bearer" = []), ("access_cookie" = [])),
     responses(
         (status = 200, body = openapi::MeResponse),
         (status = 401, body = openapi::AuthError),
     ),
 )]
-pub(crate) async fn me(State(state): State<AuthState>, headers: HeaderMap) -> Response {
-    let access = match token(&headers, &[ACCESS_COOKIE]) {
+pub(crate) async fn me(
+    State(state): State<AuthState>,
+    cookies: Cookies,
+    headers: HeaderMap,
+) -> Response {
+    let access = match token(&headers, &[&cookies.access]) {
         Ok(token) => state.auth.authenticate_bearer(token).await,
         Err(failure) => Err(failure),
     };
@@ -240,7 +307,11 @@ fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Reques
     }
 }
 
-fn session_response(state: &AuthState, session: Result<Session, RequestError>) -> Response {
+fn session_response(
+    state: &AuthState,
+    cookies: &Cookies,
+    session: Result<Session, RequestError>,
+) -> Response {
     let Session {
         user,
         access,
@@ -258,7 +329,7 @@ fn session_response(state: &AuthState, session: Result<Session, RequestError>) -
         refresh_expires_at: rfc3339(refresh.expires_at),
     };
     let mut response = json(StatusCode::OK, &body);
-    for (name, issued) in [(ACCESS_COOKIE, &access), (REFRESH_COOKIE, &refresh)] {
+    for (name, issued) in [(&cookies.access, &access), (&cookies.refresh, &refresh)] {
         set_cookie(
             &mut response,
             name,

@@ -182,7 +182,7 @@ impl BodyLimits {
 }
 
 /// Parses a JSON body. Unknown fields are ignored, unless `T` rejects them.
-pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, RequestError> {
+pub(super) fn parse<'a, T: serde::Deserialize<'a>>(text: &'a [u8]) -> Result<T, RequestError> {
     serde_json::from_slice(text).map_err(|error| {
         RequestError::new(
             ErrorCode::InvalidInput,

@@ -138,6 +138,7 @@ pub(super) async fn handle(
         ws_origin: ws_origin(parts, state.scheme),
         rounded: admitted.rounded.as_deref(),
         input_rows: None,
+        writer: None,
         presence: None,
         bytes: admitted.bytes,
         freshness: admitted.freshness,
@@ -265,7 +266,15 @@ pub(super) fn encode(mut response: EncodedResponse, staleness: Option<Duration>)
         Some(age) => json_text(&StaleResponse::new(&response, age), bytes),
         None => json_text(&response, bytes),
     };
-    let unsent = take_unsent(&mut response);
+    respond(text, take_unsent(&mut response), code)
+}
+
+/// Builds a JSON response with the status of `code`. `unsent` is released when the body has been sent.
+pub(super) fn respond(
+    text: Vec<u8>,
+    unsent: Vec<ResponseReservation>,
+    code: Option<ErrorCode>,
+) -> Response {
     let body = if unsent.is_empty() {
         Body::from(text)
     } else {

@@ -22,7 +22,7 @@ use super::drain_body;
 use super::middleware::Middleware;
 use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
-use super::sql_multipart;
+use super::{sql_multipart, writes};
 use crate::ws::SocketContext;
 
 /// The service that sends each request to the SQL fast path or to the router.
@@ -56,26 +56,32 @@ impl Dispatcher {
     async fn handle_sql(&self, request: Request<Incoming>, peer: Peer) -> Response {
         let (parts, mut body) = request.into_parts();
         let in_flight = self.middleware.start_request(&parts.headers);
-        let response = {
-            let state = &self.sql;
-            // Pinned here, because the future is too large to move cheaply.
-            let handler = pin!(sql::handle(state, &in_flight.id, peer, &parts, &mut body));
-            self.middleware
-                .guard(sql::PATH, &in_flight.id, handler)
-                .await
+        let (state, id) = (&self.sql, &in_flight.id);
+        // The handlers are pinned here, because their futures are too large to move cheaply.
+        let (path, response) = if parts.uri.path() == sql::PATH {
+            let handler = pin!(sql::handle(state, id, peer, &parts, &mut body));
+            (
+                sql::PATH,
+                self.middleware.guard(sql::PATH, id, handler).await,
+            )
+        } else {
+            let handler = pin!(writes::handle(state, id, peer, &parts, &mut body));
+            (
+                writes::PATH,
+                self.middleware.guard(writes::PATH, id, handler).await,
+            )
         };
         if !body.is_end_stream() {
             drain_body::discard(&mut body, self.middleware.body_limits).await;
         }
-        self.middleware
-            .finish_request(in_flight, sql::PATH, response)
+        self.middleware.finish_request(in_flight, path, response)
     }
 }
 
 /// Returns whether a request can skip the router. Requests with `Origin` need the router's CORS layer, and requests
 /// with `Expect` need its handling of `100 Continue`.
 fn can_use_fast_path(request: &Request<Incoming>) -> bool {
-    request.uri().path() == sql::PATH
+    matches!(request.uri().path(), sql::PATH | writes::PATH)
         && request.method() == Method::POST
         && !request.headers().contains_key(ORIGIN)
         && !request.headers().contains_key(EXPECT)

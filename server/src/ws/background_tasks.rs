@@ -69,6 +69,8 @@ pub(super) enum TaskOutcome {
     Unavailable(String),
     QueryFinished(QueryResultFrame),
     TurnFinished(FinishedTurn),
+    /// The marker of a `sync` was sent, unless this node could not catch up with its cluster.
+    MarkerSent(Result<(), String>),
     /// The task panicked, so the connection's state can no longer be trusted.
     Panicked,
 }
@@ -117,6 +119,13 @@ impl BackgroundTasks {
 
     pub(super) fn turn(&mut self, turn: impl Future<Output = FinishedTurn> + Send + 'static) {
         self.start_query(turn, TaskOutcome::TurnFinished);
+    }
+
+    pub(super) fn marker(
+        &mut self,
+        sent: impl Future<Output = Result<(), String>> + Send + 'static,
+    ) {
+        self.start_query(sent, TaskOutcome::MarkerSent);
     }
 
     fn start_query<T: 'static>(
@@ -191,7 +200,9 @@ impl RunningTasks {
         });
         match done {
             TaskOutcome::Authenticated(_) => self.logins -= 1,
-            TaskOutcome::QueryFinished(_) | TaskOutcome::TurnFinished(_) => self.queries -= 1,
+            TaskOutcome::QueryFinished(_)
+            | TaskOutcome::TurnFinished(_)
+            | TaskOutcome::MarkerSent(_) => self.queries -= 1,
             TaskOutcome::Loaded(_) | TaskOutcome::Unavailable(_) => {
                 self.loads -= 1;
                 self.start_loads();

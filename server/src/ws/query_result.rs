@@ -89,6 +89,7 @@ impl QueryJob {
             ws_origin: None,
             rounded: self.rounded.as_deref(),
             input_rows: None,
+            writer: None,
             presence: Some(&self.presence),
             bytes: self.bytes,
             freshness,

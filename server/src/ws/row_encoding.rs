@@ -1,4 +1,4 @@
-//! The options with which a client chooses the encoding of its rows, in the query string or in `authenticate`. They are
+//! The options with which a client chooses how it receives rows, in the query string or in `authenticate`. They are
 //! read separately because the type of that message is a released API that cannot gain fields.
 
 use kalam_engine::live::Conn;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct RowEncoding {
     pub bytes: Option<BytesEncoding>,
     pub deltas: Option<bool>,
+    pub sync: Option<bool>,
 }
 
 impl RowEncoding {
@@ -19,8 +20,9 @@ impl RowEncoding {
         let Frame::Text(text) = frame else {
             return Ok(Self::default());
         };
-        serde_json::from_str(text)
-            .map_err(|_| "`bytes` must be `array` or `base64`, and `deltas` must be a boolean")
+        serde_json::from_str(text).map_err(
+            |_| "`bytes` must be `array` or `base64`, and `deltas` and `sync` must be booleans",
+        )
     }
 
     pub fn apply(self, conn: &mut Conn) {
@@ -29,6 +31,9 @@ impl RowEncoding {
         }
         if self.deltas == Some(true) {
             conn.enable_deltas();
+        }
+        if self.sync == Some(true) {
+            conn.enable_sync();
         }
     }
 }

@@ -462,7 +462,10 @@ impl Socket {
                 self.handle_account_change();
                 self.conn.loaded(loaded, Timestamp::now());
             }
-            TaskOutcome::Unavailable(reason) => self.close(close::TRY_AGAIN, &reason),
+            TaskOutcome::Unavailable(reason) | TaskOutcome::MarkerSent(Err(reason)) => {
+                self.close(close::TRY_AGAIN, &reason);
+            }
+            TaskOutcome::MarkerSent(Ok(())) => {}
             TaskOutcome::QueryFinished(result) => self.send_result(result),
             TaskOutcome::TurnFinished(finished) => self.finish_turn(finished),
             TaskOutcome::Panicked => {
@@ -492,6 +495,7 @@ impl Socket {
             Output::Load(job) => self.admit_load(job),
             Output::Query(query) => self.query(query),
             Output::RejectQuery { id, error } => self.reject(id, error),
+            Output::Sync { id } => self.sync(id),
             Output::Ping => self.outbox.push(FrameKind::Ping, Vec::new()),
             Output::Close { code, reason } => self.close(code, &reason),
         }

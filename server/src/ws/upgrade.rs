@@ -50,6 +50,7 @@ pub(crate) struct PendingSocket {
         ("compression" = Option<String>, Query, description = "`none` or `gzip`"),
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
         ("deltas" = Option<bool>, Query, description = "whether updates may arrive as `delta` messages"),
+        ("sync" = Option<bool>, Query, description = "whether the client may send `sync` messages"),
         ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`, `commits`"),
     ),
     responses(
@@ -119,7 +120,12 @@ async fn admit(
 ) -> Result<(Option<ConnectionAuth>, Option<Protocol>, RowEncoding), RequestError> {
     check_origin(sockets, headers)?;
     let protocol = protocol(uri)?;
-    let UpgradeParams { bytes, deltas, .. } = query_string(uri)?;
+    let UpgradeParams {
+        bytes,
+        deltas,
+        sync,
+        ..
+    } = query_string(uri)?;
     let connection_auth = match authorization(headers) {
         Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
         Some(Authorization::Malformed) => {
@@ -131,7 +137,15 @@ async fn admit(
         // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
-    Ok((connection_auth, protocol, RowEncoding { bytes, deltas }))
+    Ok((
+        connection_auth,
+        protocol,
+        RowEncoding {
+            bytes,
+            deltas,
+            sync,
+        },
+    ))
 }
 
 /// Checks the `Origin` header, if there is one. Non-browser clients do not send it.
@@ -175,6 +189,7 @@ struct UpgradeParams {
     features: Option<String>,
     bytes: Option<BytesEncoding>,
     deltas: Option<bool>,
+    sync: Option<bool>,
 }
 
 fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {

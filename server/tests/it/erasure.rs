@@ -14,7 +14,7 @@ use crate::harness::{RESULT_CACHE, TestNode};
 
 /// One canary string for each place where user data is stored. They share no substrings, so compression and key prefix
 /// encoding cannot hide them.
-const CANARIES: [(&str, &str); 18] = [
+const CANARIES: [(&str, &str); 20] = [
     ("{email}", "q7zk1vb9xw"),
     ("{cold key}", "00m4hj2trd"),
     ("{cold value}", "01f8ny5cle"),
@@ -24,6 +24,8 @@ const CANARIES: [(&str, &str); 18] = [
     ("{deleted key}", "l5tc8rj3mf"),
     ("{stream}", "v6ab0zn2ks"),
     ("{request id}", "h1yu4wg7pe"),
+    ("{writer}", "e5kd2yr7nw"),
+    ("{rejected}", "m3zg8ah1qt"),
     ("{returned}", "c9io3dx5lq"),
     ("{returned to a service}", "s2mv8fb6jt"),
     ("{saved query}", "n0rk7eh4za"),
@@ -170,6 +172,11 @@ async fn a_purge_removes_every_canary_from_every_file() {
         let response = node.post_sql(user, &body).await;
         assert_eq!(response["status"], "success", "{response}");
     }
+    let write = json!({"number": 1, "id": "1", "sql": planted("DELETE FROM \"{rejected}\"")});
+    let batch = json!({"writer": {"id": planted("{writer}"), "durable": true}, "writes": [write]});
+    let request = node.post("/v1/api/writes").json(&batch);
+    let response = request.bearer_auth(node.token("ann").await).send().await;
+    assert_eq!(response.unwrap().status(), 200);
     run(
         &node,
         "root",

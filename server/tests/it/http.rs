@@ -16,6 +16,7 @@ mod slow_query_log;
 mod spilling;
 mod streamed_results;
 pub(crate) mod tls;
+mod write_batches;
 
 use serde_json::Value;
 

@@ -6,6 +6,7 @@ mod route_request;
 mod run_connectors;
 mod run_forwarded;
 mod run_request;
+mod run_writes;
 mod slow_query_log;
 
 use std::borrow::Cow;
@@ -50,6 +51,7 @@ use crate::request::statement_env::{
     ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
 };
 use crate::request::transaction_counters::{TransactionCounters, TransactionUsage};
+use crate::request::write_batch::NewWriters;
 use crate::session::{Autocommit, OpenTransactions, Session};
 use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
@@ -106,6 +108,7 @@ impl Executor {
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
+                new_writers: NewWriters::new(limits.writers_per_hour),
                 limits,
                 planner,
                 ids,
@@ -120,6 +123,7 @@ impl Executor {
         };
         executor.serve_forwarded();
         executor.serve_routed();
+        executor.serve_routed_writes();
         crate::derived::serve(&executor.state);
         executor
     }

@@ -52,5 +52,6 @@ pub use request::input_rows::{InputRows, InputSize};
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use request::transaction_counters::TransactionUsage;
+pub use request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus, Writer};
 pub use session::{Autocommit, Session, TransactionStatus};
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

@@ -10,3 +10,4 @@ pub(crate) mod long_polls;
 pub(crate) mod rounded_parameters;
 pub(crate) mod statement_env;
 pub(crate) mod transaction_counters;
+pub(crate) mod write_batch;

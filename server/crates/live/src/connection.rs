@@ -6,6 +6,7 @@
 
 mod auth;
 mod subscription;
+mod sync;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,11 +26,14 @@ use crate::service::Live;
 use auth::AuthState;
 pub use auth::Identity;
 use subscription::Subscriptions;
+use sync::PendingSync;
 
 /// Placeholder subscription ids for errors that concern no particular subscription.
 const ABOUT_SUBSCRIBE: &str = "subscribe";
 const ABOUT_PROTOCOL: &str = "protocol";
 const ABOUT_RATE: &str = "rate_limit";
+
+const TOO_MANY_MESSAGES: &str = "too many messages per second";
 
 /// WebSocket close codes from RFC 6455, and one that is specific to KalamDB.
 mod close {
@@ -94,6 +98,8 @@ pub enum Output {
     Query(Query),
     /// Respond to the query with this id with an error.
     RejectQuery { id: String, error: ServerError },
+    /// Pass a read barrier, then call [`Live::send_marker`].
+    Sync { id: u64 },
     /// Send a ping frame.
     Ping,
     /// Close the connection. This is the last output.
@@ -115,6 +121,8 @@ pub struct Conn {
     /// Whether the client requested a protocol explicitly.
     negotiated: bool,
     subscriptions: Subscriptions,
+    has_sync: bool,
+    sync: Option<Box<PendingSync>>,
     output: VecDeque<Output>,
     received_at: Timestamp,
     pinged_at: Option<Timestamp>,
@@ -165,6 +173,8 @@ impl Conn {
             deltas: DeltaSlots::default(),
             negotiated: false,
             subscriptions: Subscriptions::default(),
+            has_sync: false,
+            sync: None,
             output: VecDeque::new(),
             received_at: now,
             pinged_at: None,
@@ -221,6 +231,9 @@ impl Conn {
 
     /// Returns the next action. There is none after [`Output::Close`].
     pub fn poll_output(&mut self) -> Option<Output> {
+        if self.output.is_empty() {
+            self.advance_sync();
+        }
         let output = self.output.pop_front();
         if self.output.is_empty() {
             self.output = VecDeque::new();
@@ -258,10 +271,9 @@ impl Conn {
     /// Rejects a message that exceeds the rate limit. If it has an id, the error carries that id, so that the client's
     /// other queries and subscriptions are unaffected.
     fn reject_message(&mut self, message: ClientMessage) {
-        const TOO_MANY: &str = "too many messages per second";
         let subscription_id = match message {
             ClientMessage::Query(query) => {
-                let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY);
+                let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY_MESSAGES);
                 let id = query.id;
                 return self.output.push_back(Output::RejectQuery { id, error });
             }
@@ -275,7 +287,7 @@ impl Conn {
         self.error(
             subscription_id.as_str(),
             LiveErrorCode::RateLimitExceeded,
-            TOO_MANY,
+            TOO_MANY_MESSAGES,
         );
     }
 
@@ -379,6 +391,7 @@ impl Conn {
                 Event::TableChanged { slot } => self.table_changed(slot, now),
                 Event::PermissionsChanged { slot } => self.permissions_changed(slot, now),
                 Event::Derived { slot } => self.derived_notified(slot, now),
+                Event::Marker { id } => self.marker_arrived(id),
                 Event::Killed { slot } => self.fail_subscription(
                     slot,
                     LiveErrorCode::SubscriptionKilled,

@@ -61,7 +61,7 @@ impl Drop for FeedRegistration {
 }
 
 /// The part of a commit's effects that concerns subscribers.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct CommitChanges {
     changes: Vec<Change>,
     /// The slices whose changes are missing from `changes`.
@@ -71,9 +71,18 @@ pub(crate) struct CommitChanges {
     /// Whether tables were altered or dropped.
     altered: bool,
     bytes: usize,
+    /// The connection and the id of a `sync`, if this is its marker.
+    marker: Option<(Arc<ConnQueue>, u64)>,
 }
 
 impl CommitChanges {
+    pub(crate) fn marker(queue: &Arc<ConnQueue>, id: u64) -> Self {
+        Self {
+            marker: Some((Arc::clone(queue), id)),
+            ..Self::default()
+        }
+    }
+
     /// Takes the part that concerns subscribers out of `effects`. Returns `None` if there is none.
     pub(crate) fn take(effects: &mut Effects) -> Option<Self> {
         let member_bytes = effects
@@ -91,6 +100,7 @@ impl CommitChanges {
             changes: std::mem::take(&mut effects.changes),
             incomplete_slices: std::mem::take(&mut effects.incomplete_slices),
             altered: effects.catalog.is_some(),
+            marker: None,
         };
         (!committed.changes.is_empty()
             || !committed.incomplete_slices.is_empty()
@@ -330,6 +340,9 @@ impl SubscriptionRegistry {
             membership_changes: &committed.membership_changes,
             dropped_tables: &dropped.tables,
         });
+        if let Some((queue, id)) = committed.marker {
+            queue.push(Event::Marker { id });
+        }
     }
 
     /// Runs `route` and catches a panic. The subscribers of `tables` then catch up from storage, and later commits are

@@ -3,6 +3,7 @@
 mod system_table_rows;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use kalam_link_core::UserId;
 use kalam_link_core::message::LiveErrorCode;
@@ -117,6 +118,17 @@ impl Live {
         match &self.router {
             Some(router) => router.send(committed, routing),
             None => self.registry.route(committed),
+        }
+    }
+
+    /// Sends the marker of a connection's `sync` behind all commits that have been published.
+    pub async fn send_marker(&self, queue: &Arc<ConnQueue>, id: u64) {
+        const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(1);
+        let Some(router) = &self.router else {
+            return self.registry.route(CommitChanges::marker(queue, id));
+        };
+        while !router.send_marker(CommitChanges::marker(queue, id)) {
+            tokio::time::sleep(FULL_QUEUE_PAUSE).await;
         }
     }
 

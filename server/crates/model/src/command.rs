@@ -37,6 +37,7 @@ use crate::upload::UploadCommand;
 use crate::user::UserRecord;
 use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
+use crate::writer_record::WriterStep;
 
 /// An operation that one group orders and applies atomically. `Meta` goes to the meta group, and every other variant
 /// goes to a data group.
@@ -223,6 +224,9 @@ pub struct WriteCommand {
     /// cluster do not see its level rise at the same point of their logs (I2).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub packs_rows: bool,
+    /// Set if a client has numbered the write, which then also has a `request`. Needs cluster level 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer_step: Option<Box<WriterStep>>,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -259,7 +263,13 @@ impl WriteCommand {
             .as_ref()
             .map_or(0, |_| SourceStep::ENCODED_BYTES_MAX);
         let flag = usize::from(self.packs_rows) * ("packs_rows".len() + 2);
-        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step + source + flag
+        let writer = self.writer_step.as_deref().map(WriterStep::encoded_bytes);
+        FRAME_BYTES
+            + writes.chain(reads).chain(writer).sum::<usize>()
+            + request
+            + step
+            + source
+            + flag
     }
 
     /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.
@@ -677,6 +687,8 @@ pub enum Rejection {
     TooManyPostings,
     /// A new value of this FILE column is not that of a finished and unattached upload to the slice.
     UnusableUpload { column: String },
+    /// The write's number is not higher than the last one of its writer.
+    WriteNumberUsed,
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ pub mod upload;
 pub mod user;
 pub mod versioned_msgpack;
 mod view;
+pub mod writer_record;
 
 pub use all_users_job::{AllUsersCommand, AllUsersJob, JobError, JobFailure, JobProgress, JobStep};
 pub use api_key::{ApiKey, ApiKeyStatus};

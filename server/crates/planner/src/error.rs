@@ -50,6 +50,12 @@ pub enum Error {
     SqlTooLarge { bytes: usize, bytes_max: usize },
     #[error("request id `{id}` was used for another statement")]
     RequestReused { id: String },
+    #[error(
+        "the writer has already used this write number, for another write or in an earlier batch"
+    )]
+    WriterConflict,
+    #[error("more than {writers_max} new durable writers per hour")]
+    TooManyWriters { writers_max: u32 },
     #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]
     RequestId { bytes_max: usize },
     #[error("invalid Arrow input: {reason}")]
@@ -494,7 +500,9 @@ impl Error {
             | Self::NullsPresent { .. }
             | Self::NoValueForRows { .. }
             | Self::ConflictTwice { .. } => ErrorCode::ConstraintViolation,
+            Self::TooManyWriters { .. } => ErrorCode::RateLimitExceeded,
             Self::RequestReused { .. }
+            | Self::WriterConflict
             | Self::Conflict
             | Self::ResultChanged
             | Self::ScanConflict { .. } => ErrorCode::Conflict,
@@ -666,6 +674,7 @@ impl Error {
                 Some(format!("NOT_NULL {column}"))
             }
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
+            Self::WriterConflict => Some("WRITER_CONFLICT".to_owned()),
             Self::Job { id, .. } if id.starts_with(AllUsersJob::ID_PREFIX) => {
                 Some("JOB_STARTED".to_owned())
             }

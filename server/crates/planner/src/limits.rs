@@ -36,6 +36,8 @@ pub struct Limits {
     pub sql_bytes_max: usize,
     /// The memory limit for all responses that clients have not read yet.
     pub unsent_answers_bytes: u64,
+    /// The number of durable writers that an account can create per hour on one node.
+    pub writers_per_hour: u32,
     /// The size of the cache of parsed statements.
     pub statement_cache_bytes: u64,
     /// The size of the cache of logical plans.
@@ -64,6 +66,7 @@ impl Default for Limits {
             spill_bytes_max: 8 << 30,
             slow_query_ms: 1_000,
             unsent_answers_bytes: 512 << 20,
+            writers_per_hour: 100,
             command_bytes_max: 16 << 20,
             sql_bytes_max: 4 << 20,
             statement_cache_bytes: 8 << 20,

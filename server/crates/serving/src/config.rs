@@ -391,6 +391,8 @@ settings! {
         spill_bytes_max: u64 = kalam_executor::Limits::default().spill_bytes_max,
         /// Total memory for responses that clients have not read yet.
         unsent_answers_bytes: u64 = kalam_executor::Limits::default().unsent_answers_bytes,
+        /// Maximum number of [offline outboxes](../sdk/offline.md) that one account can start per hour and node. 0 means no limit.
+        writers_per_hour: u32 = kalam_executor::Limits::default().writers_per_hour,
         /// Size of the cache of parsed statements.
         statement_cache_bytes: u64 = kalam_executor::Limits::default().statement_cache_bytes,
         /// Size of the cache of query plans.

@@ -154,9 +154,20 @@ pub fn number_param(json: &Json) -> Result<Value, Error> {
     decimal_param(json).or_else(|_| untyped_param(json))
 }
 
-/// Rejects a numeric parameter that is cast to a date or time but appears to be in the wrong unit.
-pub(crate) fn check_unit(params: &[Json], index: usize, target: DataType) -> Result<(), Error> {
-    time_units::check(at(params, index)?, target).map_err(|error| in_parameter(error, index))
+/// Checks the unit of a numeric parameter that is cast to a date or time. Returns the result if a cast of the number would
+/// use the wrong unit.
+pub(crate) fn check_unit(
+    params: &[Json],
+    index: usize,
+    target: DataType,
+) -> Result<Option<Value>, Error> {
+    let json = at(params, index)?;
+    match time_units::day_of_timestamp(json, target) {
+        Some(days) => Ok(Some(Value::Date(days))),
+        None => time_units::check(json, target)
+            .map(|()| None)
+            .map_err(|error| in_parameter(error, index)),
+    }
 }
 
 pub(crate) fn in_parameter(error: Error, index: usize) -> Error {
@@ -216,6 +227,9 @@ pub fn typed_param(json: &Json, data_type: DataType) -> Result<Value, Error> {
     ) = (json, data_type)
     {
         return time_from_text(text, data_type);
+    }
+    if let Some(days) = time_units::day_of_timestamp(json, data_type) {
+        return Ok(Value::Date(days));
     }
     time_units::check(json, data_type)?;
     if let (Json::Number(number), DataType::Double) = (json, data_type)

@@ -4,7 +4,7 @@
 #[cfg(feature = "testing")]
 use std::sync::{Arc, OnceLock};
 
-/// A deliberate bug in transactions.
+/// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedBug {
     /// Key ranges that a transaction has read are not validated.
@@ -13,6 +13,8 @@ pub enum InjectedBug {
     QueriesNotCompared,
     /// Policies use their caches although the transaction has changed a membership.
     PendingMembershipsCached,
+    /// Writer records do not store rejections.
+    RejectionsNotStored,
 }
 
 /// The bug that one engine has, if any. Clones share it.

@@ -1,6 +1,8 @@
 //! Stored responses of idempotent requests. A write that repeats a request id gets the stored response and is not
 //! applied again.
 
+pub mod writer_records;
+
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 

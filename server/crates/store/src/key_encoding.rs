@@ -225,6 +225,14 @@ pub(crate) fn request_key(slot: Slot, user: &UserId, id: &str) -> Vec<u8> {
     key
 }
 
+/// Returns the key of a writer record. No request id collides with it, because 0xff does not occur in UTF-8.
+pub(crate) fn writer_key(slot: Slot, user: &UserId, writer: &str) -> Vec<u8> {
+    let mut key = request_key(slot, user, "");
+    key.push(0xff);
+    key.extend_from_slice(writer.as_bytes());
+    key
+}
+
 /// Returns the prefix of all request records in a slot.
 pub(crate) fn request_prefix(slot: Slot) -> Vec<u8> {
     joined(&slot.0.to_be_bytes(), &[REQUEST_RECORD])

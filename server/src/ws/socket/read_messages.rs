@@ -25,6 +25,13 @@ struct MessageIds {
     subscription: Option<SubscriptionIds>,
 }
 
+/// The `sync` message, which is always JSON. [`ClientMessage`] is a released type that cannot gain variants.
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+enum SyncMessage {
+    Sync { id: u64 },
+}
+
 /// The identifying part of the field `subscription`.
 #[derive(Deserialize)]
 struct SubscriptionIds {
@@ -121,7 +128,12 @@ impl Socket {
                 }
                 self.conn.handle_message(message, Timestamp::now());
             }
-            Err(error) => self.reject_undecodable(frame, &error),
+            Err(error) => match serde_json::from_slice::<SyncMessage>(frame.as_bytes()) {
+                Ok(SyncMessage::Sync { id }) if self.conn.is_authenticated() => {
+                    self.conn.handle_sync(id, Timestamp::now());
+                }
+                _ => self.reject_undecodable(frame, &error),
+            },
         }
     }
 

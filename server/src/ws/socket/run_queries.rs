@@ -2,8 +2,10 @@
 //! of one transaction run in order.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_engine::Presence;
+use kalam_engine::cluster::UserRows;
 use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::message::{Query, TransactionState};
@@ -32,6 +34,23 @@ impl Socket {
         } else if let Some(job) = self.job(query, rounded, memory) {
             self.tasks.query(job.run());
         }
+    }
+
+    /// Catches up with the cluster, and then sends the marker of a `sync`.
+    pub(super) fn sync(&mut self, id: u64) {
+        let Some(rows) = self.conn.caller().map(|caller| UserRows::of(&caller.user)) else {
+            return;
+        };
+        let (engine, queue) = (
+            Arc::clone(&self.sockets.engine),
+            Arc::clone(self.conn.queue()),
+        );
+        self.tasks.marker(async move {
+            let caught_up = engine.catch_up_with(rows, Duration::ZERO).await;
+            caught_up.map_err(|error| error.to_string())?;
+            engine.live().send_marker(&queue, id).await;
+            Ok(())
+        });
     }
 
     /// Responds to a query that exceeded the message rate or cannot be decoded.

@@ -42,8 +42,8 @@ impl Call for RoutedRequest {
 
 /// The place at which a request runs faster.
 #[derive(Clone, Copy)]
-struct Route {
-    group: RaftGroup,
+pub(super) struct Route {
+    pub group: RaftGroup,
     is_read_only: bool,
 }
 
@@ -71,7 +71,19 @@ impl Executor {
                 || engine.store().remote_group_of(&caller.user).is_some())
     }
 
-    fn route_of(
+    /// Returns `None` if the request should run here.
+    pub(super) async fn route_of(
+        &self,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+    ) -> Result<Option<Route>, Error> {
+        // The memory is released before the call. Otherwise two nodes could wait for each other's memory.
+        let _memory = self.admit(caller, request).await?;
+        Ok(self.find_route(caller, request, meta))
+    }
+
+    fn find_route(
         &self,
         caller: &Caller,
         request: &SqlRequest,
@@ -93,9 +105,8 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Option<Outcome> {
-        // The memory is released before the call. Otherwise two nodes could wait for each other's memory.
-        let route = match self.admit(caller, request).await {
-            Ok(_memory) => self.route_of(caller, request, meta)?,
+        let route = match self.route_of(caller, request, meta).await {
+            Ok(route) => route?,
             Err(error) => return Some(Outcome::failure(&error)),
         };
         let routed = RoutedRequest {

@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use kalam_engine::Engine;
 use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{Field, SeqId, UserId};
+use kalam_model::writer_record::{WriterKey, WriterOutcome, WriterStep};
 use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
 use kalam_planner::Error;
 use kalam_planner::output::json_encoding;
@@ -39,9 +40,40 @@ pub(crate) struct RequestKey {
     /// The authenticated user. Inside EXECUTE AS USER, this is the impersonating user.
     pub user: UserId,
     pub hash: u64,
+    /// The numbers of the writes, if they come from a client's writer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<WriterKey>,
 }
 
 impl RequestKey {
+    /// Creates a key for numbered writes that have no request id. Only the writer record detects their repetition.
+    pub fn of_writer(caller: &Caller, writer: WriterKey) -> Self {
+        Self {
+            id: Self::id_of_writer(&writer),
+            user: caller.actor.as_ref().unwrap_or(&caller.user).clone(),
+            hash: 0,
+            writer: Some(writer),
+        }
+    }
+
+    fn id_of_writer(writer: &WriterKey) -> String {
+        let number = writer.writes.first().map_or(0, |write| write.0);
+        format!("{}{POSITION_SEPARATOR}write {number}", writer.id)
+    }
+
+    /// Returns the change to the writer record for a command with these results. A merged command has one result per write,
+    /// and may have fewer results than it was offered writes.
+    pub fn writer_step(&self, slot: Slot, results: &[WriteResult]) -> Option<Box<WriterStep>> {
+        let mut key = self.writer.clone()?;
+        key.writes.truncate(results.len());
+        let row_counts = results.iter().map(|result| result.row_count).collect();
+        Some(Box::new(WriterStep {
+            slot,
+            key,
+            outcome: WriterOutcome::Committed(row_counts),
+        }))
+    }
+
     /// Creates a key. `part` distinguishes the statements of one request.
     pub fn new(
         caller: &Caller,
@@ -70,6 +102,7 @@ impl RequestKey {
             id,
             user,
             hash: XxHash64::oneshot(0, &bytes),
+            writer: None,
         })
     }
 
@@ -87,6 +120,9 @@ impl RequestKey {
         snapshot: &Snapshot,
         slots: RequestSlots,
     ) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
+        if self.writer.as_ref().map(Self::id_of_writer).as_ref() == Some(&self.id) {
+            return Ok(None);
+        }
         let find = |slot| idempotent_requests::get(snapshot, slot, &self.user, &self.id);
         let stored = match (find(slots.current)?, slots.former) {
             (None, Some(former)) => find(former)?,
@@ -137,6 +173,8 @@ pub(crate) struct RequestSlots {
     pub current: Slot,
     /// The slot of a record from before a single node became a cluster, or the reverse.
     former: Option<Slot>,
+    /// The slot of the writer record, if the request has one.
+    pub writer: Slot,
 }
 
 impl RequestSlots {
@@ -148,7 +186,15 @@ impl RequestSlots {
             _ if engine.cluster().is_some() => (Slot::SHARED_REQUESTS, Some(slot)),
             _ => (slot, Some(Slot::SHARED_REQUESTS)),
         };
-        Self { current, former }
+        let writer = match first {
+            Some((_, Scope::User(_))) => slot,
+            _ => Slot::SHARED_REQUESTS,
+        };
+        Self {
+            current,
+            former,
+            writer,
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use kalam_engine::{
 };
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, DataType, Value};
+use kalam_model::writer_record::WriterKey;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_planner::context::running_queries::SQL_CHARS_MAX;
 use kalam_planner::context::statement_context::{CteResult, StatementContext};
@@ -30,6 +31,7 @@ use tokio_util::task::TaskTracker;
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use super::input_rows::InputRows;
+use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
 /// The context of a request that is not part of its body.
@@ -44,6 +46,8 @@ pub struct RequestMeta<'a> {
     pub rounded: Option<&'a RoundedParams>,
     /// The rows of a request from [`InputRows::insert_into`]. Such a request always runs on this node.
     pub input_rows: Option<&'a Arc<InputRows>>,
+    /// The number of the request, if it is a write of a [`WriteBatch`](crate::WriteBatch). The executor sets it.
+    pub writer: Option<&'a WriterKey>,
     /// The presence state of the WebSocket that carried the request, if any.
     pub presence: Option<&'a Arc<Presence>>,
     /// The client's chosen encoding for BYTES values.
@@ -127,6 +131,7 @@ pub(crate) struct ExecutorState {
     pub unsent: UnsentResponses,
     pub transactions: TransactionCounters,
     pub impersonations: RecentImpersonations,
+    pub new_writers: NewWriters,
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.
@@ -377,20 +382,21 @@ impl<'a> StatementEnv<'a> {
         })
     }
 
-    /// Returns the idempotency key for a statement of the request, if the request has an id.
+    /// Returns the idempotency key for a statement of the request, if the request has an id or a number.
     pub fn request_key(
         &self,
         request: &SqlRequest,
         part: Option<usize>,
         text: &str,
     ) -> Result<Option<RequestKey>, Error> {
-        let create_key = |id: &String| {
-            let namespace = self.namespace.as_str();
-            let mut key = RequestKey::new(self.caller, id, part, text, namespace, self.params)?;
-            key.hash ^= self.meta.input_rows.map_or(0, |rows| rows.hash);
-            Ok(key)
+        let writer = self.meta.writer.cloned();
+        let Some(id) = &request.request_id else {
+            return Ok(writer.map(|writer| RequestKey::of_writer(self.caller, writer)));
         };
-        request.request_id.as_ref().map(create_key).transpose()
+        let namespace = self.namespace.as_str();
+        let mut key = RequestKey::new(self.caller, id, part, text, namespace, self.params)?;
+        key.hash ^= self.meta.input_rows.map_or(0, |rows| rows.hash);
+        Ok(Some(RequestKey { writer, ..key }))
     }
 
     /// Runs a change that is one command, which commits together with its audit record. See [`kalam_engine::audited`].

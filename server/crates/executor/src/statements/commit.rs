@@ -135,6 +135,7 @@ pub(crate) async fn run(
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
             source_step: unit.source_step(),
+            writer_step: request.and_then(|(key, slots)| key.writer_step(slots.writer, &results)),
             ..WriteCommand::default()
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);

@@ -56,6 +56,8 @@ pub(crate) async fn write(
         CommitUnit::ForAllUsers { .. } | CommitUnit::Source { .. } => {
             return Err(Error::internal("the write of a job was forwarded"));
         }
+        // The caller then runs the statements singly, which forwards them.
+        CommitUnit::Merged(_) => return Err(Error::Conflict),
         CommitUnit::Request { steps, modes } => {
             let statements = steps.iter().map(|step| ForwardedStatement::of(&step.env));
             let action = ForwardedAction::Transaction(key);

@@ -4,6 +4,7 @@
 //! own write set, which is then applied to an overlay. Every later query reads through that overlay.
 
 mod kept_view;
+pub(crate) mod merged;
 pub(crate) mod one_request;
 pub(crate) mod replay;
 pub(crate) mod schema_changes;

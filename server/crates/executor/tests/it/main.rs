@@ -6,6 +6,7 @@
 mod error_messages;
 mod executor;
 mod histories;
+mod offline;
 mod planner;
 mod random_queries;
 mod search;

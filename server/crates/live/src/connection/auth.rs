@@ -21,6 +21,15 @@ pub struct Identity {
     pub expires_at: Option<Timestamp>,
 }
 
+/// The `auth_success` message. [`ServerMessage`] is a released type that cannot gain fields.
+#[derive(serde::Serialize)]
+struct AuthSuccess {
+    #[serde(flatten)]
+    message: ServerMessage,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sync: bool,
+}
+
 /// The authentication state of a connection.
 pub(super) enum AuthState {
     AwaitingCredentials {
@@ -156,6 +165,10 @@ impl Conn {
         self.live.registry.identify(self.number, &user);
         // An account change between verification and now did not notify this connection.
         self.output.push_back(Output::Recheck(user));
+        let success = AuthSuccess {
+            message: success,
+            sync: self.has_sync,
+        };
         self.output
             .push_back(Output::SendPlain(Frame::json(&success)));
         let expiring_ms = match (&self.auth, identity.expires_at) {

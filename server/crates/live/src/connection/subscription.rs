@@ -19,6 +19,7 @@ use kalam_link_core::message::{
 };
 use kalam_model::{SeqId, Timestamp};
 
+use super::sync::AwaitedWork;
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
 use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
@@ -187,6 +188,20 @@ impl Subscriptions {
     fn remove(&mut self, slot: Slot) -> Option<ActiveSubscription> {
         let index = self.index_of(slot)?;
         Some(self.subs.remove(index))
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = &SubscriptionId> {
+        self.subs.iter().map(|sub| &sub.id)
+    }
+
+    /// Returns whether a subscription has yet to send changes that were routed to it before the first such call.
+    pub(super) fn is_behind(&self, id: &SubscriptionId, work: &mut AwaitedWork) -> bool {
+        let sub = self.subs.iter().find(|sub| sub.id == *id);
+        sub.is_some_and(|sub| match &sub.state {
+            State::Live { .. } | State::Window { .. } => false,
+            State::Derived(derived) => derived.is_behind(sub.slot, work),
+            _ => true,
+        })
     }
 
     pub(super) fn deadline(&self) -> Option<Timestamp> {

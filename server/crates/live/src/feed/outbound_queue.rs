@@ -60,6 +60,10 @@ pub(crate) enum Event {
         slot: Slot,
     },
     SessionKilled,
+    /// The router has routed every commit from before the `sync` with this id.
+    Marker {
+        id: u64,
+    },
     /// This node cannot serve the connection without a gap, but another node or a later connection can.
     Reconnect {
         reason: &'static str,

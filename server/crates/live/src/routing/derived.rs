@@ -177,6 +177,16 @@ impl DerivedRegistration {
         &self.member.subscriber
     }
 
+    /// Returns the number of the feed's latest work. The subscriber is notified when that work is done.
+    pub(crate) fn await_work(&self) -> u64 {
+        self.feed.await_work(self.number)
+    }
+
+    /// Returns whether the feed has done the work with this number, and the subscriber has taken its result.
+    pub(crate) fn has_taken(&self, work: u64) -> bool {
+        self.feed.has_done(work) && !self.member.has_delivery()
+    }
+
     /// Takes what the feed has delivered since the last call. With `defers_result`, a result stays in the mailbox.
     pub(crate) fn take_delivery(&self, defers_result: bool) -> Option<Delivery> {
         self.member.take(defers_result)

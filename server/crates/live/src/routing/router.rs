@@ -84,6 +84,12 @@ impl Router {
         }
     }
 
+    /// Queues a marker behind all commits so far. Returns false if the queue is full, because a marker is never dropped.
+    pub(crate) fn send_marker(&self, marker: CommitChanges) -> bool {
+        let sender = self.sender.lock();
+        (sender.as_ref()).is_none_or(|sender| self.enqueue(sender, marker).is_none())
+    }
+
     /// Queues a commit, or returns it if the queue is full.
     fn enqueue(
         &self,

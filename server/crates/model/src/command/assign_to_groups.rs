@@ -126,13 +126,11 @@ impl WriteCommand {
     fn groups(&self, layout: GroupLayout) -> impl Iterator<Item = RaftGroup> {
         let written = self.writes.iter().map(|write| &write.scope);
         let scopes = written.chain(self.reads.iter().map(|read| read.scope()));
-        let request = self
-            .request
-            .iter()
-            .map(move |request| layout.group_of_slot(request.slot));
+        let request = self.request.iter().map(|request| request.slot);
+        let slots = request.chain(self.writer_step.iter().map(|step| step.slot));
         scopes
             .map(move |scope| layout.group_of(scope))
-            .chain(request)
+            .chain(slots.map(move |slot| layout.group_of_slot(slot)))
             .chain(self.source_step.as_ref().map(|_| RaftGroup::MAIN))
     }
 }

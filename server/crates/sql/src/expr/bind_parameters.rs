@@ -48,8 +48,10 @@ impl Binder<'_> {
                 target,
                 on_failure,
             } => {
-                if let Node::Parameter { index, .. } = input.node {
-                    params::check_unit(self.params, index, target)?;
+                if let Node::Parameter { index, .. } = input.node
+                    && let Some(value) = params::check_unit(self.params, index, target)?
+                {
+                    return Ok(constant(value));
                 }
                 return cast_to(self.expr(*input)?, target, on_failure, self.ast);
             }

@@ -168,11 +168,7 @@ fn a_time_in_the_wrong_unit_is_rejected_and_the_unit_is_named() {
             D::DateTime,
             "like milliseconds",
         ),
-        (
-            json!(1_717_236_000_000_000_i64),
-            D::Date,
-            "like microseconds",
-        ),
+        (json!(1_717_236_000_000_i64), D::Date, "like milliseconds"),
         (
             json!(1_717_236_000_000_000_000_i64),
             D::Timestamp,
@@ -186,5 +182,12 @@ fn a_time_in_the_wrong_unit_is_rejected_and_the_unit_is_named() {
     }
     for days in [0, -25_000, 19_875, 47_481, 2_932_896, i32::MAX] {
         assert_eq!(bound(&json!(days), D::Date), Ok(format!("Date({days})")));
+    }
+}
+
+#[test]
+fn a_timestamp_in_microseconds_is_its_utc_day_as_a_date() {
+    for (micros, days) in [(1_717_236_000_000_000_i64, 19_875), (-43_200_000_000, -1)] {
+        assert_eq!(bound(&json!(micros), D::Date), Ok(format!("Date({days})")));
     }
 }

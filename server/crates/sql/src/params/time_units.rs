@@ -60,6 +60,17 @@ pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
     }
 }
 
+/// Returns the UTC day of a TIMESTAMP that is used as a DATE. That is how clients encode a JavaScript `Date`, and its number
+/// is too large to count days.
+pub(super) fn day_of_timestamp(json: &Json, data_type: DataType) -> Option<i32> {
+    const DAY_MICROS: i64 = 86_400_000_000;
+    let micros = json.as_i64().filter(|_| data_type == DataType::Date)?;
+    if i32::try_from(micros).is_ok() || check(json, DataType::Timestamp).is_err() {
+        return None;
+    }
+    i32::try_from(micros.div_euclid(DAY_MICROS)).ok()
+}
+
 fn likely_unit(number: f64) -> Option<&'static str> {
     if SPREADSHEET_DAYS.contains(&number) {
         return Some("Excel's days since 1900");

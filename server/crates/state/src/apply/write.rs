@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, RequestRecord,
-    Scope, Segment, SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, Timestamp,
-    WriteCommand,
+    ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, Scope, Segment,
+    SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
+use kalam_store::idempotent_requests::writer_records;
 use kalam_store::index::request_sweep;
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
@@ -41,11 +41,8 @@ impl Applier {
         batch: &mut Batch,
         command: WriteCommand,
     ) -> Result<ApplyResult, ApplyError> {
-        if let Some(request) = &command.request
-            && let Some(earlier) =
-                idempotent_requests::get(batch, request.slot, &request.user, &request.id)?
-        {
-            return replay(request, earlier, command.time);
+        if let Some(replayed) = check_request(batch, &command)? {
+            return Ok(replayed);
         }
         if !self.record_progress(batch, &command)? {
             return Ok(ApplyResult::Done);
@@ -311,16 +308,33 @@ fn change(target: &SliceWriter<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind)
     }
 }
 
-fn replay(
-    request: &RequestRecord,
-    earlier: idempotent_requests::StoredRequest,
-    now: Timestamp,
-) -> Result<ApplyResult, ApplyError> {
-    if earlier.hash != request.hash {
-        return Err(Rejection::RequestMismatch.into());
+/// Returns the stored result if the command repeats a request. Otherwise advances the command's writer, if it has one (I24).
+fn check_request(
+    batch: &mut Batch,
+    command: &WriteCommand,
+) -> Result<Option<ApplyResult>, ApplyError> {
+    let Some(request) = &command.request else {
+        return Ok(None);
+    };
+    let earlier = idempotent_requests::get(batch, request.slot, &request.user, &request.id)?;
+    if let Some(step) = &command.writer_step {
+        let is_new = match earlier {
+            None => writer_records::advance(batch, step, request, command.time)?,
+            Some(_) => {
+                let record = writer_records::get(batch, step.slot, &request.user, &step.key.id)?;
+                step.key.writes.iter().all(|write| write.0 > record.last)
+            }
+        };
+        if !is_new {
+            return Err(Rejection::WriteNumberUsed.into());
+        }
     }
-    Ok(ApplyResult::Replayed {
-        outcome: earlier.outcome,
-        answer: earlier.into_answer(now),
-    })
+    match earlier {
+        None => Ok(None),
+        Some(earlier) if earlier.hash != request.hash => Err(Rejection::RequestMismatch.into()),
+        Some(earlier) => Ok(Some(ApplyResult::Replayed {
+            outcome: earlier.outcome,
+            answer: earlier.into_answer(command.time),
+        })),
+    }
 }

@@ -463,6 +463,7 @@ impl SimulatedServer {
                 Output::Query(Query { id, .. }) | Output::RejectQuery { id, .. } => {
                     panic!("unexpected query: {id}")
                 }
+                Output::Sync { id } => panic!("unexpected sync: {id}"),
                 // The client's socket responds to a ping without involving the client.
                 Output::Ping => link.conn.frame_received(time),
                 Output::Close { code, reason } => link.close(code, &reason),

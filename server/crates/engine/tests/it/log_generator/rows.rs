@@ -1,6 +1,7 @@
 //! Generates writes, presence commands and the commands of flushes. The segments have no files.
 
 use kalam_model::topic::Author;
+use kalam_model::writer_record::{WriteId, WriterKey, WriterOutcome, WriterStep};
 use kalam_model::{
     ColumnId, Command, DataType, ExpiringAnswer, LookupKey, MemberId, Mutation, PresenceCommand,
     RangeRead, Read, RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory,
@@ -39,8 +40,10 @@ impl LogGenerator {
                 })
             }),
         });
+        let writer_step = request.as_ref().and_then(|_| self.writer_step());
         let (as_of, reads) = self.reads();
         let write = WriteCommand {
+            writer_step,
             request,
             as_of,
             reads,
@@ -57,6 +60,22 @@ impl LogGenerator {
             number: 1,
         };
         Some(Command::Presence(PresenceCommand::Write { socket, write }))
+    }
+
+    fn writer_step(&mut self) -> Option<Box<WriterStep>> {
+        let (writer, number) = (self.random.below(4), 1 + self.random.below(20));
+        self.one_in(2).then(|| {
+            Box::new(WriterStep {
+                slot: Slot(3),
+                key: WriterKey {
+                    id: format!("w{writer}"),
+                    is_durable: writer == 0,
+                    batch_start: number / 2,
+                    writes: vec![WriteId(number, 7)],
+                },
+                outcome: WriterOutcome::Committed(vec![1]),
+            })
+        })
     }
 
     /// Sometimes returns a read from a recent snapshot. Its count of entries is a guess.

@@ -57,6 +57,9 @@ pub(super) fn restrict(
         // The record of a forwarded interactive transaction has no statement to take its slot from.
         if let (Some(request), Some(Scope::User(user))) = (&mut command.request, scope) {
             request.slot = Slot::of_user(user);
+            if let Some(step) = &mut command.writer_step {
+                step.slot = request.slot;
+            }
         }
     }
     if let Some(read) = command.reads.first() {

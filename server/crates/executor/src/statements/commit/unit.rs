@@ -15,7 +15,7 @@ use crate::request::input_rows::InputRows;
 use crate::request::journal::Journal;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{self, PendingResult, Step};
-use crate::statements::transaction::{one_request, replay};
+use crate::statements::transaction::{merged, one_request, replay};
 use crate::write_set::{SealedWrites, WriteBudget, WriteSet};
 
 /// The statements that commit atomically.
@@ -40,6 +40,8 @@ pub(crate) enum CommitUnit<'a> {
         steps: &'a [Step<'a>],
         modes: TransactionModes,
     },
+    /// Autocommit statements that share a commit. An attempt may have the results of only the first ones.
+    Merged(&'a [Step<'a>]),
     /// A transaction that spanned requests. A retry replays its journal, and must reproduce every result.
     Session {
         journal: &'a Journal,
@@ -62,7 +64,7 @@ impl<'a> CommitUnit<'a> {
     pub(super) fn steps(self) -> &'a [Step<'a>] {
         match self {
             Self::Statement(step) | Self::ForAllUsers { step, .. } => std::slice::from_ref(step),
-            Self::Request { steps, .. } | Self::Source { steps, .. } => steps,
+            Self::Request { steps, .. } | Self::Source { steps, .. } | Self::Merged(steps) => steps,
             Self::Session { .. } => &[],
         }
     }
@@ -88,6 +90,7 @@ impl<'a> CommitUnit<'a> {
             Self::Statement(_)
             | Self::ForAllUsers { .. }
             | Self::Source { .. }
+            | Self::Merged(_)
             | Self::Request { .. } => 1,
         }
     }
@@ -96,7 +99,7 @@ impl<'a> CommitUnit<'a> {
     /// within one request does not, so it is only retried once.
     pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
         match self {
-            Self::Statement(_) | Self::ForAllUsers { .. } => false,
+            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Merged(_) => false,
             Self::Request { .. } | Self::Source { .. } => earlier_violations == 0,
             Self::Session { .. } => true,
         }
@@ -109,6 +112,7 @@ impl<'a> CommitUnit<'a> {
             Self::Statement(_)
             | Self::ForAllUsers { .. }
             | Self::Source { .. }
+            | Self::Merged(_)
             | Self::Session { .. } => error,
         }
     }
@@ -132,6 +136,10 @@ impl<'a> CommitUnit<'a> {
                     TransactionModes::default(),
                 ))
                 .await?;
+                transaction.into_attempt(env, results)
+            }
+            Self::Merged(steps) => {
+                let (transaction, results) = Box::pin(merged::evaluate(env, steps)).await?;
                 transaction.into_attempt(env, results)
             }
             Self::Session { journal, cache } => {

@@ -21,6 +21,10 @@ use crate::write_set::SealedWrites;
 /// The maximum number of statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;
 
+/// The messages of BEGIN and COMMIT.
+pub(crate) const STARTED: &str = "Transaction started";
+pub(crate) const COMMITTED: &str = "Transaction committed";
+
 /// The statement that ends a transaction.
 enum TransactionEnd {
     Commit,
@@ -81,10 +85,10 @@ pub(crate) async fn run(
         TransactionEnd::Rollback => dry_run(env, &steps, modes).await,
     };
     let step_results = ran.map_err(|error| shifted(error, begin + 1))?;
-    results.push(env.message("Transaction started"));
+    results.push(env.message(STARTED));
     results.extend(step_results);
     results.push(env.message(match kind {
-        TransactionEnd::Commit => "Transaction committed",
+        TransactionEnd::Commit => COMMITTED,
         TransactionEnd::Rollback => "Transaction rolled back",
     }));
     env.namespace = namespace;

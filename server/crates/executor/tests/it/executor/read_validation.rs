@@ -172,6 +172,7 @@ impl<'a> Transaction<'a> {
             job_step: None,
             source_step: None,
             packs_rows: false,
+            writer_step: None,
         };
         match self.db.engine.write(command).await.unwrap() {
             ApplyResult::Written(outcome) => Some(outcome.first_seq),

@@ -8,6 +8,7 @@ use kalam_link_core::message::{BatchControl, Feature, LiveErrorCode, ResyncReaso
 use kalam_model::{SeqId, Timestamp};
 
 use super::State;
+use crate::connection::sync::AwaitedWork;
 use crate::connection::{Conn, Output};
 use crate::feed::Status;
 use crate::feed::outbound_queue::{Event, Slot};
@@ -26,6 +27,20 @@ pub(super) struct DerivedSubscription {
     /// The rows of the first result that the client has not requested yet.
     unsent: std::vec::IntoIter<Arc<ResultRow>>,
     batch_num: u32,
+}
+
+impl DerivedSubscription {
+    /// Returns whether the client lacks the result of `work`, which the first call sets to all the feed's work so far.
+    pub(super) fn is_behind(&self, slot: Slot, work: &mut AwaitedWork) -> bool {
+        let registration = &self.start.registration;
+        let (_, awaited) = match *work {
+            Some(known) if known.0 == slot => known,
+            _ => *work.insert((slot, registration.await_work())),
+        };
+        self.sent.is_none()
+            || !self.unsent.as_slice().is_empty()
+            || !registration.has_taken(awaited)
+    }
 }
 
 impl Conn {

@@ -49,6 +49,12 @@ struct FeedState {
     changes_bytes: usize,
     /// Whether the query must be re-executed. No changes are collected meanwhile.
     needs_run: bool,
+    /// The number of the latest request for work, of the latest that the task has begun, and of the latest that it has done.
+    requested: u64,
+    begun: u64,
+    done: u64,
+    /// The work that each subscriber with a pending `sync` waits for, by the subscriber's number.
+    awaited: BTreeMap<u64, u64>,
     /// Whether the feed has failed or lost its last subscriber. It then accepts no subscriber.
     is_closed: bool,
     task: Option<AbortHandle>,
@@ -106,12 +112,20 @@ impl DerivedSubscriber {
         mailbox.take_if(|delivery| !(defers_result && matches!(delivery, Delivery::Result { .. })))
     }
 
+    pub(super) fn has_delivery(&self) -> bool {
+        self.mailbox.lock().is_some()
+    }
+
+    fn notify(&self) {
+        let slot = self.subscriber.slot;
+        self.subscriber.queue.push(Event::Derived { slot });
+    }
+
     fn deliver(&self, delivery: Delivery) {
         let is_result = matches!(delivery, Delivery::Result { .. });
         let was_empty = self.mailbox.lock().replace(delivery).is_none();
         if was_empty || !is_result {
-            let slot = self.subscriber.slot;
-            self.subscriber.queue.push(Event::Derived { slot });
+            self.notify();
         }
     }
 }
@@ -209,8 +223,36 @@ impl DerivedFeed {
     }
 
     pub(super) fn request_run(&self) {
-        self.state.lock().discard_changes(true);
+        let mut state = self.state.lock();
+        state.requested += 1;
+        state.discard_changes(true);
+        drop(state);
         self.has_work.notify_one();
+    }
+
+    /// Returns the number of the latest work, and notifies the subscriber when that is done.
+    pub(super) fn await_work(&self, subscriber: u64) -> u64 {
+        let mut state = self.state.lock();
+        let work = state.requested;
+        if state.done < work {
+            state.awaited.insert(subscriber, work);
+        }
+        work
+    }
+
+    pub(super) fn has_done(&self, work: u64) -> bool {
+        self.state.lock().done >= work
+    }
+
+    /// Records that the published result reflects the work that the task began last.
+    pub(super) fn finish_work(&self) {
+        let state = &mut *self.state.lock();
+        state.done = state.begun;
+        for (number, _) in state.awaited.extract_if(.., |_, work| *work <= state.done) {
+            if let Some((member, _)) = state.members.get(&number) {
+                member.notify();
+            }
+        }
     }
 
     /// Queues the changes of one commit.
@@ -219,6 +261,7 @@ impl DerivedFeed {
         if state.needs_run {
             return;
         }
+        state.requested += 1;
         let count: usize = groups.iter().map(|changes| changes.len()).sum();
         let is_few = state.changes.len() + count <= CHANGES_MAX;
         if is_few {
@@ -250,6 +293,7 @@ impl DerivedFeed {
             return Some(Work::Run);
         }
         state.changes_bytes = 0;
+        state.begun = state.requested;
         let changes = std::mem::take(&mut state.changes);
         (!changes.is_empty()).then_some(Work::Changes(changes))
     }
@@ -291,6 +335,7 @@ impl DerivedFeed {
     pub(super) fn begin_run(&self) {
         let mut state = self.state.lock();
         state.discard_changes(false);
+        state.begun = state.requested;
         for (_, phase) in state.members.values_mut() {
             if *phase == Phase::AwaitingRun {
                 *phase = Phase::AwaitingResult;

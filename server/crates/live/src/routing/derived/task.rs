@@ -145,6 +145,7 @@ impl FeedTask {
         changes.sort_by_key(|change| (change.seq, change.table.number));
         changes.dedup_by_key(|change| (change.seq, change.table.number));
         if changes.is_empty() {
+            self.feed.finish_work();
             return Ok(());
         }
         let Some(rows) = self.query.update(&changes) else {
@@ -285,6 +286,7 @@ impl FeedTask {
             };
             self.feed.publish(&delivery, is_new);
         }
+        self.feed.finish_work();
     }
 }
 
