@@ -45,7 +45,7 @@ pub enum Language {
     Ts(TypeScript),
 }
 
-/// Generate a TypeScript interface per table, and a `Tables` interface that lists them all
+/// Generate a TypeScript interface per table, the `Database` type and the primary keys
 #[derive(clap::Args, Clone, Debug)]
 pub struct TypeScript {
     /// Namespace to generate types for
@@ -54,9 +54,12 @@ pub struct TypeScript {
     /// Output file [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Type for TIMESTAMP and DATETIME columns: a Date, or a number of microseconds since 1970
+    /// Type for TIMESTAMP and DATETIME columns: a Date, a number of microseconds since 1970, or an ISO 8601 string
     #[arg(long, value_enum, default_value = "date", value_name = "FORM")]
     pub timestamps: Timestamps,
+    /// Type for BIGINT columns
+    #[arg(long, value_enum, default_value = "bigint", value_name = "FORM")]
+    pub bigint: BigInts,
 }
 
 /// The TypeScript type to use for timestamps.
@@ -64,6 +67,14 @@ pub struct TypeScript {
 pub enum Timestamps {
     Date,
     Number,
+    String,
+}
+
+/// The TypeScript type to use for 64-bit integers.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BigInts {
+    Bigint,
+    String,
 }
 
 /// A column, as described by `information_schema.columns`.
@@ -73,6 +84,8 @@ pub struct Column {
     /// The SQL type, such as `DECIMAL(10,2)`.
     pub kind: String,
     pub nullable: bool,
+    pub has_default: bool,
+    pub is_key: bool,
 }
 
 /// The columns of each table, in definition order, keyed by table name.
@@ -81,14 +94,20 @@ pub type Tables = BTreeMap<String, Vec<Column>>;
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     let Language::Ts(options) = args.language;
     let tables = tables(client, &options.namespace).await?;
-    let code = typescript::code(&options.namespace, &tables, options.timestamps)?;
+    let code = typescript::code(&tables, &options)?;
     write(&code, options.out.as_deref())?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
-    let sql = "SELECT table_name, column_name, data_type, is_nullable FROM information_schema.columns \
-        WHERE table_schema = $1 ORDER BY table_name, ordinal_position";
+    let sql = "SELECT c.table_name, c.column_name, data_type, is_nullable = 'YES', \
+            column_default IS NOT NULL, k.column_name IS NOT NULL \
+        FROM information_schema.columns c LEFT JOIN ( \
+            SELECT table_name, column_name FROM information_schema.key_column_usage \
+            JOIN information_schema.table_constraints USING (table_schema, table_name, constraint_name) \
+            WHERE table_schema = $1 AND constraint_type = 'PRIMARY KEY' \
+        ) k ON k.table_name = c.table_name AND k.column_name = c.column_name \
+        WHERE table_schema = $1 ORDER BY c.table_name, ordinal_position";
     let response = client
         .query(sql, &[json!(real_namespace(client, namespace).await?)])
         .await?;
@@ -103,7 +122,9 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
             Json::String(table),
             Json::String(name),
             Json::String(kind),
-            Json::String(nullable),
+            Json::Bool(nullable),
+            Json::Bool(has_default),
+            Json::Bool(is_key),
         ] = row.as_slice()
         else {
             return Err(Error::Unexpected);
@@ -111,7 +132,9 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
         tables.entry(table.clone()).or_default().push(Column {
             name: name.clone(),
             kind: kind.clone(),
-            nullable: nullable == "YES",
+            nullable: *nullable,
+            has_default: *has_default,
+            is_key: *is_key,
         });
     }
     if tables.is_empty() {

@@ -1,8 +1,9 @@
 //! Renders tables as TypeScript interfaces, formatted as Prettier would.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use super::{Column, Error, Tables, Timestamps};
+use super::{BigInts, Column, Error, Tables, Timestamps, TypeScript};
 
 /// The type of a FILE value. It is inline, so that it needs no import and cannot collide with a table's interface.
 const FILE_TYPE: &str = "{
@@ -15,7 +16,8 @@ const FILE_TYPE: &str = "{
   }";
 
 /// Returns the source of the generated file.
-pub fn code(namespace: &str, tables: &Tables, timestamps: Timestamps) -> Result<String, Error> {
+pub fn code(tables: &Tables, options: &TypeScript) -> Result<String, Error> {
+    let namespace = &options.namespace;
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
     for table in tables.keys() {
         let name = interface_name(table);
@@ -37,7 +39,7 @@ pub fn code(namespace: &str, tables: &Tables, timestamps: Timestamps) -> Result<
             "\n/** A row of `{namespace}.{table}`. */\nexport interface {name} {{\n"
         ));
         for column in columns {
-            let kind = typescript_type(column, timestamps)?;
+            let (kind, _) = types(column, options)?;
             let null = if column.nullable { " | null" } else { "" };
             code.push_str(&format!("  {}: {kind}{null};\n", property(&column.name)));
         }
@@ -51,23 +53,97 @@ pub fn code(namespace: &str, tables: &Tables, timestamps: Timestamps) -> Result<
         code.push_str(&format!("  {key}: {};\n", interface_name(table)));
     }
     code.push_str("}\n");
+
+    // A view has no key, and cannot be written to.
+    let writable = tables
+        .iter()
+        .filter(|(_, columns)| columns.iter().any(|column| column.is_key));
+    let suffix = if names.contains_key("Database") {
+        "_"
+    } else {
+        ""
+    };
+    code.push_str(&format!(
+        "\n/** The type argument of `createClient`, which checks writes. */\nexport interface Database{suffix} {{\n"
+    ));
+    let mut keys = String::new();
+    for (table, columns) in writable {
+        let name = property(&format!("{namespace}.{table}"));
+        let row = interface_name(table);
+        let key = columns.iter().filter(|column| column.is_key);
+        let is_omittable = |column: &Column| column.nullable || column.has_default;
+        let insert = write_type(columns.iter(), is_omittable, options)?;
+        let update = write_type(columns.iter(), |_| true, options)?;
+        let key_type = write_type(key.clone(), |_| false, options)?;
+        code.push_str(&format!(
+            "  {name}: {{\n    Row: {row};\n    Insert: {insert};\n    Update: {update};\n    Key: {key_type};\n  }};\n"
+        ));
+        let key = key.map(|column| string_literal(&column.name));
+        keys.push_str(&format!(
+            "  {name}: [{}],\n",
+            key.collect::<Vec<_>>().join(", ")
+        ));
+    }
+    code.push_str("}\n");
+
+    // A declaration file cannot hold a value.
+    let out = options.out.as_deref().map(Path::to_string_lossy);
+    if !out.is_some_and(|path| {
+        [".d.ts", ".d.mts", ".d.cts"]
+            .iter()
+            .any(|end| path.ends_with(end))
+    }) {
+        code.push_str(&format!(
+            "\n/** The primary key columns, for `createOfflineClient`. */\nexport const keys = {{\n{keys}}};\n"
+        ));
+    }
     Ok(code)
 }
 
-fn typescript_type(column: &Column, timestamps: Timestamps) -> Result<&'static str, Error> {
+/// Returns the type of an object that has values to write to `columns`.
+fn write_type<'a>(
+    columns: impl Iterator<Item = &'a Column>,
+    is_optional: impl Fn(&Column) -> bool,
+    options: &TypeScript,
+) -> Result<String, Error> {
+    let mut code = "{\n".to_owned();
+    for column in columns {
+        let (_, kind) = types(column, options)?;
+        let optional = if is_optional(column) { "?" } else { "" };
+        let null = if column.nullable { " | null" } else { "" };
+        code.push_str(&format!(
+            "      {}{optional}: {kind}{null};\n",
+            property(&column.name)
+        ));
+    }
+    Ok(code + "    }")
+}
+
+/// Returns the type that a query returns for a column, and the types that a write accepts.
+fn types(column: &Column, options: &TypeScript) -> Result<(&'static str, &'static str), Error> {
     let kind = column.kind.split('(').next().unwrap_or_default();
+    let bigint = match options.bigint {
+        BigInts::Bigint => "bigint",
+        BigInts::String => "string",
+    };
+    let timestamp = match options.timestamps {
+        Timestamps::Date => "Date",
+        Timestamps::Number => "number",
+        Timestamps::String => "string",
+    };
     Ok(match kind {
-        "BIGINT" => "bigint",
-        "SMALLINT" | "INT" | "FLOAT" | "DOUBLE" | "DATE" | "TIME" => "number",
-        "DECIMAL" | "TEXT" | "VARCHAR" | "UUID" | "JSON" => "string",
-        "TIMESTAMP" | "DATETIME" => match timestamps {
-            Timestamps::Date => "Date",
-            Timestamps::Number => "number",
-        },
-        "FILE" => FILE_TYPE,
-        "BYTES" => "Uint8Array",
-        "EMBEDDING" => "number[]",
-        "BOOLEAN" => "boolean",
+        "BIGINT" => (bigint, "bigint | number | string"),
+        "SMALLINT" | "INT" | "FLOAT" | "DOUBLE" => ("number", "number"),
+        "DATE" => ("number", "Date | number | string"),
+        "TIME" => ("number", "number | string"),
+        "DECIMAL" => ("string", "number | string"),
+        "TEXT" | "VARCHAR" | "UUID" => ("string", "string"),
+        "JSON" => ("string", "string | object"),
+        "TIMESTAMP" | "DATETIME" => (timestamp, "Date | number | string"),
+        "FILE" => (FILE_TYPE, "object"),
+        "BYTES" => ("Uint8Array", "Uint8Array"),
+        "EMBEDDING" => ("number[]", "number[] | Float32Array"),
+        "BOOLEAN" => ("boolean", "boolean"),
         _ => {
             let (column, kind) = (column.name.clone(), column.kind.clone());
             return Err(Error::UnknownType { column, kind });
@@ -107,8 +183,12 @@ fn property(name: &str) -> String {
     if name.starts_with(is_start) && name.chars().all(is_part) {
         return name.to_owned();
     }
+    string_literal(name)
+}
+
+fn string_literal(text: &str) -> String {
     // A JSON string is also a valid TypeScript string literal.
-    serde_json::Value::from(name).to_string()
+    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]
@@ -120,6 +200,17 @@ mod tests {
             name: name.to_owned(),
             kind: kind.to_owned(),
             nullable,
+            has_default: name == "c2",
+            is_key: name == "c2" || name == "id",
+        }
+    }
+
+    fn options(timestamps: Timestamps) -> TypeScript {
+        TypeScript {
+            namespace: "chat".to_owned(),
+            out: None,
+            timestamps,
+            bigint: BigInts::Bigint,
         }
     }
 
@@ -157,14 +248,38 @@ mod tests {
 
     #[test]
     fn every_type_has_its_counterpart() {
-        insta::assert_snapshot!(code("chat", &tables(), Timestamps::Date).unwrap());
+        insta::assert_snapshot!(code(&tables(), &options(Timestamps::Date)).unwrap());
     }
 
     #[test]
     fn timestamps_can_be_generated_as_numbers() {
-        let dates = code("chat", &tables(), Timestamps::Date).unwrap();
-        let numbers = code("chat", &tables(), Timestamps::Number).unwrap();
-        assert_eq!(dates.replace(": Date", ": number"), numbers);
+        let dates = code(&tables(), &options(Timestamps::Date)).unwrap();
+        let numbers = code(&tables(), &options(Timestamps::Number)).unwrap();
+        let expected = dates.replace("c8: Date;", "c8: number;");
+        assert_eq!(
+            expected.replace("c9: Date | null", "c9: number | null"),
+            numbers
+        );
+    }
+
+    #[test]
+    fn a_table_keeps_the_name_database() {
+        let tables = Tables::from([("database".to_owned(), vec![column("id", "INT", false)])]);
+        let code = code(&tables, &options(Timestamps::Date)).unwrap();
+        assert!(
+            code.contains("interface Database {\n  id: number;"),
+            "{code}"
+        );
+        assert!(code.contains("interface Database_ {"), "{code}");
+    }
+
+    #[test]
+    fn a_declaration_file_has_no_values() {
+        let options = TypeScript {
+            out: Some("schema.d.ts".into()),
+            ..options(Timestamps::Date)
+        };
+        assert!(!code(&tables(), &options).unwrap().contains("const"));
     }
 
     #[test]
@@ -173,7 +288,7 @@ mod tests {
             ("a_b".to_owned(), Vec::new()),
             ("aB".to_owned(), Vec::new()),
         ]);
-        let error = code("n", &twins, Timestamps::Date).unwrap_err();
+        let error = code(&twins, &options(Timestamps::Date)).unwrap_err();
         assert!(matches!(error, Error::SameName { .. }));
         assert_eq!(interface_name("2fa_codes"), "_2faCodes");
         assert_eq!(interface_name("tables"), "TablesRow");
@@ -185,7 +300,7 @@ mod tests {
     fn an_unknown_type_is_an_error() {
         let odd = Tables::from([("t".to_owned(), vec![column("c", "POINT", true)])]);
         assert!(matches!(
-            code("n", &odd, Timestamps::Date),
+            code(&odd, &options(Timestamps::Date)),
             Err(Error::UnknownType { .. })
         ));
     }

@@ -37,6 +37,52 @@ async fn generated_code_is_deterministic() {
       "chat.accounts": Accounts;
       "chat.messages": Messages;
     }
+
+    /** The type argument of `createClient`, which checks writes. */
+    export interface Database {
+      "chat.accounts": {
+        Row: Accounts;
+        Insert: {
+          id: string;
+          balance: number | string;
+          seen?: Date | number | string | null;
+          code?: string | null;
+        };
+        Update: {
+          id?: string;
+          balance?: number | string;
+          seen?: Date | number | string | null;
+          code?: string | null;
+        };
+        Key: {
+          id: string;
+        };
+      };
+      "chat.messages": {
+        Row: Messages;
+        Insert: {
+          id: bigint | number | string;
+          content: string;
+          at?: Date | number | string | null;
+          vector?: number[] | Float32Array | null;
+        };
+        Update: {
+          id?: bigint | number | string;
+          content?: string;
+          at?: Date | number | string | null;
+          vector?: number[] | Float32Array | null;
+        };
+        Key: {
+          id: bigint | number | string;
+        };
+      };
+    }
+
+    /** The primary key columns, for `createOfflineClient`. */
+    export const keys = {
+      "chat.accounts": ["id"],
+      "chat.messages": ["id"],
+    };
     "#);
     node.run(&[&arguments[..], &["--out", "tables.ts"]].concat())
         .ok();
