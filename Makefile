@@ -16,7 +16,7 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) ui build run cluster shell chat test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs release dist
+.PHONY: setup $(SETUP) ui build run cluster shell chat editor test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs release dist
 
 setup: $(SETUP)
 
@@ -68,6 +68,10 @@ shell: setup-rust
 chat: setup-rust setup-js $(LINK)
 	npm run --workspace kalam-example-chat dev
 
+# Serves the web app in docs/examples/editor.
+editor: setup-rust setup-js $(LINK)
+	npm run --workspace kalam-example-editor dev
+
 test: setup-js test-rust test-wasm test-js
 
 # Runs the long form of each test, and the tests that `make test` skips.
@@ -109,6 +113,7 @@ lint-rust: setup-rust
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo clippy --package kalam-rust-browser --target $(WASM) --locked -- -D warnings
+	cargo clippy --package kalam-link-npm --features offline --target $(WASM) --locked -- -D warnings
 
 check-js: setup-rust setup-js $(LINK)
 	npm run --silent lint

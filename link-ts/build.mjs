@@ -30,7 +30,9 @@ const FEATURES = [
   "--enable-reference-types",
   "--enable-sign-ext",
 ];
-const WASM_FILE = join(wasm, `${MODULE}_bg.wasm`);
+/** The directory of the module that also has offline mode. */
+const offlineWasm = join(wasm, "offline");
+const wasmFile = (directory) => join(directory, `${MODULE}_bg.wasm`);
 
 /**
  * Recompiles the standard library for size, and makes a panic trap immediately. A panic traps in any case, and its message
@@ -51,8 +53,7 @@ const run = (command, args, env = {}) =>
     env: { ...process.env, ...env },
   });
 
-function compile() {
-  rmSync(wasm, { recursive: true, force: true });
+function compile(directory, features = []) {
   run(
     "wasm-pack",
     [
@@ -60,8 +61,8 @@ function compile() {
       ...["build", "--target", "web", "--profile", "wasm"],
       // scripts/setup.sh installs wasm-bindgen, and this script optimises and packages the module.
       ...["--mode", "no-install", "--no-opt", "--no-pack"],
-      ...["--out-dir", wasm, "--out-name", MODULE, "link-wasm/link-npm"],
-      "--locked",
+      ...["--out-dir", directory, "--out-name", MODULE, "link-wasm/link-npm"],
+      ...["--locked", ...features],
     ],
     { ...SMALL_STD, CARGO_TARGET_DIR: target },
   );
@@ -81,36 +82,41 @@ function compile() {
     "--low-memory-unused",
     // Limit inlining. Browsers compile a function on its first call, so one huge function delays the first row.
     ...["--one-caller-inline-max-function-size", "30"],
-    ...[WASM_FILE, "-o", WASM_FILE],
+    ...[wasmFile(directory), "-o", wasmFile(directory)],
   ]);
 }
 
 /** Returns the wasm, deflated and in base64. */
-async function pack() {
+async function pack(directory) {
   // Zopfli's output is 5% smaller than zlib's, but takes seconds instead of milliseconds. It is imported late
   // because, once loaded, it prints its own source with every error.
   const { zlibAsync } = await import("@gfx/zopfli");
-  const deflated = await zlibAsync(readFileSync(WASM_FILE), {});
+  const deflated = await zlibAsync(readFileSync(wasmFile(directory)), {});
   return Buffer.from(deflated).toString("base64");
 }
 
-/** The result of `pack`, which all bundles share. */
-let packed;
+/** The results of `pack` by directory, which all bundles share. */
+const packed = {};
 
-/** Resolves `virtual:core` to the packed wasm. */
-const packedCore = {
+/** Resolves `virtual:core` to the packed wasm of a directory, and the core's bindings to those of that directory. */
+const packedCore = (directory) => ({
   name: "packed-core",
   setup({ onResolve, onLoad }) {
+    onResolve({ filter: /\/kalam_link_wasm\.js$/ }, () => ({
+      path: join(directory, `${MODULE}.js`),
+    }));
     onResolve({ filter: /^virtual:core$/ }, () => ({
       path: "core",
       namespace: "packed",
     }));
     onLoad({ filter: /.*/, namespace: "packed" }, async () => {
-      packed ??= pack();
-      return { contents: `export default ${JSON.stringify(await packed)};` };
+      packed[directory] ??= pack(directory);
+      return {
+        contents: `export default ${JSON.stringify(await packed[directory])};`,
+      };
     });
   },
-};
+});
 
 /** Resolves `.wasm` imports to the packaged file, for runtimes that import WebAssembly as a module. */
 const packagedWasm = {
@@ -118,17 +124,6 @@ const packagedWasm = {
   setup({ onResolve }) {
     onResolve({ filter: /\.wasm$/ }, () => ({
       path: `./wasm/${MODULE}_bg.wasm`,
-      external: true,
-    }));
-  },
-};
-
-/** Makes the secondary entry points import errors from the main one, so that there is only one `KalamError` class. */
-const sharedErrors = {
-  name: "shared-errors",
-  setup({ onResolve }) {
-    onResolve({ filter: /\/errors\.js$/ }, () => ({
-      path: "kalam-link",
       external: true,
     }));
   },
@@ -143,8 +138,8 @@ const common = {
   minify: true,
   treeshake: true,
   splitting: false,
-  external: ["kalam-link", "ws", "react", "@tanstack/db"],
-  esbuildPlugins: [packedCore, packagedWasm],
+  external: ["kalam-link", "ws", "react", "@tanstack/db", "yjs", "y-protocols"],
+  esbuildPlugins: [packedCore(wasm), packagedWasm],
   silent: true,
 };
 
@@ -180,21 +175,35 @@ async function bundle() {
   prepend("browser.cjs", JSDOM_GLOBALS);
   await build({ ...common, format: ["esm", "cjs"], entry: entry("node") });
   await build({ ...common, format: ["esm"], entry: entry("workerd") });
-  const parts = { react: "react.tsx", "tanstack-db": "tanstack-db.ts" };
+  await build({
+    ...common,
+    format: ["esm", "cjs"],
+    entry: entry("offline"),
+    esbuildPlugins: [packedCore(offlineWasm)],
+  });
+  prepend("offline.cjs", JSDOM_GLOBALS);
+  const parts = {
+    react: "react.tsx",
+    "tanstack-db": "tanstack-db.ts",
+    yjs: "yjs.ts",
+  };
   for (const [name, file] of Object.entries(parts))
     await build({
       ...common,
       format: ["esm", "cjs"],
-      esbuildPlugins: [sharedErrors],
       entry: { [name]: join(here, "src", file) },
     });
   // Bundling drops directives.
   for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
   mkdirSync(join(dist, "wasm"), { recursive: true });
-  copyFileSync(WASM_FILE, join(dist, "wasm", `${MODULE}_bg.wasm`));
+  copyFileSync(wasmFile(wasm), wasmFile(join(dist, "wasm")));
 }
 
-if (!process.argv.includes("--js-only")) compile();
+if (!process.argv.includes("--js-only")) {
+  rmSync(wasm, { recursive: true, force: true });
+  compile(wasm);
+  compile(offlineWasm, ["--features", "offline"]);
+}
 await bundle();
 // The license must be distributed with the package.
 copyFileSync(join(here, "../LICENSE"), join(here, "LICENSE"));

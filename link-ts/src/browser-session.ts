@@ -1,6 +1,14 @@
 // A cookie-based session for web apps that are served from the server's own origin.
-import { Auth, type AuthProvider, ignoreUnauthorized } from "./auth.js";
+import {
+  Auth,
+  type AuthKind,
+  type AuthProvider,
+  type SessionProvider,
+} from "./auth.js";
+import { invalid } from "./build-statements.js";
+import { guarded, type KalamError } from "./errors.js";
 import { Http, type LoginResponse } from "./http.js";
+import { newRequestId } from "./request-id.js";
 
 /**
  * The sign-in state of a {@link BrowserSession}. `ended` means that the session has expired or was revoked. Requests
@@ -15,7 +23,35 @@ export type SessionState =
   | { kind: "signed_out" }
   | { kind: "signed_in" | "ended"; user: string; role: string };
 
-const KEY = "kalam-session";
+/**
+ * Options for a {@link BrowserSession}.
+ *
+ * @example
+ * ```ts
+ * const options: SessionOptions = { name: "shop" };
+ * const session = new BrowserSession(options);
+ * ```
+ */
+export interface SessionOptions {
+  /** Separates the session from those of other web apps on the origin: 1 to 32 letters, digits, `_` or `-`. */
+  name?: string;
+}
+
+/** The state of one tab, which is kept in `sessionStorage`. */
+interface TabSession {
+  state: SessionState;
+  token?: string;
+}
+
+/** The state of all tabs, which is kept in `localStorage`. */
+interface SharedSession {
+  state?: SessionState;
+  /** The secret that lets a refresh be repeated after a reload has interrupted it. */
+  retryKey?: string;
+  /** Whether the user has signed out, and the server has not revoked the session yet. */
+  owesLogout?: boolean;
+}
+
 const SIGNED_OUT: SessionState = { kind: "signed_out" };
 
 /**
@@ -30,17 +66,49 @@ const SIGNED_OUT: SessionState = { kind: "signed_out" };
  * ```
  */
 export class BrowserSession {
-  readonly #http = new Http([location.origin], fetch);
+  readonly #key: string;
+  readonly #http: Http;
   readonly #listeners = new Set<() => void>();
-  /** The state and access token of this tab. */
-  #stored: { state: SessionState; token?: string; renewAt?: number } =
-    JSON.parse(
-      sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY) ?? "null",
-    ) ?? { state: SIGNED_OUT };
+  #tab: TabSession = { state: SIGNED_OUT };
+  /** The number of sign-outs. A response to a request from before the last one is ignored. */
+  #signOuts = 0;
+
+  /** Outside a browser, as during server rendering, the session is signed out. */
+  constructor({ name }: SessionOptions = {}) {
+    if (name !== undefined && !/^[\w-]{1,32}$/.test(name))
+      throw invalid("`name` must be 1 to 32 letters, digits, `_` or `-`");
+    const isPage = typeof document !== "undefined";
+    this.#key = name ? `kalam-session:${name}` : "kalam-session";
+    const query = name ? `?session=${name}` : "";
+    this.#http = new Http(isPage ? [location.origin] : [], globalThis.fetch, {
+      query,
+    });
+    if (!isPage) return;
+    const { state = SIGNED_OUT } = this.#shared;
+    if (state.kind !== "signed_out")
+      this.#tab = JSON.parse(sessionStorage.getItem(this.#key) ?? "null") ?? {
+        state,
+      };
+    addEventListener("storage", ({ key, newValue }) => {
+      const isSignOut =
+        key === this.#key &&
+        JSON.parse(newValue ?? "{}").state?.kind === "signed_out";
+      if (
+        isSignOut &&
+        this.#shared.state?.kind === "signed_out" &&
+        this.state.kind !== "signed_out"
+      )
+        this.#forget();
+    });
+    const logOut = () =>
+      this.#exclusively(() => this.#logOut()).catch(() => {});
+    addEventListener("online", logOut);
+    void logOut();
+  }
 
   /** The current sign-in state. */
   get state(): SessionState {
-    return this.#stored.state;
+    return this.#tab.state;
   }
 
   /** Calls `listener` after each state change. Returns a function that removes it. */
@@ -50,20 +118,27 @@ export class BrowserSession {
   };
 
   /** Signs in with a password. */
-  async signIn(user: string, password: string): Promise<void> {
-    this.#accept(await this.#http.login(user, password));
+  signIn(user: string, password: string): Promise<void> {
+    return this.#start(() => this.#http.login(user, password));
   }
 
   /** Signs in with an OIDC provider's token. The provider needs `allow_exchange`. */
-  async exchange(token: string): Promise<void> {
-    this.#accept(await this.#http.exchange(token));
+  exchange(token: string): Promise<void> {
+    return this.#start(() => this.#http.exchange(token));
   }
 
-  /** Revokes the session on the server, which signs out all tabs. */
+  /** Signs out all tabs immediately. The session is revoked on the server as soon as that can be reached. */
   async signOut(): Promise<void> {
-    if (this.state.kind === "signed_in")
-      await this.#http.logout(this.#stored.token).catch(ignoreUnauthorized);
-    this.#store(SIGNED_OUT);
+    const { token } = this.#tab;
+    this.#shared = { state: SIGNED_OUT, owesLogout: true };
+    this.#forget();
+    await this.#exclusively(async () => {
+      await this.#logOut();
+      // The tab's session can differ from that of the cookie.
+      if (token) await this.#http.logout(token).catch(ignoreUnauthorized);
+    }).catch((error: KalamError) => {
+      if (!error.retryable) throw error;
+    });
   }
 
   /**
@@ -71,37 +146,89 @@ export class BrowserSession {
    * signed in.
    */
   authOf(user: string): AuthProvider {
-    return async () => {
+    const isSignedIn = () =>
+      this.state.kind === "signed_in" && this.state.user === user;
+    const replace = async (stale: string | undefined): Promise<AuthKind> => {
       for (;;) {
-        const { state, token, renewAt = 0 } = this.#stored;
-        if (state.kind !== "signed_in" || state.user !== user) {
-          await this.#changed();
-          continue;
-        }
-        // The client calls this function both to connect and after a rejection, so check that the token still works.
-        // A node without a majority cannot tell, but it still accepts the token for reading the cluster's state.
-        if (
-          token &&
-          Date.now() < renewAt &&
-          (await this.#http
-            .sql('{"sql":"SELECT 1"}', token)
-            .catch(
-              (error) => error.status === 503 || ignoreUnauthorized(error),
-            ))
-        )
-          return Auth.jwt(token);
-        const refresh = () => this.#http.refresh().catch(ignoreUnauthorized);
-        // Serialize refreshes across tabs, because using a refresh token twice revokes the session.
-        const response = await (navigator.locks?.request(KEY, refresh) ??
-          refresh());
-        if (this.state !== state) continue;
-        if (response?.user.id === user) {
-          this.#accept(response);
-          return Auth.jwt(response.access_token);
-        }
-        this.#store({ ...state, kind: "ended" });
+        const { token } = this.#tab;
+        if (!isSignedIn()) await this.#changed();
+        else if (token && token !== stale) return Auth.jwt(token);
+        else if (await this.#refresh(user))
+          return Auth.jwt(this.#tab.token as string);
       }
     };
+    // A caller other than a client does not say whether the token has failed, so the server is asked.
+    const provide = async () => {
+      const { token } = this.#tab;
+      const response =
+        token &&
+        (await this.#http.post({
+          path: "/v1/api/sql",
+          body: '{"sql":"SELECT 1"}',
+          token,
+        }));
+      return replace(response && response.status === 401 ? token : undefined);
+    };
+    return Object.assign(provide, {
+      replace,
+      isSignedIn,
+    }) satisfies SessionProvider;
+  }
+
+  get #shared(): SharedSession {
+    return JSON.parse(localStorage.getItem(this.#key) ?? "{}");
+  }
+
+  set #shared(shared: SharedSession) {
+    localStorage.setItem(this.#key, JSON.stringify(shared));
+  }
+
+  /** Runs a request that changes the cookies. Tabs take turns, because using a refresh token twice revokes the session. */
+  async #exclusively<T>(request: () => Promise<T>): Promise<T> {
+    return navigator.locks?.request(this.#key, request) ?? request();
+  }
+
+  #start(request: () => Promise<LoginResponse>): Promise<void> {
+    const signOuts = this.#signOuts;
+    return this.#exclusively(async () => {
+      await this.#logOut();
+      const response = await request();
+      if (signOuts === this.#signOuts) this.#accept(response);
+    });
+  }
+
+  /** Returns whether the tab has a new token for `user`. */
+  #refresh(user: string): Promise<boolean> {
+    const before = this.#tab;
+    return this.#exclusively(async () => {
+      if (this.#tab !== before) return false;
+      const { retryKey = newRequestId(), state, ...others } = this.#shared;
+      const isSignedOut = () => this.#shared.state?.kind === "signed_out";
+      if (state) this.#shared = { ...others, state, retryKey };
+      const response = isSignedOut()
+        ? undefined
+        : await this.#http
+            .refresh(undefined, retryKey)
+            .catch(ignoreUnauthorized);
+      if (this.#tab !== before) return false;
+      if (isSignedOut()) this.#forget();
+      else if (response?.user.id === user) this.#accept(response);
+      else
+        this.#store({
+          state: {
+            ...(before.state as { user: string; role: string }),
+            kind: "ended",
+          },
+        });
+      return this.state.kind === "signed_in";
+    });
+  }
+
+  /** Revokes the session of the cookie, if a sign-out has left that to be done. */
+  async #logOut(): Promise<void> {
+    if (!this.#shared.owesLogout) return;
+    await this.#http.logout().catch(ignoreUnauthorized);
+    this.#shared = { state: SIGNED_OUT };
   }
 
   #changed(): Promise<void> {
@@ -113,23 +240,31 @@ export class BrowserSession {
     });
   }
 
-  #accept({ user, access_token, expires_at }: LoginResponse): void {
-    this.#store(
-      { kind: "signed_in", user: user.id, role: user.role },
-      {
-        token: access_token,
-        renewAt: (Date.now() + Date.parse(expires_at)) / 2,
-      },
-    );
+  #accept({ user, access_token }: LoginResponse): void {
+    this.#store({
+      state: { kind: "signed_in", user: user.id, role: user.role },
+      token: access_token,
+    });
   }
 
-  #store(
-    state: SessionState,
-    access?: { token: string; renewAt: number },
-  ): void {
-    this.#stored = { state, ...access };
-    sessionStorage.setItem(KEY, JSON.stringify(this.#stored));
-    localStorage.setItem(KEY, JSON.stringify({ state }));
-    for (const listener of this.#listeners) listener();
+  #store(tab: TabSession): void {
+    this.#shared = { ...this.#shared, state: tab.state };
+    this.#show(tab);
   }
+
+  #forget(): void {
+    this.#signOuts += 1;
+    this.#show({ state: SIGNED_OUT });
+  }
+
+  #show(tab: TabSession): void {
+    this.#tab = tab;
+    sessionStorage.setItem(this.#key, JSON.stringify(tab));
+    for (const listener of this.#listeners) guarded(listener);
+  }
+}
+
+/** Ignores a 401 and rethrows every other error. */
+function ignoreUnauthorized(error: KalamError): undefined {
+  if (error.status !== 401) throw error;
 }

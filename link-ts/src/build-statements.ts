@@ -14,7 +14,9 @@ const TABLE =
 
 /** Builds an INSERT. A column that is missing from a row, or `undefined`, gets its default. */
 export function insertInto(table: string, rows: Row[]): Statement {
-  const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))];
+  const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))].filter(
+    isWritable,
+  );
   if (columns.length === 0) throw invalid("there is nothing to insert");
 
   const params: unknown[] = [];
@@ -37,7 +39,7 @@ export function insertInto(table: string, rows: Row[]): Statement {
 export function updateSet(table: string, where: Row, set: Row): Statement {
   const params: unknown[] = [];
   const pairs = Object.entries(set)
-    .filter(([, value]) => value !== undefined)
+    .filter(([name, value]) => value !== undefined && isWritable(name))
     .map(([name, value]) => `${quoted(name)} = $${params.push(value)}`);
   if (pairs.length === 0) throw invalid("there is nothing to set");
   const filter = conditions(where, params);
@@ -84,6 +86,11 @@ export function conditions(where: Row, params: unknown[]): string {
         : `${quoted(name)} = $${params.push(value)}`,
     )
     .join(" AND ");
+}
+
+/** Returns false for `_seq`, so that a row of a live query can be written back. */
+export function isWritable(column: string): boolean {
+  return column !== "_seq";
 }
 
 export function quoted(name: string): string {

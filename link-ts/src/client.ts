@@ -1,23 +1,26 @@
 // The public client, which combines HTTP queries with the features that use the WebSocket.
-import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
+import type { AuthKind, AuthProvider } from "./auth.js";
 import { checkTableName, qualified } from "./build-statements.js";
 import { Connection } from "./connection.js";
 import { Consumer } from "./consumer.js";
 import { ConsumerGroup } from "./consumer-group.js";
-import { loadCore, refreshAt, statementBounds } from "./core.js";
+import { loadCore, statementBounds } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
-import { type KalamError, uncaught } from "./errors.js";
+import { type KalamError, uncaught, unlessAborted } from "./errors.js";
 import { FileTransfers } from "./file-transfers.js";
-import { asChanges } from "./follow-changes.js";
-import { Http, httpAddress } from "./http.js";
+import { FollowedChanges } from "./follow-changes.js";
+import { type Envelope, Http, httpAddress } from "./http.js";
 import { InteractiveTransactions } from "./interactive-transactions.js";
 import type { LiveQuery } from "./live-query.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
-import { runQuery } from "./run-query.js";
+import { writeWithRetry } from "./retry.js";
+import { requestBody, runQuery } from "./run-query.js";
 import { Subscriptions } from "./subscriptions.js";
+import { syncQueries } from "./sync.js";
+import { TokenSource } from "./tokens.js";
 import type { ConsumeOptions, TopicHandler } from "./topic.js";
 import type {
   EndOptions,
@@ -32,6 +35,7 @@ import type {
   SubscriptionInfo,
 } from "./types.js";
 import type { ValueOptions } from "./values.js";
+import { WriteQueues } from "./write-queues.js";
 
 /**
  * Options for {@link createClient}.
@@ -51,9 +55,9 @@ export interface ClientOptions {
   url: string | string[];
   /** The credentials, or a function that returns them. Defaults to `Auth.none()`. */
   auth?: AuthKind | AuthProvider;
-  /** The user name for `Auth.basic`, in the older form of the options. Ignored if `auth` is set. */
+  /** @deprecated Use `auth: Auth.basic(user, password)`. Ignored if `auth` is set. */
   username?: string;
-  /** The password for `username`. */
+  /** @deprecated Use `auth: Auth.basic(user, password)`. */
   password?: string;
   /** The namespace for unqualified table names, in queries and live queries. */
   namespace?: string;
@@ -64,12 +68,23 @@ export interface ClientOptions {
   timestamps?: ValueOptions["timestamps"];
   /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
   bigint?: "bigint" | "string";
+  /** Whether writes run in the order of their calls, unless a call says otherwise. Defaults to true. */
+  ordered?: boolean;
   /** The backoff and the attempt limit for reconnection. */
   reconnect?: ReconnectOptions;
   /** A replacement for the global `fetch`. */
   fetch?: typeof fetch;
   /** A replacement for the global `WebSocket`. */
   WebSocket?: SocketConstructor;
+}
+
+/** @internal The parts of a client. */
+export interface ClientParts {
+  http: Http;
+  tokens: TokenSource;
+  values: ValueOptions;
+  connection: Connection;
+  subscriptions: Subscriptions;
 }
 
 /**
@@ -83,38 +98,59 @@ export interface ClientOptions {
  * }
  * ```
  */
-export class KalamClient extends Queries {
+// biome-ignore lint/suspicious/noExplicitAny: a client with any schema must be assignable to the type without one.
+export class KalamClient<D = any> extends Queries<D> {
   /** The `namespace` option that the client was created with. */
   readonly namespace: string | undefined;
   readonly #context: QueryContext;
   readonly #subscriptions: Subscriptions;
   readonly #connection: Connection;
+  readonly #queues: WriteQueues;
 
-  /** @internal */
-  constructor(options: ClientOptions, platform: Platform) {
+  /** @internal `extend` receives the parts on which offline mode builds. */
+  constructor(
+    options: ClientOptions,
+    platform: Platform,
+    extend?: (parts: ClientParts) => void,
+  ) {
     const { namespace } = options;
     const urls = [options.url].flat().map(httpAddress);
     const values = {
       timestamps: options.timestamps ?? "date",
       bigint: options.bigint,
     };
-    const http = new Http(urls, options.fetch ?? globalThis.fetch);
-    const tokens = new TokenSource(http, authOf(options), refreshAt);
+    const http = new Http(urls, options.fetch ?? globalThis.fetch, {
+      loadCore: () => loadCore(platform.loadModule),
+    });
+    const tokens = new TokenSource(http, authOf(options));
+    const queues = new WriteQueues(http, tokens);
+    // A successful request proves that the credentials are valid.
+    const recover = (envelope: Envelope) => {
+      this.#connection.recover();
+      return envelope;
+    };
     const context: QueryContext = {
       platform,
       values,
       namespace,
       files: new FileTransfers(http, tokens, platform, options.fetch),
-      send: async (...request) => {
-        const envelope = await runQuery(http, tokens, ...request);
-        // A successful request proves that the credentials are valid.
-        this.#connection.recover();
-        return envelope;
+      send: (...request) => runQuery(http, tokens, ...request).then(recover),
+      queues: {
+        isDefault: options.ordered ?? !platform.cancelsIo,
+        sendAs: (user) => (sql, params, call) => {
+          const isResent =
+            user === undefined || http.hasFailover || !!platform.resendsPosts;
+          return queues
+            .send(user, requestBody(sql, params, call), isResent, call.signal)
+            .then(recover);
+        },
+        sync: ({ signal }) => this.#syncQueries(signal),
       },
       transact: (body, options) => transactions.run(body, options),
     };
     super(context);
     this.#context = context;
+    this.#queues = queues;
     this.namespace = namespace;
     this.#connection = new Connection({
       urls,
@@ -139,6 +175,14 @@ export class KalamClient extends Queries {
       host: () => this.#connection.host,
       onEnded: () => this.#connection.release(),
     });
+    const subscriptions = this.#subscriptions;
+    extend?.({
+      http,
+      tokens,
+      values,
+      connection: this.#connection,
+      subscriptions,
+    });
   }
 
   /**
@@ -161,6 +205,36 @@ export class KalamClient extends Queries {
     return this.#connection.isConnected;
   }
 
+  /**
+   * Resolves when every open live query reflects the client's earlier ordered writes. While the client is offline, it waits.
+   *
+   * @example
+   * ```ts
+   * const messages = client.live<Message>("SELECT * FROM chat.messages");
+   * void client.insert("chat.messages", { body: "Hello" });
+   * await client.sync();
+   * console.log(messages.rows);
+   * ```
+   */
+  async sync({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
+    await loadCore(this.#context.platform.loadModule);
+    await unlessAborted(this.#queues.settled(), signal);
+    await this.#syncQueries(signal);
+  }
+
+  async #syncQueries(signal: AbortSignal | undefined): Promise<void> {
+    if (this.#subscriptions.size > 0)
+      await syncQueries(this.#connection, signal);
+  }
+
+  /** @hidden Repeats a write while its error is retryable. The other entry points of the package use it. */
+  writeWithRetry(
+    sql: string,
+    params: readonly unknown[],
+  ): Promise<QueryAnswer> {
+    return writeWithRetry(this, sql, params);
+  }
+
   /** Returns the start and end offset of each statement in `sql`, as the server would split it. Sends no request. */
   async splitStatements(sql: string): Promise<{ from: number; to: number }[]> {
     await loadCore(this.#context.platform.loadModule);
@@ -179,15 +253,19 @@ export class KalamClient extends Queries {
    * await client.as("ada").insert("chat.messages", { body: "Your order has left." });
    * ```
    */
-  as(user: string): Queries {
+  as(user: string): Queries<D> {
     const name = user.replaceAll("'", "''");
-    return new Queries(this.#context, {
+    return new Queries<D>(this.#context, {
       user,
       prefix: `EXECUTE AS USER '${name}'`,
     });
   }
 
-  /** Runs one statement on behalf of `user`. Unlike `as(user).query`, it always sends a request id. */
+  /**
+   * Runs one statement on behalf of `user`, always with a request id.
+   *
+   * @deprecated Use `as(user).query`.
+   */
   async executeAs(
     user: string,
     sql: string,
@@ -238,11 +316,14 @@ export class KalamClient extends Queries {
     listener: (changes: RowChanges<T>) => void,
     options: SubscribeOptions & EndOptions = {},
   ): Promise<() => void> {
-    return this.subscribeWithSql(
+    const changes = new FollowedChanges(listener, options.onError ?? uncaught);
+    const id = await this.#subscriptions.events(
       sql,
-      asChanges(listener, options.onError ?? uncaught),
+      changes.handleEvent,
       options,
+      changes.close,
     );
+    return () => this.#subscriptions.end(id);
   }
 
   /**
@@ -258,7 +339,11 @@ export class KalamClient extends Queries {
     );
   }
 
-  /** Subscribes to the protocol events of a whole table. Resolves to a function that unsubscribes. */
+  /**
+   * Subscribes to the protocol events of a whole table. Resolves to a function that unsubscribes.
+   *
+   * @deprecated Use {@link live}, {@link follow} or {@link subscribeWithSql}.
+   */
   async subscribe<T = Row>(
     table: string,
     callback: (event: SubscriptionEvent<T>) => void,
@@ -274,7 +359,11 @@ export class KalamClient extends Queries {
     callback: (event: SubscriptionEvent<T>) => void,
     options: SubscribeOptions = {},
   ): Promise<() => void> {
-    const id = await this.#subscriptions.events(sql, callback, options);
+    const id = await this.#subscriptions.events<T>(
+      sql,
+      (event) => callback(event),
+      options,
+    );
     return () => this.#subscriptions.end(id);
   }
 
@@ -290,7 +379,7 @@ export class KalamClient extends Queries {
   live<T = Row>(
     sql: string,
     params?: readonly unknown[],
-    options: LiveOptions = {},
+    options: LiveOptions<T> = {},
   ): LiveQuery<T> {
     return this.#subscriptions.live<T>(sql, params, options);
   }

@@ -1,7 +1,12 @@
 // Manages the lifetime of a client's WebSocket: connecting, reconnecting and releasing the core.
-import type { TokenReason, TokenSource } from "./auth.js";
+
 import { invalid, type Statement } from "./build-statements.js";
-import { type CoreEvent, loadCore, type SocketResponse } from "./core.js";
+import {
+  type CoreEvent,
+  loadCore,
+  retryDelay,
+  type SocketResponse,
+} from "./core.js";
 import {
   DELAY_FIRST_MS,
   DELAY_MAX_MS,
@@ -14,6 +19,7 @@ import { guarded, KalamError, unlessAborted } from "./errors.js";
 import { toError } from "./http.js";
 import { type Platform, watchNetwork } from "./platform.js";
 import { Socket } from "./socket.js";
+import type { TokenSource } from "./tokens.js";
 import type { ReconnectOptions } from "./types.js";
 import { toParams } from "./values.js";
 
@@ -62,6 +68,8 @@ export class Connection {
   readonly onConnect = new Set<() => void>();
   readonly onDisconnect = new Set<(message: string) => void>();
   readonly onError = new Set<(error: KalamError) => void>();
+  /** The listeners for the events that other parts of the client handle. */
+  readonly onCoreEvent = new Set<(event: CoreEvent) => void>();
   #reconnect: ReconnectOptions;
   #host: Host | undefined;
   #starting: Promise<Host> | undefined;
@@ -72,7 +80,6 @@ export class Connection {
   /** The error from the last token request. The core keeps only its message. */
   #tokenError: KalamError | undefined;
   #waiters: Waiter[] = [];
-  /** Whether the application has called `disconnect()` and has not called `connect()` since. */
   #isClosedByApp = false;
   /** Whether the application has called `connect()`, which keeps the socket open even without subscriptions. */
   #isOpenedByApp = false;
@@ -107,6 +114,7 @@ export class Connection {
     signal?.throwIfAborted();
     this.#isClosedByApp = false;
     this.#isOpenedByApp = true;
+    this.#options.tokens.allowPassword();
     return unlessAborted(this.ready(), signal);
   }
 
@@ -121,6 +129,11 @@ export class Connection {
     });
   }
 
+  /** Whether the application has called `disconnect()`, and has not called `connect()` since. */
+  get isClosedByApp(): boolean {
+    return this.#isClosedByApp;
+  }
+
   /** Returns whether the socket has stayed open since `opened` had this value. */
   isStillOpen(opened: number): boolean {
     return this.isConnected && this.opened === opened;
@@ -129,6 +142,7 @@ export class Connection {
   disconnect(): void {
     this.#isClosedByApp = true;
     this.#stop(disconnected());
+    for (const changed of this.#holders) changed();
     this.release();
   }
 
@@ -166,26 +180,25 @@ export class Connection {
 
   /** Runs statements over the WebSocket. Resolves to `undefined` if the connection was lost. */
   async query({ sql, params }: Statement): Promise<SocketResponse | undefined> {
-    const response = await this.request(sql, params);
+    const response = await this.request(sql, toParams(params));
     if (response?.error) throw toError(response.error);
     return response;
   }
 
-  /** Like `query`, but a response with an error resolves too. `transaction` is 0 outside a transaction. */
+  /** Like `query`, but a response with an error resolves too. `params` is JSON text, and `transaction` is 0 outside a transaction. */
   request(
     sql: string,
-    params?: readonly unknown[],
+    params?: string,
     namespace?: string,
     transaction = 0,
   ): Promise<SocketResponse | undefined> {
     return new Promise((resolve, reject) => {
-      const json = toParams(params);
       const number = ++this.#requestNumber;
       this.#pendingRequests.set(number, (response, refusal) =>
         refusal ? reject(invalid(refusal)) : resolve(response),
       );
       this.#host?.run((link) =>
-        link.query(number, sql, json, namespace, transaction),
+        link.query(number, sql, params, namespace, transaction),
       );
     });
   }
@@ -286,7 +299,7 @@ export class Connection {
         socket,
         early,
         onEvent: (event, json) => this.#handleEvent(event, json),
-        getToken: (reason) => this.#getToken(reason),
+        getToken: (need) => this.#getToken(need),
         onCrash: (error) => this.#discardCore(error),
       });
       return this.#host;
@@ -309,10 +322,10 @@ export class Connection {
     return { socket, early };
   }
 
-  async #getToken(reason: TokenReason): Promise<string | undefined> {
+  async #getToken(need: number): Promise<string | undefined> {
     try {
       this.#tokenError = undefined;
-      this.#token = await this.#options.tokens.get(reason, this.#token);
+      this.#token = await this.#options.tokens.get(need, this.#token);
       return this.#token;
     } catch (error) {
       this.#tokenError = toKalamError(error);
@@ -346,6 +359,10 @@ export class Connection {
         this.#pendingRequests.delete(event.number);
         return;
       }
+      case "synced":
+      case "outbox":
+        for (const listener of this.onCoreEvent) listener(event);
+        return;
       case "refused":
         this.report(new KalamError(event));
         return;
@@ -365,16 +382,20 @@ export class Connection {
     const {
       delayFirstMs = DELAY_FIRST_MS,
       delayMaxMs = DELAY_MAX_MS,
-      attemptsMax = Number.POSITIVE_INFINITY,
+      attemptsMax = UNLIMITED_ATTEMPTS,
     } = this.#reconnect;
-    const delayMs = delayFirstMs * 2 ** this.#rejections;
+    const delayMs = retryDelay(
+      delayFirstMs,
+      delayMaxMs,
+      attemptsMax,
+      this.#rejections,
+    );
     this.#rejections += 1;
     clearTimeout(this.#recovery);
-    if (!this.#options.tokens.mayChange || this.#rejections > attemptsMax)
-      return;
+    if (!this.#options.tokens.mayChange || delayMs < 0) return;
     this.#recovery = setTimeout(
       () => this.recover(),
-      Math.min(delayMs, delayMaxMs, TIMEOUT_MAX_MS),
+      Math.min(delayMs, TIMEOUT_MAX_MS),
     );
     // A failed live query does not keep a Node process alive.
     this.#recovery.unref?.();
@@ -460,7 +481,7 @@ function toKalamError(cause: unknown): KalamError {
   });
 }
 
-function disconnected(): KalamError {
+export function disconnected(): KalamError {
   return new KalamError({
     code: "DISCONNECTED",
     message: "the client was disconnected",

@@ -3,6 +3,7 @@
 import { quoted } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import { KalamError } from "./errors.js";
+import { PAUSE_MS } from "./retry-rules.js";
 import {
   type ConsumeRow,
   type Message,
@@ -14,8 +15,6 @@ import { RowReader, type ValueOptions } from "./values.js";
 
 /** The long-poll timeout of CONSUME. An abandoned CONSUME stays on the server for this long. */
 const WAIT_SECONDS = 20;
-/** The delay before retrying a statement that failed with a retryable error. */
-const PAUSE_MS = 250;
 
 /** The position of a message in its topic. */
 export type MessagePosition = Pick<

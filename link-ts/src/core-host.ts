@@ -1,5 +1,4 @@
 // Provides the core with I/O. The core makes all protocol decisions but has no sockets or clock of its own.
-import type { TokenReason } from "./auth.js";
 import type { CoreEvent } from "./core.js";
 import { Link, websocketUrl } from "./core.js";
 import { KalamError } from "./errors.js";
@@ -17,9 +16,6 @@ import type { ReconnectOptions, SocketLike } from "./types.js";
  */
 export type SocketConstructor = new (url: string) => SocketLike;
 
-/** The reasons for a credentials request, indexed by the number that the core passes. */
-const TOKEN_REASONS: TokenReason[] = ["dial", "expiring", "refused"];
-
 /** The settings and callbacks that a connection passes to its host. */
 export interface HostOptions {
   urls: string[];
@@ -29,7 +25,7 @@ export interface HostOptions {
   early: Socket | undefined;
   onEvent: (event: CoreEvent, json: string) => void;
   /** Returns a token, or throws. */
-  getToken: (reason: TokenReason) => Promise<string | undefined>;
+  getToken: (need: number) => Promise<string | undefined>;
   /** Called when the core has crashed and can no longer be used. */
   onCrash: (error: KalamError) => void;
 }
@@ -143,14 +139,12 @@ export class Host {
     if (connection === this.#connection) this.#closeSocket(code, reason);
   }
 
-  ask(reason: number): void {
+  ask(need: number): void {
     const supplyToken = async () => {
       // Yield first: the core's call is still on the stack, and the `auth` function may use the client.
       await undefined;
       try {
-        const token = await this.#options.getToken(
-          TOKEN_REASONS[reason] ?? "refused",
-        );
+        const token = await this.#options.getToken(need);
         this.run((link) =>
           token === undefined
             ? link.giveNone(false, "the client has no credentials")

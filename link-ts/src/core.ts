@@ -1,11 +1,16 @@
 // Loads the core (the Rust protocol state machine, compiled to WebAssembly) and declares the events that it emits.
 import {
   enclosable,
+  Failover,
   initSync,
+  isOrdered,
+  isRepeatable,
   Link,
-  refreshAt,
   renumbered,
+  retryDelay,
   statementBounds,
+  TokenMachine,
+  WriteQueue,
   websocketUrl,
   withNamespace,
 } from "../wasm/kalam_link_wasm.js";
@@ -16,10 +21,15 @@ import type { Column } from "./values.js";
 
 export {
   enclosable,
+  Failover,
+  isOrdered,
+  isRepeatable,
   Link,
-  refreshAt,
   renumbered,
+  retryDelay,
   statementBounds,
+  TokenMachine,
+  WriteQueue,
   websocketUrl,
   withNamespace,
 };
@@ -56,6 +66,10 @@ export type CoreEvent =
   | { type: "disconnected"; message: string; retry_at?: number }
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
+  /** The highest complete `sync`. There is no number if the server does not support it. */
+  | { type: "synced"; number?: number }
+  /** An event of offline mode, which `offline/events.ts` declares. */
+  | { type: "outbox" }
   /** The response to a statement sent over the WebSocket. It is empty if the connection was lost. */
   | {
       type: "answer";
@@ -82,6 +96,8 @@ export type SubscriptionCoreEvent = { id: string } & (
       total_rows: number;
       limit?: number;
       ttl_ms?: number;
+      /** For a STREAM table: the primary key, and the oldest `_seq` that had not expired at the acknowledgement. */
+      expiry?: { key: string[]; seq: number };
       batch_control: BatchControl;
     }
   | { type: "initial_data_batch"; rows: Row[]; batch_control: BatchControl }

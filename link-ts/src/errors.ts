@@ -1,4 +1,5 @@
 // The error class, and helpers for cancellation and for calling listeners.
+import { TEMPORARY_CODES } from "./retry-rules.js";
 import type { StatementResult } from "./types.js";
 
 /**
@@ -26,17 +27,8 @@ export interface KalamErrorInit {
   reason?: string | undefined;
 }
 
-/** Error codes for which a retry of the same request may succeed. */
-const RETRYABLE = new Set([
-  "CONFLICT",
-  "RATE_LIMIT_EXCEEDED",
-  "STORAGE_UNAVAILABLE",
-  "NOT_LEADER",
-  "CLUSTER_UNAVAILABLE",
-  "LEADER_NOT_AVAILABLE",
-  "SHUTTING_DOWN",
-  "UNREACHABLE",
-]);
+/** The mark of a {@link KalamError}. Each entry point has its own copy of the class. */
+const BRAND = Symbol.for("kalam-link.error");
 
 /**
  * The error that this package throws. The exception is an aborted call, which rejects with the signal's reason.
@@ -55,7 +47,7 @@ const RETRYABLE = new Set([
 export class KalamError extends Error {
   /**
    * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`,
-   * `COMMIT_UNKNOWN`, `UNSUPPORTED` or `PROTOCOL`.
+   * `COMMIT_UNKNOWN`, `UNSUPPORTED`, `PROTOCOL`, `LOCAL_STORAGE` or `WRITES_LOST`.
    */
   readonly code: string;
   /** Whether a retry of the same request may succeed. */
@@ -87,7 +79,8 @@ export class KalamError extends Error {
     this.code = init.code;
     this.retryable =
       init.retryable ??
-      (RETRYABLE.has(init.code) && init.details !== "REQUEST_ID_REUSED");
+      ([...TEMPORARY_CODES, "UNREACHABLE"].includes(init.code) &&
+        init.details !== "REQUEST_ID_REUSED");
     this.hint = init.hint ?? undefined;
     this.details = init.details ?? undefined;
     this.status = init.status;
@@ -98,6 +91,20 @@ export class KalamError extends Error {
     this.row = init.row;
     this.subject = init.subject;
     this.reason = init.reason;
+  }
+
+  /** @internal */
+  get [BRAND](): boolean {
+    return true;
+  }
+
+  /** @internal */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    // biome-ignore lint/complexity/noThisInStatic: `this` is the subclass in `value instanceof Subclass`.
+    const { prototype } = this;
+    return prototype === KalamError.prototype
+      ? BRAND in Object(value)
+      : Object.prototype.isPrototypeOf.call(prototype, value as object);
   }
 }
 

@@ -1,5 +1,5 @@
-// Sends an HTTP request to the servers in turn. The rules are those of `link-core/src/http/failover.rs`. They are
-// repeated here because a sign-in starts before the core is loaded.
+// Sends an HTTP request to the servers in turn, as the core's `Failover` decides.
+import { Failover } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 
 export interface HttpRequest {
@@ -27,21 +27,8 @@ export interface RawResponse {
   unread?: Response;
   status: number;
   text: string;
-  json?:
-    | { error?: { code?: string }; message?: unknown; results?: unknown[] }
-    | undefined;
+  json?: object | undefined;
 }
-
-/** The interval between health checks of a server that has not responded to a request yet. */
-const HEALTH_CHECK_INTERVAL_MS = 2_000;
-const HEALTH_CHECK_TIMEOUT_MS = 3_000;
-/** The time after which a request no longer waits for the cluster to elect a leader. */
-const RETRY_MS_MAX = 30_000;
-/** The pause after every server has been tried. */
-const PAUSE_MS = 250;
-
-/** The error codes of a statement that was not executed, and that another server may accept. */
-const REJECTED = ["LEADER_NOT_AVAILABLE", "NOT_LEADER", "SHUTTING_DOWN"];
 
 /** The error codes that Node reports when it cannot connect. */
 const UNSENT =
@@ -51,71 +38,85 @@ const UNSENT =
 export class Servers {
   readonly #bases: string[];
   readonly #fetch: typeof fetch;
+  readonly #loadCore: (() => Promise<void>) | undefined;
   /** The index of the server that the next request tries first. */
   #preferred = 0;
 
-  constructor(bases: string[], fetch: typeof globalThis.fetch) {
+  /** Creates the transport. With several servers, it needs the core. */
+  constructor(
+    bases: string[],
+    fetch: typeof globalThis.fetch,
+    loadCore?: () => Promise<void>,
+  ) {
+    this.#loadCore = loadCore;
     this.#bases = bases;
     this.#fetch = fetch;
   }
 
   /** Sends a request. It rejects only if it is aborted, or if it ends without a response. */
   async request(request: HttpRequest): Promise<RawResponse> {
-    const { signal, isSentOnce } = request;
     const count = this.#bases.length;
-    const deadline = Date.now() + RETRY_MS_MAX;
-    let index = this.#preferred;
-    // Whether a server has responded in the current round, which is one attempt per server.
-    let hasResponse = false;
-    // The last attempt that may have been executed. A later rejection must not hide it.
-    let undecided: RawResponse | KalamError | undefined;
-    for (let attempts = 1; ; attempts += 1) {
-      const base = this.#bases[index] as string;
-      const isLast = !(attempts % count);
-      const hasAlternative = hasResponse || !isLast;
-      let result: RawResponse | KalamError;
-      let isUndecided = false;
-      try {
-        if (isSentOnce && hasAlternative) await this.#checkHealth(base);
-        signal?.throwIfAborted();
-        isUndecided = true;
-        result = await this.#attempt(base, request, hasAlternative);
-        if (!isUnavailable(result)) return result;
-        isUndecided = !isRejected(result);
-        hasResponse = true;
-      } catch (cause) {
-        signal?.throwIfAborted();
-        isUndecided &&= !isUnsent(cause);
-        result = new KalamError({
-          code: "UNREACHABLE",
-          message: `could not reach ${this.#bases.join(", ")}`,
-          cause,
-        });
+    if (count > 1) await this.#loadCore?.();
+    const failover =
+      count > 1
+        ? new Failover(count, this.#preferred, !request.isSentOnce, Date.now())
+        : undefined;
+    const results: (RawResponse | KalamError)[] = [];
+    try {
+      for (;;) {
+        const base = this.#bases[failover?.server() ?? 0] as string;
+        const [result, status, text] = await this.#try(base, request, failover);
+        results.push(result);
+        const pauseMs = failover?.record(status, text, Date.now()) ?? -1;
+        if (status !== 200) this.#preferred = failover?.server() ?? 0;
+        if (pauseMs < 0) {
+          const final = results[-1 - pauseMs] as RawResponse | KalamError;
+          if (final instanceof KalamError) throw final;
+          return final;
+        }
+        if (pauseMs > 0)
+          await new Promise((resolve) => setTimeout(resolve, pauseMs));
       }
-      index = (index + 1) % count;
-      this.#preferred = index;
-      if (isUndecided) undecided = result;
-      if (
-        count < 2 ||
-        (isUndecided && isSentOnce) ||
-        (isLast && (!hasResponse || Date.now() > deadline))
-      ) {
-        result = undecided ?? result;
-        if (result instanceof KalamError) throw result;
-        return result;
-      }
-      if (isLast) {
-        hasResponse = false;
-        await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
-      }
+    } finally {
+      failover?.free();
     }
   }
 
-  /** Sends the request to one server. If `isWatched`, it is abandoned when the server stops responding. */
+  /** Makes one attempt. Returns its result, and the status and body that `Failover.record` takes. */
+  async #try(
+    base: string,
+    request: HttpRequest,
+    failover: Failover | undefined,
+  ): Promise<[RawResponse | KalamError, number, string]> {
+    let mayBeSent = false;
+    try {
+      if (failover?.needsHealthCheck())
+        await this.#checkHealth(
+          base,
+          AbortSignal.timeout(failover.checkTimeout()),
+        );
+      request.signal?.throwIfAborted();
+      mayBeSent = true;
+      const response = await this.#attempt(base, request, failover);
+      // A successful response can be large, and the core does not read it.
+      return [
+        response,
+        response.status,
+        response.status === 200 ? "" : response.text,
+      ];
+    } catch (cause) {
+      request.signal?.throwIfAborted();
+      const message = `could not reach ${this.#bases.join(", ")}`;
+      const error = new KalamError({ code: "UNREACHABLE", message, cause });
+      return [error, Number(mayBeSent && !isUnsent(cause)), ""];
+    }
+  }
+
+  /** Sends the request to one server, and abandons it if `failover` watches the server and that stops responding. */
   async #attempt(
     base: string,
     request: HttpRequest,
-    isWatched: boolean,
+    failover: Failover | undefined,
   ): Promise<RawResponse> {
     const { method = "POST", body, token, signal, timeoutMs } = request;
     const headers: Record<string, string> = {
@@ -132,7 +133,8 @@ export class Servers {
     }
     const limit = timeoutMs ? AbortSignal.timeout(timeoutMs) : signal;
     if (limit) init.signal = limit;
-    if (!isWatched) return this.#send(base, request, init);
+    const intervalMs = failover?.checkInterval();
+    if (!failover || !intervalMs) return this.#send(base, request, init);
     const attempt = new AbortController();
     // The body of a download outlives this call, and must remain abortable.
     init.signal =
@@ -140,12 +142,12 @@ export class Servers {
         ? AbortSignal.any([attempt.signal, limit])
         : attempt.signal;
     const watchdog = setInterval(() => {
-      const timeout = AbortSignal.timeout(HEALTH_CHECK_TIMEOUT_MS);
+      const timeout = AbortSignal.timeout(failover.checkTimeout());
       // Only a timeout counts: a server that is shutting down refuses connections, but finishes the requests in flight.
       this.#checkHealth(base, timeout).catch(
         () => timeout.aborted && attempt.abort(timeout.reason),
       );
-    }, HEALTH_CHECK_INTERVAL_MS);
+    }, intervalMs);
     try {
       return await unlessAborted(this.#send(base, request, init), limit);
     } catch (error) {
@@ -157,10 +159,7 @@ export class Servers {
   }
 
   /** Resolves if the server responds at all. */
-  #checkHealth(
-    base: string,
-    signal = AbortSignal.timeout(HEALTH_CHECK_TIMEOUT_MS),
-  ): Promise<unknown> {
+  #checkHealth(base: string, signal: AbortSignal): Promise<unknown> {
     return this.#send(base, { path: "/v1/api/healthcheck" }, { signal });
   }
 
@@ -185,21 +184,6 @@ function parse(text: string): RawResponse["json"] {
   } catch {
     return undefined;
   }
-}
-
-/** Returns whether a node, or a proxy in front of it, has failed in a way that another node may not. */
-function isUnavailable({ status, json }: RawResponse): boolean {
-  const code = json?.error?.code;
-  return (
-    status >= 502 &&
-    status <= 504 &&
-    (!code || code === "CLUSTER_UNAVAILABLE" || REJECTED.includes(code))
-  );
-}
-
-/** Returns whether the server has responded that it executed nothing. */
-function isRejected({ json }: RawResponse): boolean {
-  return REJECTED.includes(json?.error?.code ?? "") && !json?.results?.length;
 }
 
 /** Returns whether the request is known not to have been sent. Browsers do not reveal that. */

@@ -1,6 +1,6 @@
 // Requests for one table that are not SQL: the uploads, downloads and signed links of FILE columns, and Arrow inserts.
 // `failover.ts` chooses the server.
-import type { TokenSource } from "./auth.js";
+
 import { invalid, parseTableName } from "./build-statements.js";
 import { loadCore } from "./core.js";
 import { guarded, KalamError } from "./errors.js";
@@ -12,11 +12,11 @@ import type {
   FileOptions,
   UploadOptions,
 } from "./file-types.js";
-import { type Envelope, type Http, responseError } from "./http.js";
+import { type Envelope, errorOf, type Http, responseError } from "./http.js";
 import type { Platform } from "./platform.js";
 import { newRequestId } from "./request-id.js";
-import { withToken } from "./run-query.js";
 import { postWithXhr, streamedRequest } from "./send-blob.js";
+import type { TokenSource } from "./tokens.js";
 import type { QueryOptions } from "./types.js";
 
 /**
@@ -156,11 +156,12 @@ export class FileTransfers {
 
   async #request(request: HttpRequest): Promise<RawResponse> {
     request.signal?.throwIfAborted();
-    // The core reads the token's expiry.
     await loadCore(this.#platform.loadModule);
-    return withToken(this.#tokens, request.signal, (token) =>
-      this.#http.request({ ...request, token }),
-    );
+    const send = (token: string | undefined) =>
+      this.#http.post({ ...request, token });
+    const response = await this.#tokens.send(send, request.signal);
+    if (response.status !== 200) throw errorOf(response);
+    return response;
   }
 }
 

@@ -3,6 +3,7 @@ import { fromBase64 } from "./base64.js";
 import { KalamError } from "./errors.js";
 import { type HttpRequest, type RawResponse, Servers } from "./failover.js";
 import { newRequestId } from "./request-id.js";
+import { TEMPORARY_STATUSES } from "./retry-rules.js";
 import type { StatementResult } from "./types.js";
 
 /** The response body of `/v1/api/sql`. */
@@ -12,6 +13,8 @@ export interface Envelope {
   took: number;
   /** The JSON text that the envelope was parsed from. */
   text: string;
+  /** The envelope's position among the outcomes in `text`, if it is part of a batch. */
+  outcome?: number;
   error?: {
     code: string;
     message: string;
@@ -39,8 +42,6 @@ const SHOWN_CHARS_MAX = 200;
 const SIGN_IN_MAX_MS = 10_000;
 
 const UNAUTHORIZED = 401;
-const TOO_MANY_REQUESTS = 429;
-const SERVER_ERRORS = 500;
 
 /** Matches an HTTP or WebSocket scheme, or a missing one. It does not match other schemes, paths or an empty string. */
 const SCHEME = /^(?:(?:http|ws)(s?):\/\/)?(?!\w+:\/\/|\/|$)/i;
@@ -58,49 +59,25 @@ export function httpAddress(url: string): string {
 export class Http {
   readonly hasFailover: boolean;
   readonly #servers: Servers;
+  /** The query string of the routes that use cookies. */
+  readonly #query: string;
   /** The secret that makes refreshes idempotent. Without it, using a refresh token twice revokes the session. */
   #retryKey: string | undefined;
 
-  /** Creates the client. `bases` must be normalized by {@link httpAddress}. */
-  constructor(bases: string[], fetch: typeof globalThis.fetch) {
+  /** Creates the client. `bases` must be normalized by {@link httpAddress}. Several need `loadCore`. */
+  constructor(
+    bases: string[],
+    fetch: typeof globalThis.fetch,
+    options: { loadCore?: () => Promise<void>; query?: string } = {},
+  ) {
     this.hasFailover = bases.length > 1;
-    this.#servers = new Servers(bases, fetch);
+    this.#servers = new Servers(bases, fetch, options.loadCore);
+    this.#query = options.query ?? "";
   }
 
-  /** Runs SQL. Unless it `isIdempotent`, it is not sent again once a server may have executed it. */
-  async sql(
-    body: string,
-    token: string | undefined,
-    signal?: AbortSignal,
-    isIdempotent = false,
-  ): Promise<Envelope> {
-    const response = await this.#servers.request({
-      path: "/v1/api/sql",
-      body,
-      token,
-      signal,
-      isSentOnce: !isIdempotent,
-    });
-    const envelope = response.json as Partial<Envelope> | undefined;
-    if (
-      (envelope?.status === "success" && envelope.results) ||
-      (envelope?.status === "error" && envelope.error)
-    )
-      return checkEnvelope(
-        { ...envelope, text: response.text } as Envelope,
-        response.status,
-      );
-    throw responseError(response);
-  }
-
-  /** Sends an idempotent request to a route whose errors have the SQL envelope. Throws unless the status is 200. */
-  async request(request: HttpRequest): Promise<RawResponse> {
-    const response = await this.#servers.request(request);
-    if (response.status === 200) return response;
-    const { error } = (response.json ?? {}) as Partial<Envelope>;
-    throw error?.code
-      ? toError(error, response.status)
-      : responseError(response);
+  /** Sends a request, and returns the response regardless of its status. */
+  post(request: HttpRequest): Promise<RawResponse> {
+    return this.#servers.request(request);
   }
 
   async login(user: string, password: string): Promise<LoginResponse> {
@@ -119,25 +96,27 @@ export class Http {
 
   async logout(token?: string): Promise<void> {
     const response = await this.#servers.request({
-      path: "/v1/api/auth/logout",
+      path: `/v1/api/auth/logout${this.#query}`,
       token,
+      timeoutMs: SIGN_IN_MAX_MS,
     });
     if (response.status !== 200) throw responseError(response);
   }
 
   /** Refreshes a session. If `token` is omitted, the browser sends the refresh cookie. */
-  async refresh(token?: string): Promise<LoginResponse> {
+  async refresh(token?: string, retryKey?: string): Promise<LoginResponse> {
     this.#retryKey ??= newRequestId();
     return this.#signIn({
       path: "/v1/api/auth/refresh",
       token,
-      body: JSON.stringify({ retry_key: this.#retryKey }),
+      body: JSON.stringify({ retry_key: retryKey ?? this.#retryKey }),
     });
   }
 
   async #signIn(request: HttpRequest): Promise<LoginResponse> {
     const response = await this.#servers.request({
       ...request,
+      path: request.path + this.#query,
       timeoutMs: SIGN_IN_MAX_MS,
     });
     const tokens = response.json as Partial<LoginResponse> | undefined;
@@ -145,6 +124,23 @@ export class Http {
       return tokens as LoginResponse;
     throw responseError(response);
   }
+}
+
+/** Returns the envelope of a response to SQL, and throws its error if it has one. */
+export function envelopeOf(response: RawResponse): Envelope {
+  const envelope = response.json as Partial<Envelope> | undefined;
+  if (envelope?.status !== "success" || !envelope.results)
+    throw errorOf(response);
+  return checkEnvelope({ ...envelope, text: response.text } as Envelope);
+}
+
+/** Returns the error of a route whose errors have the SQL envelope. */
+export function errorOf(response: RawResponse): KalamError {
+  const { error, results } = (response.json ?? {}) as Partial<Envelope>;
+  results?.forEach(decodeBytes);
+  return error?.code
+    ? toError(error, response.status, results)
+    : responseError(response);
 }
 
 /** Decodes the results of a response, and throws its error if it has one. */
@@ -180,18 +176,21 @@ export function toError(
 /** Builds the error for a response that has no SQL envelope: a rejected request, or a response from a proxy. */
 export function responseError({ status, text, json }: RawResponse): KalamError {
   const { error, message } = (json ?? {}) as ErrorBody;
+  const retryable = TEMPORARY_STATUSES.some(
+    ([min, max]) => status >= min && status <= max,
+  );
   if (typeof error === "string" && typeof message === "string")
     return new KalamError({
       code:
         status === UNAUTHORIZED ? "INVALID_CREDENTIALS" : error.toUpperCase(),
       message,
-      retryable: status === TOO_MANY_REQUESTS || status >= SERVER_ERRORS,
+      retryable,
       status,
     });
   return new KalamError({
     code: "PROTOCOL",
     message: `unexpected response with status ${status}: ${text.slice(0, SHOWN_CHARS_MAX)}`,
-    retryable: status >= SERVER_ERRORS,
+    retryable,
     status,
   });
 }

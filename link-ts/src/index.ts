@@ -1,8 +1,13 @@
 // The exports that all entry points share. Each file in `entry/` adds `createClient` for its platform.
 export { Auth, type AuthKind, type AuthProvider } from "./auth.js";
-export { BrowserSession, type SessionState } from "./browser-session.js";
+export {
+  BrowserSession,
+  type SessionOptions,
+  type SessionState,
+} from "./browser-session.js";
 export type { ClientOptions, KalamClient } from "./client.js";
 export type { SocketConstructor } from "./core-host.js";
+export type { TableName, TableType, TableTypes } from "./database-types.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
 export type {
   FileInfo,
@@ -28,6 +33,7 @@ export type {
   Field,
   LiveOptions,
   LiveStatus,
+  OptimisticOptions,
   QueryAnswer,
   QueryOptions,
   ReconnectOptions,

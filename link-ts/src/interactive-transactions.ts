@@ -1,21 +1,15 @@
 // Runs functions in interactive transactions over the WebSocket. `transaction.ts` builds those of a single request.
 import { invalid } from "./build-statements.js";
 import type { Connection } from "./connection.js";
-import type { SocketResponse } from "./core.js";
+import { retryDelay, type SocketResponse } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import { checkEnvelope, type Envelope } from "./http.js";
 import type { Send } from "./query-methods.js";
+import { NOT_COMMITTED_CODES, TRANSACTION_BACKOFF } from "./retry-rules.js";
 import type { TransactionOptions } from "./types.js";
 
 /** The server's limit on open transactions per WebSocket. */
 const OPEN_MAX = 16;
-
-/** The upper bound of the first retry delay. It doubles with each retry, and the delay is a random part of it. */
-const DELAY_FIRST_MS = 10;
-const DELAY_MAX_MS = 1000;
-
-/** Error codes with which a COMMIT is known to have had no effect, although they are retryable. */
-const NOT_COMMITTED = ["CONFLICT", "RATE_LIMIT_EXCEEDED"];
 
 /** The interactive transactions of one client. */
 export class InteractiveTransactions {
@@ -47,7 +41,7 @@ export class InteractiveTransactions {
       } catch (error) {
         if (!(attempt.isRetryable && retry < retries)) throw error;
       }
-      const boundMs = Math.min(DELAY_FIRST_MS * 2 ** retry, DELAY_MAX_MS);
+      const boundMs = retryDelay(...TRANSACTION_BACKOFF, -1, retry);
       const delay = new Promise((wake) =>
         setTimeout(wake, Math.random() * boundMs),
       );
@@ -68,7 +62,7 @@ export class InteractiveTransactions {
       // An older server ignores the id, so nothing else is sent before the response to BEGIN.
       await attempt.begin(begin);
       const result = await body(attempt.send);
-      await attempt.send("COMMIT", [], {});
+      await attempt.send("COMMIT", undefined, {});
       return result;
     } finally {
       await attempt.close();
@@ -103,7 +97,7 @@ class Attempt {
   begin(sql: string): Promise<unknown> {
     this.#id = ++lastId;
     this.#opened = this.#connection.opened;
-    return this.send(sql, [], {});
+    return this.send(sql, undefined, {});
   }
 
   readonly send: Send = async (sql, params, { namespace, signal }) => {
@@ -121,7 +115,7 @@ class Attempt {
     } catch (cause) {
       const { code, retryable } = cause as KalamError;
       if (isCommit) {
-        this.isRetryable = NOT_COMMITTED.includes(code);
+        this.isRetryable = NOT_COMMITTED_CODES.includes(code);
         if (retryable && !this.isRetryable)
           throw new KalamError({
             code: "COMMIT_UNKNOWN",
@@ -140,7 +134,7 @@ class Attempt {
   }
 
   /** Sends a statement. Returns `undefined` instead if the transaction's connection is gone. */
-  #request(sql: string, params?: readonly unknown[], namespace?: string) {
+  #request(sql: string, params?: string, namespace?: string) {
     return this.#connection.isStillOpen(this.#opened)
       ? this.#connection.request(sql, params, namespace, this.#id)
       : undefined;

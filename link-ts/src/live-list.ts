@@ -201,6 +201,8 @@ export class LiveList<T> {
     if (limit) sql += ` LIMIT $${params.push(limit)}`;
     const query = this.#client.live<T>(sql, params, {
       signal,
+      // The next list has other ranges, so an offline client would never read this result again.
+      persist: false,
       onResync: (reason) => reason !== "window_reloaded" && this.#reload(),
     });
     try {

@@ -2,7 +2,12 @@
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import type { Field, LiveStatus, Row } from "./types.js";
-import { exactEvent, RowReader, type ValueOptions } from "./values.js";
+import {
+  type Column,
+  exactEvent,
+  RowReader,
+  type ValueOptions,
+} from "./values.js";
 
 /**
  * A listener for {@link LiveQuery.onRows}.
@@ -52,6 +57,8 @@ export type EditsListener<T> = (
 export interface LiveOwner {
   close(id: string): void;
   values: ValueOptions;
+  /** Converts a row that has patches, in an offline client. */
+  convertPatched: ((row: Row, columns: readonly Column[]) => Row) | undefined;
 }
 
 /**
@@ -74,6 +81,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   /** The edits that `onEdits` listeners have not received yet. */
   #edits: LiveEdit<T>[] = [];
   #reader: RowReader | undefined;
+  /** The columns of `schema`, and those that rows have without being selected. */
+  #columns: readonly Column[] = [];
   #rows: T[] = [];
   #schema: readonly Field[] = [];
   /** The cached array that `rows` returns. Every edit invalidates it. */
@@ -212,10 +221,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     switch (event.type) {
       case "subscription_ack":
         this.#schema = event.schema;
-        this.#reader = new RowReader(
-          [...event.schema, ...event.others],
-          this.#owner.values,
-        );
+        this.#columns = [...event.schema, ...event.others];
+        this.#reader = new RowReader(this.#columns, this.#owner.values);
         return;
       case "rows":
         if (event.reset) this.#reset(event.reset);
@@ -270,6 +277,9 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   }
 
   #convert(row: Row): T {
+    const { convertPatched } = this.#owner;
+    if (convertPatched && row["\0"])
+      return convertPatched(row, this.#columns) as T;
     return this.#reader ? this.#reader.convert<T>(row) : (row as T);
   }
 

@@ -10,6 +10,8 @@ export interface Platform {
   closesIdleSocket?: true;
   /** Set if `fetch` may resend a POST request automatically. */
   resendsPosts?: true;
+  /** Set if I/O ends with the incoming request that has started it, so that a queue would strand other requests' writes. */
+  cancelsIo?: true;
   /** Set if `fetch` can stream a request body over any HTTP version. */
   streamsUploads?: true;
   /** Returns a WebSocket constructor, synchronously if one is available. */

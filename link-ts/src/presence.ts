@@ -3,13 +3,13 @@
 import { insertInto } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import { guarded, KalamError } from "./errors.js";
+import { PAUSE_MS } from "./retry-rules.js";
 import type { Subscriptions } from "./subscriptions.js";
-import { inTransaction } from "./transaction.js";
+import { inTransaction, paramsOf } from "./transaction.js";
 import type { Row, SubscriptionEvent, TransactionStatement } from "./types.js";
 
 /** The longest renewal interval. `setTimeout` overflows after 24 days. */
 const RENEWAL_MAX_MS = 86_400_000;
-const RETRY_MS = 1_000;
 
 /**
  * A row that exists while the client is connected. Created by {@link KalamClient.presence}. The client rewrites the row
@@ -37,6 +37,7 @@ export class Presence {
   /** Whether a write is in flight. Updates made meanwhile are coalesced, and only the last is written. */
   #isWriting = false;
   #isDue = false;
+  #hasFailed = false;
 
   /** @internal */
   constructor(
@@ -91,7 +92,9 @@ export class Presence {
 
   #fail(error: KalamError): void {
     this.close();
-    guarded(() => this.#onError(error));
+    // Deleting the last row can fail in the same way.
+    if (!this.#hasFailed) guarded(() => this.#onError(error));
+    this.#hasFailed = true;
   }
 
   async #write(): Promise<void> {
@@ -104,7 +107,7 @@ export class Presence {
       this.#isDue = false;
       retryMs = undefined;
       await this.#replace().catch((error: KalamError) => {
-        if (error.retryable) retryMs = RETRY_MS;
+        if (error.retryable) retryMs = PAUSE_MS;
         else if (this.#row) this.#fail(error);
       });
     }
@@ -116,17 +119,34 @@ export class Presence {
 
   async #replace(): Promise<void> {
     const statements: TransactionStatement[] = [];
-    if (this.#seq)
-      statements.push([
-        `DELETE FROM ${this.#table} WHERE _seq = $1`,
-        [this.#seq],
-      ]);
+    const old = `FROM ${this.#table} WHERE _seq = $1`;
+    if (this.#seq) statements.push([`DELETE ${old}`, [this.#seq]]);
     if (this.#row) {
       const { sql, params } = insertInto(this.#table, [this.#row as Row]);
       statements.push([`${sql}, _seq`, params]);
     }
-    const response = await this.#connection.query(inTransaction(statements));
+    const { sql } = inTransaction(statements);
+    const response = await this.#connection.query({
+      sql,
+      params: paramsOf(statements),
+    });
+    if (!response) return;
+    const replaced = this.#seq;
     // `_seq` is the last column of the statement before COMMIT.
-    if (response) this.#seq = response.results.at(-2)?.rows?.[0]?.at(-1);
+    this.#seq = response.results.at(-2)?.rows?.[0]?.at(-1);
+    if (!replaced || response.results[1]?.row_count) return;
+    // Either the old row was gone, or a policy protects it. The server reports neither as an error.
+    const left = await this.#connection.query({
+      sql: `SELECT 1 ${old}`,
+      params: [replaced],
+    });
+    if (left?.results[0]?.row_count)
+      this.#fail(
+        new KalamError({
+          code: "PERMISSION_DENIED",
+          message: `no policy allows deleting the old row of ${this.#table}`,
+          hint: "presence needs a policy FOR DELETE",
+        }),
+      );
   }
 }

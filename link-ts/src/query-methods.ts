@@ -5,7 +5,8 @@ import {
   invalid,
   updateSet,
 } from "./build-statements.js";
-import { enclosable, loadCore } from "./core.js";
+import { enclosable, isOrdered, loadCore } from "./core.js";
+import type { TableName, TableType } from "./database-types.js";
 import type { FileScope, FileTransfers } from "./file-transfers.js";
 import type {
   FileInfo,
@@ -16,14 +17,14 @@ import type {
 } from "./file-types.js";
 import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
+import { answerOf, insideTransaction } from "./query-answer.js";
 import { newRequestId } from "./request-id.js";
 import {
   columnWriter,
   type PiecesOptions,
   writePieces,
 } from "./stream-into.js";
-import { parseExactly } from "./timestamps.js";
-import { inTransaction, withoutBegin } from "./transaction.js";
+import { inTransaction, paramsOf, withoutBegin } from "./transaction.js";
 import type {
   QueryAnswer,
   QueryOptions,
@@ -31,12 +32,12 @@ import type {
   TransactionOptions,
   TransactionStatement,
 } from "./types.js";
-import { RowReader, type ValueOptions } from "./values.js";
+import { toCheckedParams, type ValueOptions } from "./values.js";
 
-/** @internal Sends statements to the server, and throws if one fails. */
+/** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. */
 export type Send = (
   sql: string,
-  params: readonly unknown[] | undefined,
+  params: string | undefined,
   options: QueryOptions,
 ) => Promise<Envelope>;
 
@@ -46,6 +47,13 @@ export interface QueryContext {
   values: ValueOptions;
   namespace: string | undefined;
   send: Send;
+  /** The client's ordered writes. It is absent inside a transaction. */
+  queues?: {
+    /** Whether writes are ordered unless a call says otherwise. */
+    isDefault: boolean;
+    sendAs(user: string | undefined): Send;
+    sync(options: QueryOptions): Promise<void>;
+  };
   files: FileTransfers;
   /** Runs `body` in a new interactive transaction. It is absent inside a transaction. */
   transact?: <T>(
@@ -72,7 +80,8 @@ export interface Impersonation {
  * await greet(client.as("ada"));
  * ```
  */
-export class Queries {
+// biome-ignore lint/suspicious/noExplicitAny: a client with any schema must be assignable to the type without one.
+export class Queries<D = any> {
   readonly #context: QueryContext;
   readonly #impersonation: Impersonation | undefined;
   #isInSavepoint = false;
@@ -97,12 +106,10 @@ export class Queries {
     params?: readonly unknown[],
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
+    const encoded = toCheckedParams(params);
+    // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
-    return this.#send(
-      this.#wrapForUser(sql),
-      params,
-      this.#withRequestId(options),
-    );
+    return this.#call(this.#wrapForUser(sql), encoded, isOrdered(sql), options);
   }
 
   /**
@@ -137,25 +144,28 @@ export class Queries {
    * ```
    */
   transaction<T>(
-    body: (tx: Queries) => T | Promise<T>,
+    body: (tx: Queries<D>) => T | Promise<T>,
     options?: TransactionOptions,
   ): Promise<T>;
   async transaction(
-    work: ((tx: Queries) => unknown) | readonly TransactionStatement[],
+    work: ((tx: Queries<D>) => unknown) | readonly TransactionStatement[],
     options?: QueryOptions & TransactionOptions,
   ): Promise<unknown> {
+    if (typeof work !== "function")
+      return this.#inOneRequest([...work], options);
     await loadCore(this.#context.platform.loadModule);
-    if (typeof work !== "function") return this.#inOneRequest(work, options);
-    const { transact, ...context } = this.#context;
+    const { transact, queues: _, ...context } = this.#context;
     if (!transact) return this.#inSavepoint(work, options);
     const namespace = options?.namespace ?? context.namespace;
     const body = async (send: Send) =>
-      work(new Queries({ ...context, namespace, send }, this.#impersonation));
+      work(
+        new Queries<D>({ ...context, namespace, send }, this.#impersonation),
+      );
     return transact(body, options ?? {});
   }
 
   async #inSavepoint(
-    body: (tx: Queries) => unknown,
+    body: (tx: Queries<D>) => unknown,
     options: TransactionOptions | undefined,
   ): Promise<unknown> {
     if (options || this.#isInSavepoint)
@@ -163,11 +173,11 @@ export class Queries {
     this.#isInSavepoint = true;
     // A name refers to its innermost savepoint, so one name serves all levels.
     const run = (command: string) =>
-      this.#context.send(`${command} kalam_nested`, [], {});
+      this.#context.send(`${command} kalam_nested`, undefined, {});
     try {
       await run("SAVEPOINT");
       try {
-        const tx = new Queries(this.#context, this.#impersonation);
+        const tx = new Queries<D>(this.#context, this.#impersonation);
         const result = await body(tx);
         await run("RELEASE");
         return result;
@@ -185,26 +195,21 @@ export class Queries {
     statements: readonly TransactionStatement[],
     options: QueryOptions | undefined,
   ): Promise<QueryAnswer> {
-    const { sql, params } = inTransaction(
+    const params = toCheckedParams(paramsOf(statements));
+    await loadCore(this.#context.platform.loadModule);
+    const { sql, hasExecute } = inTransaction(
       statements,
       (one) => this.#wrapForUser(one),
       this.#context.transact
         ? undefined
         : ["SAVEPOINT kalam_batch", "RELEASE kalam_batch"],
     );
-    const { results, took, rows } = await this.#send(
-      sql,
-      params,
-      this.#withRequestId(options),
-    ).catch((error) => {
-      throw withoutBegin(error, statements.length);
-    });
-    return {
-      results: results.slice(1, -1),
-      took,
-      rows: <T = Row>(statement = statements.length - 1) =>
-        rows<T>(statement + 1),
-    };
+    const answer = await this.#call(sql, params, !hasExecute, options).catch(
+      (error) => {
+        throw withoutBegin(error, statements.length);
+      },
+    );
+    return insideTransaction(answer);
   }
 
   /** Runs a query and returns its first row, or `undefined` if there are no rows. */
@@ -217,13 +222,15 @@ export class Queries {
   }
 
   /** Inserts one or more rows and returns them as stored. A missing or `undefined` column gets its default. */
-  async insert<T = Row>(
-    table: string,
-    rows: object | readonly object[],
+  async insert<T = Row, N extends TableName<D> = TableName<D>>(
+    table: N,
+    rows: TableType<D, N, "Insert"> | readonly TableType<D, N, "Insert">[],
     options?: QueryOptions,
-  ): Promise<T[]> {
-    const { sql, params } = insertInto(table, [rows].flat() as Row[]);
-    return (await this.query(sql, params, options)).rows<T>();
+  ): Promise<TableType<D, N, "Row", T>[]> {
+    const all = [rows].flat() as Row[];
+    if (all.length === 0) return [];
+    const { sql, params } = insertInto(table, all);
+    return (await this.query(sql, params, options)).rows();
   }
 
   /**
@@ -233,7 +240,7 @@ export class Queries {
   async insertArrow(
     table: string,
     stream: Uint8Array,
-    options: Omit<QueryOptions, "maxStalenessMs"> = {},
+    options: Omit<QueryOptions, "maxStalenessMs" | "ordered" | "sync"> = {},
   ): Promise<number> {
     if (!this.#context.transact)
       throw invalid("insertArrow cannot be part of a transaction");
@@ -245,10 +252,10 @@ export class Queries {
    * Updates the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
    * Columns that are `undefined` in `set` are left unchanged.
    */
-  async update(
-    table: string,
-    where: object,
-    set: object,
+  async update<N extends TableName<D>>(
+    table: N,
+    where: TableType<D, N, "Update">,
+    set: TableType<D, N, "Update">,
     options?: QueryOptions,
   ): Promise<number> {
     const { sql, params } = updateSet(table, where as Row, set as Row);
@@ -258,9 +265,9 @@ export class Queries {
   /**
    * Deletes the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
    */
-  async delete(
-    table: string,
-    where: object,
+  async delete<N extends TableName<D>>(
+    table: N,
+    where: TableType<D, N, "Update">,
     options?: QueryOptions,
   ): Promise<number> {
     const { sql, params } = deleteFrom(table, where as Row);
@@ -293,7 +300,14 @@ export class Queries {
       where as Row,
       column,
       async ({ sql, params }) =>
-        count(await this.#send(this.#wrapForUser(sql), params, options)),
+        count(
+          await this.#send(
+            this.#context.send,
+            this.#wrapForUser(sql),
+            toCheckedParams(params),
+            options,
+          ),
+        ),
     );
     return writePieces(pieces, write, options);
   }
@@ -357,39 +371,47 @@ export class Queries {
     return `${this.#impersonation.prefix} (${statement})`;
   }
 
-  /**
-   * Adds a default request id, except for impersonated calls on platforms that never resend requests. Ids have a cost:
-   * the server stores the response for a day, and fsyncs even for a STREAM table.
-   */
-  #withRequestId(options: QueryOptions = {}): QueryOptions {
-    return this.#impersonation && !this.#context.platform.resendsPosts
-      ? options
-      : { ...options, requestId: options.requestId ?? newRequestId() };
+  /** Sends a call of the application. It joins the queue if it `isWrite`, unless the options say otherwise. */
+  async #call(
+    sql: string,
+    params: string | undefined,
+    isWrite: boolean,
+    options: QueryOptions = {},
+  ): Promise<QueryAnswer> {
+    const { queues, platform } = this.#context;
+    if (options.sync && !queues)
+      throw invalid("`sync` cannot be used inside a transaction");
+    const isQueued =
+      isWrite &&
+      queues &&
+      (options.ordered ?? queues.isDefault) &&
+      options.maxStalenessMs === undefined;
+    // An id has a cost: the server stores the response for a day, and fsyncs even for a STREAM table.
+    const needsId =
+      !isQueued && (!this.#impersonation || platform.resendsPosts);
+    const answer = await this.#send(
+      isQueued ? queues.sendAs(this.#impersonation?.user) : this.#context.send,
+      sql,
+      params,
+      needsId
+        ? { ...options, requestId: options.requestId ?? newRequestId() }
+        : options,
+    );
+    if (options.sync) await queues?.sync(options);
+    return answer;
   }
 
   async #send(
+    send: Send,
     sql: string,
-    params: readonly unknown[] | undefined,
+    params: string | undefined,
     options: QueryOptions,
   ): Promise<QueryAnswer> {
-    const { send, values } = this.#context;
+    options.signal?.throwIfAborted();
     const namespace = options.namespace ?? this.#context.namespace;
     const request =
       namespace === undefined ? options : { ...options, namespace };
-    const envelope = await send(sql, params, request);
-    const { results, took } = envelope;
-    return {
-      results,
-      took,
-      rows: <T = Row>(statement = results.length - 1): T[] => {
-        const { schema = [], rows = [] } = results[statement] ?? {};
-        const reader = new RowReader(schema, values);
-        const exact = rows.some(reader.isRounded)
-          ? parseExactly<Envelope>(envelope.text).results[statement]?.rows
-          : undefined;
-        return (exact ?? rows).map((cells) => reader.object<T>(cells));
-      },
-    };
+    return answerOf(await send(sql, params, request), this.#context.values);
   }
 }
 

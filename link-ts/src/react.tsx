@@ -2,6 +2,7 @@
 import type {
   KalamClient,
   KalamError,
+  LiveOptions,
   LiveQuery,
   LiveStatus,
   Row,
@@ -78,14 +79,15 @@ export interface LiveQueryState<T> {
 }
 
 /**
- * Options that choose the rows that {@link useLiveQuery} returns while its status is `loading`.
+ * Options for {@link useLiveQuery}. `optimistic` and `persist` are read when the query or its parameters change.
  *
  * @example
  * ```ts
  * const fromServer = (initialRows: Message[]): LiveQueryOptions<Message> => ({ initialRows });
  * ```
  */
-export interface LiveQueryOptions<T> {
+export interface LiveQueryOptions<T>
+  extends Pick<LiveOptions<T>, "optimistic" | "persist"> {
   /** The rows to return during server rendering and hydration, and until the initial snapshot is complete. */
   initialRows?: readonly T[];
   /**
@@ -112,12 +114,13 @@ const LOADING: LiveQueryState<never> = {
 export function useLiveQuery<T = Row>(
   sql: string,
   params: readonly unknown[] = [],
-  { initialRows, keepPrevious = true }: LiveQueryOptions<T> = {},
+  { initialRows, keepPrevious = true, ...offline }: LiveQueryOptions<T> = {},
 ): LiveQueryState<T> {
   const client = useKalam();
   const stable = useStable(params);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: callers pass new options on every render.
   const store = useMemo(
-    () => new LiveStore<T>(() => client.live<T>(sql, stable)),
+    () => new LiveStore<T>(() => client.live<T>(sql, stable, offline)),
     [client, sql, stable],
   );
   const state = useSyncExternalStore(

@@ -1,26 +1,25 @@
-import { type KalamClient, KalamError, type QueryAnswer } from "kalam-link";
+// Repeats a write until it has an outcome, for the integrations that write in the background.
+import type { KalamClient } from "./client.js";
+import { retryDelay } from "./core.js";
+import {
+  DELAY_FIRST_MS,
+  DELAY_MAX_MS,
+  UNLIMITED_ATTEMPTS,
+} from "./core-host.js";
+import { KalamError } from "./errors.js";
 import { newRequestId } from "./request-id.js";
+import type { QueryAnswer } from "./types.js";
 
-const DELAY_FIRST_MS = 500;
-const DELAY_MAX_MS = 30_000;
-
-/**
- * Retries a write under one request id until it succeeds or fails with an error that is not retryable. A reconnect cuts
- * the current delay short.
- */
+/** Retries a write under one request id while its error is retryable. A reconnect cuts the current delay short. */
 export async function writeWithRetry(
   client: KalamClient,
   sql: string,
   params: readonly unknown[],
 ): Promise<QueryAnswer> {
   const requestId = newRequestId();
-  for (
-    let delay = DELAY_FIRST_MS;
-    ;
-    delay = Math.min(2 * delay, DELAY_MAX_MS)
-  ) {
+  for (let failures = 0; ; failures += 1) {
     try {
-      return await client.query(sql, params, { requestId });
+      return await client.query(sql, params, { requestId, ordered: false });
     } catch (error) {
       if (!(error instanceof KalamError && error.retryable)) throw error;
     }
@@ -30,7 +29,10 @@ export async function writeWithRetry(
         removeListener();
         resolve();
       };
-      const timer = setTimeout(wake, delay);
+      const timer = setTimeout(
+        wake,
+        retryDelay(DELAY_FIRST_MS, DELAY_MAX_MS, UNLIMITED_ATTEMPTS, failures),
+      );
       const removeListener = client.onConnect(wake);
     });
   }

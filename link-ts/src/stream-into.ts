@@ -12,7 +12,8 @@ import type { QueryOptions, Row } from "./types.js";
  * await client.streamInto("chat.messages", { id: 7n }, "body", ["Mountains", " or", " the sea?"], options);
  * ```
  */
-export interface PiecesOptions extends Omit<QueryOptions, "requestId"> {
+export interface PiecesOptions
+  extends Omit<QueryOptions, "requestId" | "ordered" | "sync"> {
   /** The pause between writes, in milliseconds. Defaults to 50. */
   pauseMs?: number;
 }

@@ -1,7 +1,11 @@
 // Tracks a client's subscriptions and live queries, and routes the core's events to them.
 
-import { qualified } from "./build-statements.js";
-import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
+import { invalid, qualified } from "./build-statements.js";
+import {
+  type Link,
+  type SubscriptionCoreEvent,
+  withNamespace,
+} from "./core.js";
 import type { Host } from "./core-host.js";
 import { guarded, KalamError } from "./errors.js";
 import { LiveQuery } from "./live-query.js";
@@ -13,6 +17,7 @@ import type {
   SubscriptionInfo,
 } from "./types.js";
 import {
+  type Column,
   exactEvent,
   RowReader,
   toParams,
@@ -28,6 +33,25 @@ export interface SubscriptionsOwner {
   host(): Host | undefined;
   /** Called after a subscription has been removed. */
   onEnded(): void;
+}
+
+/** The expiry of a STREAM table's rows, as an acknowledgement describes it. */
+export type StreamExpiry = NonNullable<
+  Extract<SubscriptionCoreEvent, { type: "subscription_ack" }>["expiry"]
+>;
+
+/** The replacement for parts of a live query in an offline client. */
+export interface OfflineQueries {
+  start(
+    link: Link,
+    id: string,
+    sql: string,
+    params: string | undefined,
+    options: LiveOptions<never>,
+  ): void;
+  end(id: string): void;
+  /** Converts a row that has patches. */
+  convert(row: Row, columns: readonly Column[]): Row;
 }
 
 /** A registered subscription or live query. */
@@ -51,6 +75,7 @@ export class Subscriptions {
   readonly #owner: SubscriptionsOwner;
   readonly #entries = new Map<string, Entry>();
   #number = 0;
+  offline: OfflineQueries | undefined;
 
   constructor(owner: SubscriptionsOwner) {
     this.#owner = owner;
@@ -59,7 +84,7 @@ export class Subscriptions {
   /** Starts an event subscription and returns its id. `close` is called when the application unsubscribes. */
   async events<T>(
     sql: string,
-    callback: (event: SubscriptionEvent<T>) => void,
+    callback: (event: SubscriptionEvent<T>, expiry?: StreamExpiry) => void,
     options: SubscribeOptions,
     close: () => void = () => {},
   ): Promise<string> {
@@ -69,7 +94,8 @@ export class Subscriptions {
     const entry = this.#register(sql, options.signal, {
       handleEvent: (event, json) => {
         const converted = reader.read(event, json);
-        if (converted) guarded(() => callback(converted));
+        const expiry = event.type === "subscription_ack" && event.expiry;
+        if (converted) guarded(() => callback(converted, expiry || undefined));
       },
       setFailure: (error) => {
         if (!error) return;
@@ -101,8 +127,11 @@ export class Subscriptions {
   live<T>(
     sql: string,
     params: readonly unknown[] | undefined,
-    options: LiveOptions,
+    options: LiveOptions<T>,
   ): LiveQuery<T> {
+    const { offline } = this;
+    if (options.optimistic && !offline)
+      throw invalid("`optimistic` needs a client from `kalam-link/offline`");
     const cells = toParams(params);
     const entry = this.#register(sql, options.signal, {
       handleEvent: (event, json) => {
@@ -118,6 +147,7 @@ export class Subscriptions {
     const query = new LiveQuery<T>(entry.id, sql, {
       values: this.#owner.values,
       close: (id) => this.end(id),
+      convertPatched: offline?.convert,
     });
     if (options.signal?.aborted) {
       query.close();
@@ -125,7 +155,15 @@ export class Subscriptions {
     }
     this.#begin(entry, (host) =>
       host.run((link) =>
-        link.live(entry.id, this.#qualified(sql), cells, options.batchSize),
+        offline
+          ? offline.start(
+              link,
+              entry.id,
+              this.#qualified(sql),
+              cells,
+              options as LiveOptions<never>,
+            )
+          : link.live(entry.id, this.#qualified(sql), cells, options.batchSize),
       ),
     );
     return query;
@@ -146,6 +184,7 @@ export class Subscriptions {
   #unregister(id: string): Entry | undefined {
     const entry = this.#entries.get(id);
     entry?.release();
+    this.offline?.end(id);
     this.#entries.delete(id);
     return entry;
   }
@@ -196,6 +235,8 @@ export class Subscriptions {
 
   /** Fails the live queries that are still loading. The others keep their rows, as they do while offline. */
   failLoading(error: KalamError): void {
+    // Without a network, an `auth` function throws. An offline client's queries then show what the device has.
+    if (this.offline) return;
     for (const entry of [...this.#entries.values()])
       if (entry.isLoading()) entry.setStopped(error);
   }
@@ -257,7 +298,7 @@ class EventReader<T> {
     const { id: subscription_id } = event;
     switch (event.type) {
       case "subscription_ack": {
-        const { id: _, others, ...ack } = event;
+        const { id: _, expiry: __, others, ...ack } = event;
         this.#rows = new RowReader([...ack.schema, ...others], this.#values);
         return { ...ack, subscription_id };
       }

@@ -17,7 +17,6 @@ import {
   updateSet,
 } from "./build-statements.js";
 import { newRequestId } from "./request-id.js";
-import { writeWithRetry } from "./retry.js";
 import { RowWriteQueue } from "./row-write-queue.js";
 import { SyncedRows } from "./synced-rows.js";
 
@@ -213,7 +212,7 @@ class Writer<T extends object> {
     );
     const rows = `FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
     const send = async () => {
-      const run = (sql: string) => writeWithRetry(this.client, sql, params);
+      const run = (sql: string) => this.client.writeWithRetry(sql, params);
       const { results } = await run(`DELETE ${rows}`);
       if (results[0]?.row_count === mutations.length) return;
       // Either another client deleted a row first or a policy protects it. The server reports neither as an error.
@@ -235,7 +234,7 @@ class Writer<T extends object> {
 
   /** Runs a write and returns the stored rows, including `_seq`. */
   async #write(sql: string, params: unknown[]): Promise<Row[]> {
-    const response = await writeWithRetry(this.client, `${sql}, _seq`, params);
+    const response = await this.client.writeWithRetry(`${sql}, _seq`, params);
     return response.rows();
   }
 

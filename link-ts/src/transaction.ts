@@ -1,15 +1,27 @@
-import type { Statement } from "./build-statements.js";
 import { enclosable, renumbered } from "./core.js";
 import { KalamError } from "./errors.js";
 import type { TransactionStatement } from "./types.js";
 
-/** Joins statements into one request between `first` and `last`, and renumbers their parameters. Needs the core. */
+/** Returns the parameters of all statements, in order. */
+export function paramsOf(
+  statements: readonly TransactionStatement[],
+): unknown[] {
+  return statements.flatMap((one) =>
+    typeof one === "string" ? [] : [...(one[1] ?? [])],
+  );
+}
+
+/**
+ * Joins statements into one request between `first` and `last`, and renumbers their parameters for {@link paramsOf}. Also
+ * returns whether a statement chooses its own user. Needs the core.
+ */
 export function inTransaction(
   statements: readonly TransactionStatement[],
   enclose = (text: string) => text,
   [first, last] = ["BEGIN", "COMMIT"],
-): Statement {
-  const params: unknown[] = [];
+): { sql: string; hasExecute: boolean } {
+  let params = 0;
+  let hasExecute = false;
   const texts = statements.map((statement, index) => {
     const [sql, own = []] =
       typeof statement === "string" ? [statement] : statement;
@@ -22,16 +34,17 @@ export function inTransaction(
         code: "INVALID_INPUT",
         message: `statement ${index + 1} must be one complete query or write`,
       });
-    const text = renumbered(whole, params.length, own.length);
+    const text = renumbered(whole, params, own.length);
     if (text === undefined)
       throw new KalamError({
         code: "INVALID_PARAMETER",
         message: `statement ${index + 1} does not match its ${own.length} parameters`,
       });
-    for (const param of own) params.push(param);
+    params += own.length;
+    hasExecute ||= /^execute\b/i.test(whole);
     return enclose(text);
   });
-  return { sql: [first, ...texts, last].join("; "), params };
+  return { sql: [first, ...texts, last].join("; "), hasExecute };
 }
 
 /** Renumbers the error of a transaction of `count` statements: the server also counts BEGIN and COMMIT. */

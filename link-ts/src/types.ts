@@ -128,6 +128,10 @@ export interface QueryOptions {
    * then does not have to contact the leader.
    */
   maxStalenessMs?: number;
+  /** Whether a write waits for the client's earlier writes, and delays its later ones. Defaults to true. */
+  ordered?: boolean;
+  /** Whether the call resolves only when every open live query reflects it. See {@link KalamClient.sync}. */
+  sync?: boolean;
 }
 
 /**
@@ -158,7 +162,7 @@ export interface TransactionOptions {
  * @example
  * ```ts
  * const options: SubscribeOptions = { lastRows: 50 };
- * await client.subscribe("chat.messages", (event) => console.log(event.type), options);
+ * await client.subscribeWithSql("SELECT * FROM chat.messages", (event) => console.log(event.type), options);
  * ```
  */
 export interface SubscribeOptions {
@@ -170,9 +174,9 @@ export interface SubscribeOptions {
   lastRows?: number;
   /** Resumes after this sequence number, so that only later changes are delivered. */
   from?: number;
-  /** An alias of `batchSize`. */
+  /** @deprecated Use `batchSize`. */
   batch_size?: number;
-  /** An alias of `lastRows`. */
+  /** @deprecated Use `lastRows`. */
   last_rows?: number;
   signal?: AbortSignal;
 }
@@ -182,7 +186,7 @@ export interface SubscribeOptions {
  *
  * @example
  * ```ts
- * await client.subscribe("chat.messages", (event) => {
+ * await client.subscribeWithSql("SELECT * FROM chat.messages", (event) => {
  *   if (event.type !== "initial_data_batch") return;
  *   const { batch_num, has_more }: BatchControl = event.batch_control;
  *   console.log(batch_num, has_more);
@@ -205,7 +209,7 @@ export interface BatchControl {
  * function print(event: SubscriptionEvent<Message>): void {
  *   if (event.type === "change") console.log(event.change_type, event.rows);
  * }
- * await client.subscribe("chat.messages", print);
+ * await client.subscribeWithSql("SELECT * FROM chat.messages", print);
  * ```
  */
 export type SubscriptionEvent<T = Row> =
@@ -303,12 +307,37 @@ export type LiveStatus =
  * client.live("SELECT * FROM chat.messages", [], options);
  * ```
  */
-export interface LiveOptions {
+// biome-ignore lint/suspicious/noExplicitAny: options without a row type must fit a query with one.
+export interface LiveOptions<T = any> {
   /** The number of rows per batch of the initial snapshot. */
   batchSize?: number;
   signal?: AbortSignal;
   /** Called when the server reloads the rows, with a reason such as `rights_changed` or `schema_changed`. */
   onResync?: (reason: string) => void;
+  /** In an offline client, shows the outbox's changes to a table before the server has them. */
+  optimistic?: OptimisticOptions<T>;
+  /** In an offline client, whether the result is stored on the device. Defaults to true. */
+  persist?: boolean;
+}
+
+/**
+ * The optimistic rows of a live query. The query must select the table's key and its changed columns without aliases.
+ *
+ * @example
+ * ```ts
+ * const optimistic: OptimisticOptions<Message> = {
+ *   table: "chat.messages",
+ *   map: (row) => (row.room === "lobby" ? row : undefined),
+ * };
+ * ```
+ */
+export interface OptimisticOptions<T = Row> {
+  table: string;
+  /**
+   * Stands in for the query's SQL: returns a changed row as the query would, or `undefined` to hide it. A new row has only the
+   * columns that were written. Without this function, new rows are not shown. It must not call the client.
+   */
+  map?(row: T): T | undefined;
 }
 
 /**

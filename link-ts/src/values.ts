@@ -1,6 +1,7 @@
 // Converts between JavaScript values and cells, which are the raw JSON values of the wire format.
 import { fromBase64, toBase64 } from "./base64.js";
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
+import { KalamError } from "./errors.js";
 import {
   isRounded,
   longText,
@@ -208,4 +209,19 @@ export function toParams(
   params: readonly unknown[] | undefined,
 ): string | undefined {
   return params?.length ? JSON.stringify(toCells(params)) : undefined;
+}
+
+/** Like {@link toParams}, but rejects a string that is not valid Unicode. The server would reject its whole batch. */
+export function toCheckedParams(
+  params: readonly unknown[] | undefined,
+): string | undefined {
+  const json = toParams(params);
+  // `JSON.stringify` escapes only the surrogates that are unpaired.
+  if (json?.includes("\\ud") && /\\ud[89a-f]/.test(json.replaceAll("\\\\", "")))
+    throw new KalamError({
+      code: "INVALID_PARAMETER",
+      message: "a parameter has an unpaired surrogate",
+      hint: "do not cut a string within a character, or call `toWellFormed()`",
+    });
+  return json;
 }

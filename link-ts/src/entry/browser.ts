@@ -1,27 +1,11 @@
 // The entry point for browsers, Web Workers and Service Workers.
-import packed from "virtual:core";
+import { platform } from "../browser-platform.js";
 import { type ClientOptions, KalamClient } from "../client.js";
-import { KalamError } from "../errors.js";
-import { globalSocket, type Platform, unpack } from "../platform.js";
 
 export * from "../index.js";
 
-const platform: Platform = {
-  loadModule: () => unpack(packed),
-  resendsPosts: true,
-  loadSocket: () => {
-    const socket = globalSocket();
-    if (socket) return socket;
-    throw new KalamError({
-      code: "UNSUPPORTED",
-      message: "WebSocket is not available",
-      hint: "set the `WebSocket` option",
-    });
-  },
-};
-
 /**
- * Creates a client. It sends nothing until its first call.
+ * Creates a client. It sends nothing until its first call. `D` is the `Database` from `kalam gen ts`.
  *
  * @example
  * ```ts
@@ -30,6 +14,7 @@ const platform: Platform = {
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-export function createClient(options: ClientOptions): KalamClient {
-  return new KalamClient(options, platform);
+// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
+export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+  return new KalamClient<D>(options, platform);
 }

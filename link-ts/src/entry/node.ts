@@ -30,7 +30,7 @@ async function packageSocket(): Promise<SocketConstructor> {
 }
 
 /**
- * Creates a client. It sends nothing until its first call.
+ * Creates a client. It sends nothing until its first call. `D` is the `Database` from `kalam gen ts`.
  *
  * @example
  * ```ts
@@ -39,6 +39,7 @@ async function packageSocket(): Promise<SocketConstructor> {
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-export function createClient(options: ClientOptions): KalamClient {
-  return new KalamClient(options, platform);
+// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
+export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+  return new KalamClient<D>(options, platform);
 }

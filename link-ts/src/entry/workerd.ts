@@ -8,12 +8,13 @@ export * from "../index.js";
 const platform: Platform = {
   // workerd forbids compiling WebAssembly at run time, so the module is imported.
   loadModule: async () => module,
+  cancelsIo: true,
   loadSocket: () =>
     globalSocket() as NonNullable<ReturnType<typeof globalSocket>>,
 };
 
 /**
- * Creates a client. It sends nothing until its first call.
+ * Creates a client. It sends nothing until its first call. `D` is the `Database` from `kalam gen ts`.
  *
  * @example
  * ```ts
@@ -22,6 +23,7 @@ const platform: Platform = {
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-export function createClient(options: ClientOptions): KalamClient {
-  return new KalamClient(options, platform);
+// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
+export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+  return new KalamClient<D>(options, platform);
 }

@@ -720,6 +720,16 @@ test("a question gets one reply, even if the assistant crashes or the message is
   expect(JSON.parse(readReplies())).toEqual(before);
 });
 
+test("signing out deletes the user's data from the device, in all tabs", async () => {
+  const anna = await signIn("anna");
+  const tab = await anna.context().newPage();
+  await tab.goto(anna.url());
+  await tab.click("button:text-is('Sign out')");
+  await anna.waitForSelector("input[name=password]");
+  const { origins } = await anna.context().storageState({ indexedDB: true });
+  expect(JSON.stringify(origins)).not.toMatch(/general|refreshToken/);
+});
+
 test("a wrong password shows an error", async () => {
   const page = await browser.newPage();
   await page.goto(`${pages.url}/?server=${encodeURIComponent(server.url)}`);
@@ -735,7 +745,7 @@ test.for([
   [3, "0"],
   [5, "4"],
 ] as const)(
-  "two users keep chatting while the leader of %i nodes with %s user groups is killed",
+  "messages of two tabs survive an offline reload, and arrive once and in order while the leader of %i nodes with %s user groups is killed",
   async ([size, groups], { skip }) => {
     skip(
       size > 3 && !isLong,
@@ -762,18 +772,40 @@ test.for([
     );
     onTestFinished(() => void agent.kill("SIGKILL"));
     // Anna uses the leader, and Ben a follower.
-    const anna = await signIn("anna", urls.join());
+    const proxies = urls.map((url) => new FaultyProxy(url));
+    for (const proxy of proxies) {
+      await proxy.start();
+      onTestFinished(() => proxy.stop());
+    }
+    const anna = await signIn("anna", proxies.map(({ url }) => url).join());
+    const tab = await anna.context().newPage();
+    await tab.goto(anna.url());
     const ben = await signIn("ben", [...urls].reverse().join());
-    const before = (await lines(anna)).length;
-    const sent = ["one", "two", "three", "four", "five", "six"];
-    for (const body of sent.slice(0, 3)) await say(anna, body);
+    const sent = ["one", "two", "three", "four", "five", "six", "seven"];
+    await say(anna, "one");
+    await shows(tab, 1);
+    for (const proxy of proxies) proxy.setOffline(true);
+    for (const [index, body] of sent.slice(1, 4).entries()) {
+      await say(index % 2 ? tab : anna, body);
+      for (const page of [anna, tab])
+        await page.waitForSelector(`.unsent:has-text('${body}')`);
+    }
+    for (const page of [anna, tab]) {
+      await page.reload();
+      await page.waitForSelector(".status[data-status=offline]");
+      await page.waitForSelector(".message:not(.unsent)");
+      expect(await lines(page)).toEqual(sent.slice(0, 4));
+    }
+    for (const proxy of proxies) proxy.setOffline(false);
+    await say(anna, "five");
+    await ben.waitForSelector(".bubble:has-text('two')");
     await leader.stop("SIGKILL");
-    for (const body of sent.slice(3)) await say(anna, body);
-    await shows(ben, before + sent.length);
+    for (const body of sent.slice(5)) await say(tab, body);
+    await shows(ben, sent.length);
     await say(ben, "@assistant four");
-    for (const page of [anna, ben]) {
-      await shows(page, before + sent.length + 2);
-      expect((await lines(page)).slice(before)).toEqual([
+    for (const page of [anna, tab, ben]) {
+      await shows(page, sent.length + 2);
+      expect(await lines(page)).toEqual([
         ...sent,
         "@assistant four",
         "First said by anna: “four”",

@@ -35,3 +35,19 @@ test("follow reports missed changes like live ones", async () => {
     await until(() => [...known].join() === ids, sql);
   }
 });
+
+test("follow reports that STREAM rows have expired", async () => {
+  const client = connect();
+  await client.query(
+    "CREATE STREAM TABLE typing (name TEXT PRIMARY KEY) WITH (TTL_SECONDS=1)",
+  );
+  const events: string[] = [];
+  await client.follow("SELECT * FROM typing", ({ rows, removed }) => {
+    events.push(
+      ...rows.map(({ name }) => `+${name}`),
+      ...removed.map(({ name }) => `-${name}`),
+    );
+  });
+  await client.insert("typing", { name: "ann" });
+  await until(() => events.join() === "+ann,-ann", "the expiry");
+});

@@ -98,14 +98,26 @@ test("nothing runs as the caller when the user or the statement is invalid", asy
   expect(await bodyOf(9n)).toBeUndefined();
 });
 
-test("a write through `as` has a request id only if one is passed or a browser may resend it", async () => {
+test("a write through `as` is recorded only if it has a request id or a browser may resend it", async () => {
   const ada = service.as("ada");
-  await ada.insert("notes", { id: 10n });
-  expect(sent.at(-1)).not.toHaveProperty("request_id");
-  for (let round = 0; round < 2; round += 1)
-    await ada.insert("notes", { id: 11n }, { requestId: "once" });
-  await browser.createClient(options()).as("ada").insert("notes", { id: 12n });
-  expect(sent.at(-1)).toHaveProperty("request_id");
+  const isRecorded = () =>
+    /"(writer|request_id)"/.test(JSON.stringify(sent.at(-1)));
+  for (const ordered of [true, false]) {
+    const id = ordered ? 10n : 110n;
+    await ada.insert("notes", { id }, { ordered });
+    expect(isRecorded()).toBe(false);
+    for (let round = 0; round < 2; round += 1)
+      await ada.insert(
+        "notes",
+        { id: id + 1n },
+        { requestId: `once ${id}`, ordered },
+      );
+    await browser
+      .createClient(options())
+      .as("ada")
+      .insert("notes", { id: id + 2n }, { ordered });
+    expect(isRecorded()).toBe(true);
+  }
   await service.executeAs("ada", "INSERT INTO notes (id) VALUES (13)");
-  expect(sent.at(-1)).toHaveProperty("request_id");
+  expect(isRecorded()).toBe(true);
 });

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { KalamError, Row } from "../../dist/node.js";
+import { Auth, type KalamError, type Row } from "../../dist/node.js";
 import { clientFactories } from "../support/clients.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -67,4 +67,23 @@ test("presence is renewed beyond the TTL", async () => {
   client.presence("brief", { name: "a" });
   await until(() => written.length > 3, "three renewals");
   expect(written[3]).toMatchObject({ name: "a" });
+});
+
+test("presence reports that no policy allows it to delete its old row", async () => {
+  await connect().query(`CREATE USER 'ghost' WITH PASSWORD 'Ghost-secret-123' ROLE 'user';
+    CREATE STREAM TABLE pointers (x INT) WITH (TTL_SECONDS=3600, ACCESS_LEVEL='PUBLIC', ON_DISCONNECT='DELETE');
+    CREATE POLICY reads ON pointers FOR SELECT USING (true);
+    CREATE POLICY writes ON pointers FOR INSERT WITH CHECK (true)`);
+  const client = connect({ auth: Auth.basic("ghost", "Ghost-secret-123") });
+  const errors: KalamError[] = [];
+  const presence = client.presence(
+    "pointers",
+    { x: 1 },
+    { onError: (error) => errors.push(error) },
+  );
+  const live = client.live("SELECT x FROM pointers");
+  await until(() => live.rows.length === 1, "the first row");
+  presence.set({ x: 2 });
+  await until(() => errors.length > 0, "the error");
+  expect(errors).toMatchObject([{ code: "PERMISSION_DENIED" }]);
 });

@@ -29,10 +29,7 @@ export function clientFactories(getServer: () => TestServer) {
     const proxy = new FaultyProxy(getServer().url);
     await proxy.start();
     onTestFinished(() => proxy.stop());
-    const setOffline = (isOffline: boolean) => {
-      proxy.isRefusing = isOffline;
-      if (isOffline) proxy.cut();
-    };
+    const setOffline = (isOffline: boolean) => proxy.setOffline(isOffline);
     return { remote: connect({ url: proxy.url }), proxy, setOffline };
   }
 

@@ -1,13 +1,25 @@
 // Launches Chromium and serves test pages to it.
 import { existsSync, readFileSync } from "node:fs";
-import { createServer, type RequestListener, type Server } from "node:http";
+import {
+  createServer,
+  type RequestListener,
+  type Server,
+  request as send,
+} from "node:http";
 import {
   createServer as createSecureServer,
   type ServerOptions,
 } from "node:https";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect } from "node:net";
 import { join } from "node:path";
-import { type Browser, chromium, type Page } from "playwright-core";
+import { type Duplex, pipeline } from "node:stream";
+import {
+  type Browser,
+  type BrowserContext,
+  chromium,
+  type Page,
+} from "playwright-core";
+import { expect, onTestFinished } from "vitest";
 
 const BROWSERS = [
   "/usr/bin/chromium",
@@ -62,6 +74,8 @@ export function launch(...args: string[]): Promise<Browser> {
 export class Pages {
   readonly #server: Server;
   readonly #scheme: string;
+  readonly #tunnels = new Set<Duplex>();
+  #backend: URL | undefined;
   url = "";
 
   constructor(
@@ -71,6 +85,19 @@ export class Pages {
   ) {
     const serve: RequestListener = (request, response) => {
       const path = new URL(request.url ?? "/", "http://pages").pathname;
+      if (this.#backend && path.startsWith("/v1/")) {
+        const { method, headers } = request;
+        const forwarded = send(
+          new URL(request.url ?? "", this.#backend),
+          { method, headers, agent: false },
+          (reply) =>
+            reply.pipe(
+              response.writeHead(reply.statusCode ?? 502, reply.headers),
+            ),
+        );
+        request.pipe(forwarded).on("error", () => response.destroy());
+        return;
+      }
       const name = path === "/" ? "/index.html" : path;
       const file = join(directory, name);
       const body =
@@ -84,6 +111,21 @@ export class Pages {
     this.#scheme = tls ? "https" : "http";
   }
 
+  /** Acts as a reverse proxy for the API and the WebSocket of a server. */
+  forwardTo(backend: string): void {
+    this.#backend = new URL(backend);
+    const { port, hostname } = this.#backend;
+    this.#server.on("upgrade", ({ url, headers }, socket) => {
+      const upstream = connect(Number(port), hostname);
+      const lines = Object.entries(headers).map(
+        ([name, value]) => `${name}: ${value}\r\n`,
+      );
+      upstream.write(`GET ${url} HTTP/1.1\r\n${lines.join("")}\r\n`);
+      this.#tunnels.add(socket);
+      pipeline(socket, upstream, socket, () => {});
+    });
+  }
+
   async start(): Promise<void> {
     await new Promise<void>((resolve) =>
       this.#server.listen(0, "127.0.0.1", resolve),
@@ -92,6 +134,7 @@ export class Pages {
   }
 
   async stop(): Promise<void> {
+    for (const socket of this.#tunnels) socket.destroy();
     this.#server.closeAllConnections();
     await new Promise((resolve) => this.#server.close(resolve));
   }
@@ -108,4 +151,30 @@ export async function open(
   page.on("pageerror", (error) => errors.push(String(error)));
   await page.goto(url);
   return { page, errors };
+}
+
+/** Creates a browser profile that closes with the test, and whose uncaught errors fail it. */
+export async function newProfile(browser: Browser): Promise<BrowserContext> {
+  const context = await browser.newContext();
+  context.setDefaultTimeout(90_000);
+  const errors: Error[] = [];
+  context.on("weberror", (error) => errors.push(error.error()));
+  onTestFinished(async () => {
+    await context.close();
+    expect(errors).toEqual([]);
+  });
+  return context;
+}
+
+/** Serves pages on one origin with a server, until the test ends. They stay available while the server is down. */
+export async function serveBeside(
+  backend: string,
+  directory: string,
+  texts?: Record<string, string>,
+): Promise<string> {
+  const pages = new Pages(directory, texts);
+  pages.forwardTo(backend);
+  await pages.start();
+  onTestFinished(() => pages.stop());
+  return pages.url;
 }

@@ -15,6 +15,8 @@ export class FaultyProxy {
   isRefusing = false;
   /** The next response that contains this text is dropped, together with its connection. */
   dropResponseWith: string | undefined;
+  /** The maximum random delay of each chunk. A connection's chunks stay in order. */
+  jitterMs = 0;
   #isSilent = false;
   url = "";
 
@@ -38,6 +40,11 @@ export class FaultyProxy {
   /** Drops all connections without a close handshake. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy();
+  }
+
+  setOffline(isOffline: boolean): void {
+    this.isRefusing = isOffline;
+    if (isOffline) this.cut();
   }
 
   /** Starts or stops silently discarding all traffic. */
@@ -65,6 +72,12 @@ export class FaultyProxy {
         if (from === upstream && lost !== undefined && chunk.includes(lost)) {
           this.dropResponseWith = undefined;
           from.destroy();
+        } else if (this.jitterMs > 0) {
+          from.pause();
+          setTimeout(() => {
+            to.write(chunk);
+            from.resume();
+          }, Math.random() * this.jitterMs);
         } else to.write(chunk);
       });
       from.on("error", () => {});

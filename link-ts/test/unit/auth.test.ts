@@ -1,24 +1,43 @@
-import { expect, test, vi } from "vitest";
-import {
-  Auth,
-  type AuthKind,
-  type AuthProvider,
-  TokenSource,
-} from "../../src/auth.js";
+import { readFileSync } from "node:fs";
+import { beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { Auth, type AuthKind, type AuthProvider } from "../../src/auth.js";
+import { loadCore } from "../../src/core.js";
 import { Http } from "../../src/http.js";
+import { CALL, CONNECT, REJECTED, TokenSource } from "../../src/tokens.js";
+
+const EXPIRING = 1;
+
+beforeAll(() =>
+  loadCore(() =>
+    WebAssembly.compile(
+      readFileSync(
+        new URL("../../wasm/kalam_link_wasm_bg.wasm", import.meta.url),
+      ),
+    ),
+  ),
+);
+
+/** Returns a token that expires in an hour. `nameOf` reads its name back. */
+function tokenNamed(name: string): string {
+  const iat = Math.floor(Date.now() / 1_000);
+  return `e30.${Buffer.from(JSON.stringify({ iat, exp: iat + 3_600 })).toString("base64url")}.${name}`;
+}
+
+const nameOf = (token: string | undefined) => token?.split(".").at(-1);
 
 interface Call {
   path: string;
   authorization: string | undefined;
 }
 
-/** A fake server that issues numbered tokens. Tokens in `expiring` are due for a refresh. */
+/** A fake server that issues numbered tokens. `expire` makes all of them due for a refresh. Tokens are given by their names. */
 function source(
   auth: AuthKind | AuthProvider,
   statusFor: (call: Call) => number = () => 200,
 ) {
   const calls: Call[] = [];
-  const expiring = new Set<string>();
+  vi.useFakeTimers({ toFake: ["Date"] });
+  onTestFinished(() => void vi.useRealTimers());
   const fetch = async (url: unknown, init?: RequestInit) => {
     const headers = init?.headers as Record<string, string>;
     const call = {
@@ -30,29 +49,38 @@ function source(
     const body =
       status === 200
         ? {
-            access_token: `a${calls.length}`,
+            access_token: tokenNamed(`a${calls.length}`),
             refresh_token: `r${calls.length}`,
           }
         : { error: "unauthorized", message: "no" };
     return new Response(JSON.stringify(body), { status });
   };
   const http = new Http(["http://server"], fetch as typeof globalThis.fetch);
-  const tokens = new TokenSource(http, auth, (token) =>
-    expiring.has(token) ? 0 : undefined,
-  );
-  return { tokens, calls, expiring };
+  const real = new TokenSource(http, auth);
+  const issued = new Map<string | undefined, string | undefined>();
+  const get = async (need: number, last?: string) => {
+    const token = await real.get(need, issued.get(last) ?? last);
+    if (token) issued.set(nameOf(token), token);
+    return nameOf(token);
+  };
+  const tokens = {
+    get,
+    begin: () => real.begin(),
+    allowPassword: () => real.allowPassword(),
+  };
+  return { tokens, calls, expire: () => vi.advanceTimersByTime(3_600_000) };
 }
 
 test("concurrent calls share one password sign-in", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
   expect(
     await Promise.all([
-      tokens.get("use"),
-      tokens.get("use"),
-      tokens.get("dial"),
+      tokens.get(CALL),
+      tokens.get(CALL),
+      tokens.get(CONNECT),
     ]),
   ).toEqual(["a1", "a1", "a1"]);
-  expect(await tokens.get("use")).toBe("a1");
+  expect(await tokens.get(CALL)).toBe("a1");
   expect(calls.map(({ path }) => path)).toEqual(["/v1/api/auth/login"]);
 });
 
@@ -62,28 +90,30 @@ test("all callers share a prefetched sign-in, and the first receives its error",
   );
   tokens.begin();
   tokens.begin();
-  const first = [tokens.get("dial"), tokens.get("use")];
+  const first = [tokens.get(CONNECT), tokens.get(CALL)];
   await expect(Promise.all(first)).rejects.toThrow("no");
+  await expect(tokens.get(CALL)).rejects.toThrow("no");
   expect(calls).toHaveLength(1);
-  expect(await tokens.get("dial")).toBe("a2");
+  tokens.allowPassword();
+  expect(await tokens.get(CONNECT)).toBe("a2");
   tokens.begin();
-  expect(await tokens.get("use")).toBe("a2");
+  expect(await tokens.get(CALL)).toBe("a2");
   expect(calls).toHaveLength(2);
 });
 
 test("an expiring token is refreshed, with the password as the fallback", async () => {
-  const { tokens, calls, expiring } = source(
+  const { tokens, calls, expire } = source(
     Auth.basic("alice", "x"),
     ({ authorization }) => (authorization === "Bearer r2" ? 401 : 200),
   );
-  await tokens.get("use");
-  expiring.add("a1");
-  expect(await tokens.get("use")).toBe("a2");
+  await tokens.get(CALL);
+  expire();
+  expect(await tokens.get(CALL)).toBe("a2");
   expect(calls[1]).toEqual({
     path: "/v1/api/auth/refresh",
     authorization: "Bearer r1",
   });
-  expect(await tokens.get("expiring", "a2")).toBe("a4");
+  expect(await tokens.get(EXPIRING, "a2")).toBe("a4");
   expect(calls.slice(2).map(({ path }) => path)).toEqual([
     "/v1/api/auth/refresh",
     "/v1/api/auth/login",
@@ -92,26 +122,26 @@ test("an expiring token is refreshed, with the password as the fallback", async 
 
 test("a rejected token is replaced, unless a newer one is already cached", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
-  await tokens.get("use");
-  expect(await tokens.get("refused", "a1")).toBe("a2");
-  expect(await tokens.get("refused", "a1")).toBe("a2");
+  await tokens.get(CALL);
+  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
+  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
   expect(calls.map(({ path }) => path)).toEqual([
     "/v1/api/auth/login",
-    "/v1/api/auth/login",
+    "/v1/api/auth/refresh",
   ]);
 });
 
 test("the auth function is called for every connection, and before its token expires", async () => {
   let authCalls = 0;
-  const { tokens, expiring } = source(async () => {
+  const { tokens, expire } = source(async () => {
     authCalls += 1;
-    return Auth.jwt(`t${authCalls}`);
+    return Auth.jwt(tokenNamed(`t${authCalls}`));
   });
-  expect(await tokens.get("dial")).toBe("t1");
-  expect(await tokens.get("use")).toBe("t1");
-  expect(await tokens.get("dial")).toBe("t2");
-  expiring.add("t2");
-  expect(await tokens.get("use")).toBe("t3");
+  expect(await tokens.get(CONNECT)).toBe("t1");
+  expect(await tokens.get(CALL)).toBe("t1");
+  expect(await tokens.get(CONNECT)).toBe("t2");
+  expire();
+  expect(await tokens.get(CALL)).toBe("t3");
 });
 
 test("the auth function can switch users on connect, even with a cached token", async () => {
@@ -125,20 +155,20 @@ test("the auth function can switch users on connect, even with a cached token", 
     Auth.none(),
     Auth.none(),
   ];
-  const { tokens, calls, expiring } = source(
+  const { tokens, calls, expire } = source(
     () => credentials.shift() ?? Auth.none(),
   );
-  expect(await tokens.get("dial")).toBe("a1");
-  expiring.add("a1");
-  expect(await tokens.get("use")).toBe("a2");
+  expect(await tokens.get(CONNECT)).toBe("a1");
+  expire();
+  expect(await tokens.get(CALL)).toBe("a2");
   // The socket still has the first token, but another caller has fetched a newer one.
-  expect(await tokens.get("dial", "a1")).toBe("a3");
-  expect(await tokens.get("dial", "a3")).toBe("a4");
-  expect(await tokens.get("dial", "a4")).toBe("t");
-  expect(await tokens.get("use")).toBe("t");
-  expect(await tokens.get("dial", "t")).toBe("a5");
-  expect(await tokens.get("dial", "a5")).toBeUndefined();
-  expect(await tokens.get("use")).toBeUndefined();
+  expect(await tokens.get(CONNECT, "a1")).toBe("a3");
+  expect(await tokens.get(CONNECT, "a3")).toBe("a4");
+  expect(await tokens.get(CONNECT, "a4")).toBe("t");
+  expect(await tokens.get(CALL)).toBe("t");
+  expect(await tokens.get(CONNECT, "t")).toBe("a5");
+  expect(await tokens.get(CONNECT, "a5")).toBeUndefined();
+  expect(await tokens.get(CALL)).toBeUndefined();
   expect(calls.map(({ path }) => path.split("/").at(-1))).toEqual([
     "login",
     "refresh",
@@ -152,12 +182,12 @@ test("an exchanged session is refreshed, also after a rejection or an outage", a
   const { tokens, calls } = source(Auth.exchange("id-token"), () =>
     calls.length === 3 ? 503 : 200,
   );
-  expect(await tokens.get("use")).toBe("a1");
-  expect(await tokens.get("refused", "a1")).toBe("a2");
-  await expect(tokens.get("expiring", "a2")).rejects.toMatchObject({
+  expect(await tokens.get(CALL)).toBe("a1");
+  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
+  await expect(tokens.get(EXPIRING, "a2")).rejects.toMatchObject({
     retryable: true,
   });
-  expect(await tokens.get("use")).toBe("a4");
+  expect(await tokens.get(CALL)).toBe("a4");
   expect(calls).toEqual([
     { path: "/v1/api/auth/exchange", authorization: "Bearer id-token" },
     ...["r1", "r2", "r2"].map((token) => ({
@@ -169,17 +199,17 @@ test("an exchanged session is refreshed, also after a rejection or an outage", a
 
 test("a fixed token cannot be refreshed", async () => {
   const { tokens } = source(Auth.jwt("t"));
-  expect(await tokens.get("use")).toBe("t");
-  await expect(tokens.get("expiring", "t")).rejects.toMatchObject({
+  expect(await tokens.get(CALL)).toBe("t");
+  await expect(tokens.get(EXPIRING, "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
     retryable: false,
   });
-  expect(await source(Auth.none()).tokens.get("use")).toBeUndefined();
+  expect(await source(Auth.none()).tokens.get(CALL)).toBeUndefined();
 });
 
 test("a failure of the auth function is retryable", async () => {
   const { tokens } = source(() => Promise.reject(new Error("offline")));
-  await expect(tokens.get("use")).rejects.toMatchObject({
+  await expect(tokens.get(CALL)).rejects.toMatchObject({
     code: "MISSING_AUTHORIZATION",
     retryable: true,
   });
@@ -194,8 +224,9 @@ test("a sign-in that hangs times out with a retryable error", async () => {
       init?.signal?.addEventListener("abort", () => reject(new Error("late"))),
     );
   const http = new Http(["http://server"], fetch as typeof globalThis.fetch);
-  const tokens = new TokenSource(http, Auth.basic("a", "b"), () => undefined);
-  const token = tokens.get("use");
+  const tokens = new TokenSource(http, Auth.basic("a", "b"));
+  const token = tokens.get(CALL);
+  await vi.waitUntil(() => timeout.mock.calls.length > 0);
   limit.abort();
   await expect(token).rejects.toMatchObject({
     code: "UNREACHABLE",
@@ -205,12 +236,12 @@ test("a sign-in that hangs times out with a retryable error", async () => {
 });
 
 test("a rejected token is not reported as expired", async () => {
-  const { tokens, expiring } = source(Auth.jwt("t"));
-  await expect(tokens.get("refused", "t")).rejects.toMatchObject({
+  const { tokens, expire } = source(Auth.jwt(tokenNamed("t")));
+  await expect(tokens.get(REJECTED, "t")).rejects.toMatchObject({
     code: "INVALID_CREDENTIALS",
   });
-  expiring.add("t");
-  await expect(tokens.get("refused", "t")).rejects.toMatchObject({
+  expire();
+  await expect(tokens.get(REJECTED, "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
   });
 });

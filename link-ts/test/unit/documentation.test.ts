@@ -11,6 +11,8 @@ const entries = [
   "src/entry/workerd.ts",
   "src/react.tsx",
   "src/tanstack-db.ts",
+  "src/entry/offline.ts",
+  "src/yjs.ts",
 ].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
@@ -63,6 +65,10 @@ function moduleOf(examples: Example[]): string {
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
     import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions } from "./src/react.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
+    import { createOfflineClient, isPending } from "./src/entry/offline.js";
+    import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
+    import { YjsProvider, type YjsOptions } from "./src/yjs.js";
+    import * as Y from "yjs";
     interface Message { id: bigint; room: string; body: string }
     interface Room { name: string }
     declare const client: link.KalamClient;
@@ -90,7 +96,14 @@ function names(entry: string): string[] {
   const module = checker.getSymbolAtLocation(
     program.getSourceFile(entry) as ts.Node,
   ) as ts.Symbol;
-  const values = ["Auth", "BrowserSession", "createClient", "KalamError"];
+  const values = [
+    "Auth",
+    "BrowserSession",
+    "createClient",
+    "KalamError",
+    "createOfflineClient",
+    "isPending",
+  ];
   return checker
     .getExportsOfModule(module)
     .map(({ name }) => name)
@@ -159,7 +172,7 @@ test("the API reference lists every export and every public class member", () =>
       (member) =>
         !ts
           .getJSDocTags(member)
-          .some(({ tagName }) => tagName.text === "internal"),
+          .some(({ tagName }) => ["internal", "hidden"].includes(tagName.text)),
     )
     .flatMap(({ name }) => (name && ts.isIdentifier(name) ? name.text : []));
   expect(members).toContain("streamInto");

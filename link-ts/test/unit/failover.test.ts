@@ -31,7 +31,11 @@ async function check(
       const fault = faults[hosts.length];
       hosts.push(new URL(String(url)).host);
       bodies.add(init.body);
-      if (!fault) return Response.json({ status: "success", results: [] });
+      const outcomes = [{ status: "committed", results: [] }];
+      const success = String(url).endsWith("/writes")
+        ? { outcomes }
+        : { status: "success", results: [] };
+      if (!fault) return Response.json(success);
       if ("cause" in fault) throw new TypeError("fetch failed", fault);
       const { status, code, completed = 0 } = fault;
       const results = Array(completed).fill({ row_count: 1 });

@@ -7,7 +7,7 @@ import {
 } from "kalam-link";
 import { createContext, useContext } from "react";
 
-export const session = new BrowserSession();
+export const session = new BrowserSession({ name: "admin" });
 
 /** Returns the headers that authenticate a `fetch` as the signed-in user. */
 export async function authHeaders(

@@ -1,3 +1,4 @@
+import type { Outbox } from "kalam-link/offline";
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { Fragment, useState } from "react";
 import { Avatar } from "./avatar";
@@ -8,7 +9,6 @@ import { createRoom } from "./membership";
 import { Messages } from "./messages";
 import { NameForm } from "./name-form";
 import { Online } from "./online";
-import { useOutbox } from "./outbox";
 import { People } from "./room-members";
 import type { Rooms } from "./schema";
 import { Typing } from "./typing";
@@ -25,8 +25,12 @@ const STATUS = {
 const SET_DISPLAY_NAME = `INSERT INTO chat_app.profiles (display_name) VALUES ($1)
   ON CONFLICT (name) DO UPDATE SET display_name = excluded.display_name`;
 
-export function Chat(props: { user: string; onSignOut: () => void }) {
-  const { user } = props;
+export function Chat(props: {
+  user: string;
+  outbox: Outbox;
+  onSignOut: () => void;
+}) {
+  const { user, outbox } = props;
   const client = useKalam();
   // No WHERE clause is needed: row-level security returns the user's rooms, and the list updates as they join or leave.
   const { rows: rooms, status } = useLiveQuery<Rooms>(
@@ -34,7 +38,6 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
   );
   const [chosen, choose] = useState<string>();
   const room = rooms.find(({ id }) => id === chosen) ?? rooms[0];
-  const outbox = useOutbox();
   const unread = useUnreadCounts();
   return (
     <div className="chat">
@@ -92,7 +95,7 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
             <Messages room={room.id} user={user} outbox={outbox} />
             <Typing room={room.id} user={user} />
             <Drafts room={room.id} />
-            <Composer room={room} user={user} send={outbox.send} />
+            <Composer room={room} user={user} outbox={outbox} />
           </main>
           <People room={room} />
         </Fragment>

@@ -1,6 +1,7 @@
+import type { Outbox } from "kalam-link/offline";
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
-import type { Outbox } from "./outbox";
+import { sendMessage } from "./outbox";
 import type { Rooms } from "./schema";
 import { useAction } from "./use-action";
 import { useUpload } from "./use-upload";
@@ -8,14 +9,11 @@ import { useUpload } from "./use-upload";
 // Half the TTL of the `typing` table.
 const TELL_EVERY_MS = 2_000;
 
-export function Composer(props: {
-  room: Rooms;
-  user: string;
-  send: Outbox["send"];
-}) {
+export function Composer(props: { room: Rooms; user: string; outbox: Outbox }) {
   const client = useKalam();
   const typing = { room: props.room.id, author: props.user };
   const [body, setBody] = useState("");
+  const [unstored, setUnstored] = useState<string>();
   const toldAt = useRef(Number.NEGATIVE_INFINITY);
   const { run, isBusy, failure } = useAction();
   const { upload, attach, detach } = useUpload();
@@ -40,7 +38,14 @@ export function Composer(props: {
   const submit = (event: FormEvent) => {
     event.preventDefault();
     if (!canSend) return;
-    props.send(props.room.id, body.trim(), upload?.stored);
+    setUnstored(undefined);
+    // The user can type the next message at once. If the device cannot store this one, its text comes back.
+    sendMessage(props.outbox, props.room.id, body.trim(), upload?.stored).catch(
+      (error: Error) => {
+        setUnstored(error.message);
+        setBody((typed) => body + typed);
+      },
+    );
     detach();
     clear();
   };
@@ -95,7 +100,7 @@ export function Composer(props: {
       <button type="submit" disabled={!canSend}>
         Send
       </button>
-      {failure && <p role="alert">{failure}</p>}
+      {(failure ?? unstored) && <p role="alert">{failure ?? unstored}</p>}
     </form>
   );
 }

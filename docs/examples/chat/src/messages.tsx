@@ -1,28 +1,44 @@
-import { useLiveList } from "kalam-link/react";
+import type { Outbox } from "kalam-link/offline";
+import { useLiveList, useLiveQuery } from "kalam-link/react";
 import { type UIEvent, useLayoutEffect, useRef } from "react";
 import { useDisplayNames } from "./display-names";
 import { Line } from "./message-line";
-import type { Outbox } from "./outbox";
+import { useUnsent } from "./outbox";
 import type { Messages as Message } from "./schema";
 import { useMarkRead } from "./unread";
+
+const RECENT =
+  "SELECT * FROM chat_app.messages WHERE room = $1 AND NOT is_draft ORDER BY id DESC LIMIT 50";
 
 export function Messages(props: {
   room: string;
   user: string;
   outbox: Outbox;
 }) {
-  const { rows, status, error, hasMore, isLoadingMore, loadMore } =
-    useLiveList<Message>({
-      table: "chat_app.messages",
-      where: "room = $1 AND NOT is_draft",
-      params: [props.room],
-      by: "id",
-      descending: true,
-      pageSize: 200,
-    });
+  const {
+    rows: loaded,
+    status,
+    error,
+    hasMore,
+    isLoadingMore,
+    loadMore,
+  } = useLiveList<Message>({
+    table: "chat_app.messages",
+    where: "room = $1 AND NOT is_draft",
+    params: [props.room],
+    by: "id",
+    descending: true,
+    pageSize: 200,
+  });
+  // A list needs the server. Until it has loaded, the stored result of a query stands in for it.
+  const recent = useLiveQuery<Message>(RECENT, [props.room]);
+  const rows = status === "loading" ? recent.rows : loaded;
   const names = useDisplayNames(props.room);
   useMarkRead(props.room, status === "live" ? rows[0]?.id : undefined);
-  const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
+  const unsent = useUnsent(props.outbox).filter(
+    ({ room, clientId }) =>
+      room === props.room && !rows.some((row) => row.client_id === clientId),
+  );
   // The list is anchored at the bottom, so loading older rows does not shift it, and it stays on the latest message.
   const history = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
@@ -58,14 +74,22 @@ export function Messages(props: {
             isFirst={all[index - 1]?.author !== message.author}
           />
         ))}
-        {unsent.map(({ id, body, attachment, failure }) => (
-          <li key={id} className="message own unsent">
+        {unsent.map(({ writeId, body, attachment, failure }) => (
+          <li key={writeId} className="message own unsent">
             <div className="bubble">
               {attachment && (
                 <div className="attachment">{attachment.name}</div>
               )}
               {body}
               <small>{failure ?? "sending"}</small>
+              {failure && (
+                <button
+                  type="button"
+                  onClick={() => props.outbox.dismiss(writeId)}
+                >
+                  Discard
+                </button>
+              )}
             </div>
           </li>
         ))}

@@ -1,71 +1,68 @@
-import { type FileInfo, KalamError } from "kalam-link";
+// Sends messages through the outbox, which stores them on the device until the server has them.
+import type { FileInfo } from "kalam-link";
+import type { Outbox, RejectedWrite } from "kalam-link/offline";
 import { useKalam } from "kalam-link/react";
-import { useCallback, useEffect, useState } from "react";
+import { useEffect, useState, useSyncExternalStore } from "react";
 
-/** A message that the server has not acknowledged yet. */
+// `outbox.insert` needs the whole primary key, but the server assigns `id`, which orders the messages.
+const SEND =
+  "INSERT INTO chat_app.messages (room, client_id, body, attachment) VALUES ($1, $2, $3, $4)";
+
+/** A message that is pending or was rejected. */
 export interface Unsent {
-  /** The idempotency key. A write that is retried with the same id is applied only once. */
-  id: string;
+  writeId: string;
   room: string;
+  clientId: string;
   body: string;
-  attachment: FileInfo | undefined;
+  attachment: FileInfo | null;
   failure: string | undefined;
 }
 
-export interface Outbox {
-  unsent: readonly Unsent[];
-  send: (room: string, body: string, attachment?: FileInfo) => void;
+export function sendMessage(
+  outbox: Outbox,
+  room: string,
+  body: string,
+  attachment?: FileInfo,
+): Promise<unknown> {
+  return outbox.transaction([
+    [SEND, [room, crypto.randomUUID(), body, attachment]],
+  ]);
 }
 
-// Retry on a timer too, because a busy server can reject a write without a reconnect to trigger the retry.
-const RETRY_AFTER_MS = 2_000;
-
-/** Queues outgoing messages and sends them one at a time, so that they are stored in order. */
-export function useOutbox(): Outbox {
+/** Returns the unsent messages of all of the user's tabs. */
+export function useUnsent(outbox: Outbox): Unsent[] {
+  const pending = useSyncExternalStore(outbox.onChange, () => outbox.pending);
+  const rejected = useSyncExternalStore(outbox.onChange, () => outbox.rejected);
+  // A write can commit before the live queries have its row, so it stays listed until they have caught up.
   const client = useKalam();
-  const [unsent, setUnsent] = useState<readonly Unsent[]>([]);
-  const [tries, setTries] = useState(0);
-  const next = unsent.find(({ failure }) => failure === undefined);
-
-  // biome-ignore lint/correctness/useExhaustiveDependencies: each retry must run the effect again.
+  const [arriving, setArriving] = useState(pending);
   useEffect(() => {
-    if (!next) return;
-    const { id, room, body, attachment } = next;
     const leaving = new AbortController();
-    const { signal } = leaving;
-    const retry = () => {
-      const again = () => setTries((before) => before + 1);
-      const timer = setTimeout(again, RETRY_AFTER_MS);
-      signal.addEventListener("abort", () => clearTimeout(timer));
-      signal.addEventListener("abort", client.onConnect(again));
-    };
-    client
-      .insert(
-        "chat_app.messages",
-        { room, body, attachment },
-        { requestId: id, signal },
-      )
-      .then(
-        () => setUnsent((all) => all.filter((other) => other.id !== id)),
-        (error: unknown) => {
-          if (signal.aborted) return;
-          if (error instanceof KalamError && error.retryable) return retry();
-          const failed = { ...next, failure: String(error) };
-          setUnsent((all) => all.map((one) => (one.id === id ? failed : one)));
-        },
-      );
+    setArriving((earlier) => [...new Set([...earlier, ...pending])]);
+    client.sync({ signal: leaving.signal }).then(
+      () => setArriving(pending),
+      () => {},
+    );
     return () => leaving.abort();
-  }, [client, next, tries]);
-
-  const send = useCallback(
-    (room: string, body: string, attachment?: FileInfo) => {
-      const id = crypto.randomUUID();
-      setUnsent((all) => [
-        ...all,
-        { id, room, body, attachment, failure: undefined },
-      ]);
-    },
-    [],
+  }, [client, pending]);
+  const writes = new Map(
+    [...arriving, ...pending, ...rejected].map((write) => [write.id, write]),
   );
-  return { unsent, send };
+  return [...writes.values()].map((write) => {
+    const [room, clientId, body, attachment] = write.params as [
+      string,
+      string,
+      string,
+      string | null,
+    ];
+    const failure = (write as Partial<RejectedWrite>).error?.message;
+    return {
+      writeId: write.id,
+      room,
+      clientId,
+      body,
+      attachment: JSON.parse(attachment ?? "null"),
+      failure,
+    };
+  });
 }

@@ -38,6 +38,7 @@ export interface Messages {
     mime: string;
     sha256: string;
   } | null;
+  client_id: string | null;
 }
 
 /** A row of `chat_app.online`. */
@@ -83,3 +84,160 @@ export interface Tables {
   "chat_app.rooms": Rooms;
   "chat_app.typing": Typing;
 }
+
+/** The type argument of `createClient`, which checks writes. */
+export interface Database {
+  "chat_app.invitations": {
+    Row: Invitations;
+    Insert: {
+      room: string;
+      guest: string;
+      host?: string;
+      room_name: string;
+    };
+    Update: {
+      room?: string;
+      guest?: string;
+      host?: string;
+      room_name?: string;
+    };
+    Key: {
+      room: string;
+      guest: string;
+    };
+  };
+  "chat_app.members": {
+    Row: Members;
+    Insert: {
+      room: string;
+      name?: string;
+    };
+    Update: {
+      room?: string;
+      name?: string;
+    };
+    Key: {
+      room: string;
+      name: string;
+    };
+  };
+  "chat_app.messages": {
+    Row: Messages;
+    Insert: {
+      room: string;
+      id?: bigint | number | string;
+      author?: string;
+      body: string;
+      sent_at?: Date | number | string;
+      answers?: bigint | number | string | null;
+      is_writing?: boolean;
+      is_draft?: boolean;
+      deleted_at?: Date | number | string | null;
+      attachment?: object | null;
+      client_id?: string | null;
+    };
+    Update: {
+      room?: string;
+      id?: bigint | number | string;
+      author?: string;
+      body?: string;
+      sent_at?: Date | number | string;
+      answers?: bigint | number | string | null;
+      is_writing?: boolean;
+      is_draft?: boolean;
+      deleted_at?: Date | number | string | null;
+      attachment?: object | null;
+      client_id?: string | null;
+    };
+    Key: {
+      room: string;
+      id: bigint | number | string;
+    };
+  };
+  "chat_app.online": {
+    Row: Online;
+    Insert: {
+      room: string;
+      name?: string;
+    };
+    Update: {
+      room?: string;
+      name?: string;
+    };
+    Key: {
+      room: string;
+      name: string;
+    };
+  };
+  "chat_app.profiles": {
+    Row: Profiles;
+    Insert: {
+      name?: string;
+      display_name: string;
+    };
+    Update: {
+      name?: string;
+      display_name?: string;
+    };
+    Key: {
+      name: string;
+    };
+  };
+  "chat_app.read_markers": {
+    Row: ReadMarkers;
+    Insert: {
+      room: string;
+      last_read: bigint | number | string;
+    };
+    Update: {
+      room?: string;
+      last_read?: bigint | number | string;
+    };
+    Key: {
+      room: string;
+    };
+  };
+  "chat_app.rooms": {
+    Row: Rooms;
+    Insert: {
+      id: string;
+      name: string;
+      owner?: string | null;
+    };
+    Update: {
+      id?: string;
+      name?: string;
+      owner?: string | null;
+    };
+    Key: {
+      id: string;
+    };
+  };
+  "chat_app.typing": {
+    Row: Typing;
+    Insert: {
+      room: string;
+      author?: string;
+    };
+    Update: {
+      room?: string;
+      author?: string;
+    };
+    Key: {
+      room: string;
+      author: string;
+    };
+  };
+}
+
+/** The primary key columns, for `createOfflineClient`. */
+export const keys = {
+  "chat_app.invitations": ["room", "guest"],
+  "chat_app.members": ["room", "name"],
+  "chat_app.messages": ["room", "id"],
+  "chat_app.online": ["room", "name"],
+  "chat_app.profiles": ["name"],
+  "chat_app.read_markers": ["room"],
+  "chat_app.rooms": ["id"],
+  "chat_app.typing": ["room", "author"],
+};

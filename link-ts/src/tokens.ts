@@ -1,0 +1,160 @@
+// Performs the steps of the core's token machine: calls the `auth` function, signs in and refreshes.
+import type { AuthKind, AuthProvider, SessionProvider } from "./auth.js";
+import { invalid } from "./build-statements.js";
+import { TokenMachine } from "./core.js";
+import { KalamError, unlessAborted } from "./errors.js";
+import type { RawResponse } from "./failover.js";
+import type { Http, LoginResponse } from "./http.js";
+
+/** The purposes of a token: `TokenNeed` in the core. The first three are the reasons of the WebSocket. */
+export const CONNECT = 0;
+export const REJECTED = 2;
+export const CALL = 3;
+export const RETRY = 4;
+
+/** The kinds of credentials and the steps, as the core numbers them. */
+const LOGINS = ["none", "jwt", "basic", "exchange"];
+const READY = 0;
+const REFRESH = 1;
+const SIGN_IN = 2;
+const FAIL_REQUEST = 3;
+const FAIL_EXPIRED = 4;
+
+/** The tokens that HTTP requests and the WebSocket share. Concurrent callers share one renewal. */
+export class TokenSource {
+  readonly #http: Http;
+  readonly #auth: AuthKind | (AuthProvider & Partial<SessionProvider>);
+  #machine: TokenMachine | undefined;
+  #renewal: Promise<string | undefined> | undefined;
+  /** The credentials and the sign-in that were requested while the core was loading. */
+  #early: [Promise<AuthKind>, Promise<LoginResponse | undefined>] | undefined;
+  /** The error of the last sign-in or refresh. */
+  #error: unknown;
+
+  constructor(http: Http, auth: AuthKind | AuthProvider) {
+    this.#http = http;
+    this.#auth = auth;
+  }
+
+  /** Whether asking again later can help after the credentials were rejected. */
+  get mayChange(): boolean {
+    return this.#machine?.mayChange() ?? false;
+  }
+
+  /** Allows a rejected password to be sent again. */
+  allowPassword(): void {
+    this.#machine?.allowPassword();
+  }
+
+  /** Starts the first sign-in, so that it overlaps with loading the core. */
+  begin(): void {
+    if (this.#machine || this.#early) return;
+    const auth = this.#provided(undefined);
+    this.#early = [auth, auth.then((known) => this.#signIn(known))];
+    // The first renewal receives the error.
+    this.#early[1].catch(() => {});
+  }
+
+  /** Returns a token, or `undefined` for an anonymous client. `last` is the caller's last token. Needs the core. */
+  async get(need: number, last?: string): Promise<string | undefined> {
+    const auth = this.#auth;
+    const isProvided = typeof auth === "function";
+    this.#machine ??= new TokenMachine(isProvided);
+    const machine = this.#machine;
+    const isSignedOut = isProvided && auth.isSignedIn?.() === false;
+    if (!isSignedOut && machine.isUsable(need, last, Date.now()))
+      return machine.token();
+    this.#renewal ??= this.#renew(machine, need).finally(() => {
+      this.#renewal = undefined;
+    });
+    return this.#renewal;
+  }
+
+  /** Sends a request with a token. If the server rejects the token, sends it once more with a new one. */
+  async send<T extends RawResponse | undefined>(
+    request: (token: string | undefined) => Promise<T>,
+    signal?: AbortSignal,
+    need = CALL,
+  ): Promise<T> {
+    const token = await unlessAborted(this.get(need), signal);
+    const response = await request(token);
+    if (!token || !this.#machine?.shouldRenewAfter(response?.status ?? 0))
+      return response;
+    const renewing = this.get(REJECTED, token).catch(() => undefined);
+    const fresh = await unlessAborted(renewing, signal);
+    return fresh === undefined ? response : request(fresh);
+  }
+
+  async #renew(
+    machine: TokenMachine,
+    need: number,
+  ): Promise<string | undefined> {
+    let [early, session] = this.#early ?? [];
+    this.#early = undefined;
+    const stale = machine.isStale(need, Date.now())
+      ? machine.token()
+      : undefined;
+    const auth = await (early ?? this.#provided(stale));
+    const login = LOGINS.indexOf(auth.kind);
+    if (login < 0)
+      throw invalid(
+        "`auth` must be Auth.basic, Auth.jwt, Auth.exchange or Auth.none",
+      );
+    const text = auth.kind === "jwt" ? auth.token : JSON.stringify(auth);
+    let step = machine.renew(need, login, text, Date.now());
+    while (step === REFRESH || step === SIGN_IN) {
+      try {
+        session ??=
+          step === REFRESH
+            ? this.#http.refresh(machine.refreshToken())
+            : this.#signIn(auth);
+        const tokens = (await session) as LoginResponse;
+        machine.signedIn(tokens.access_token, tokens.refresh_token, Date.now());
+        step = READY;
+      } catch (error) {
+        this.#error = error;
+        step = machine.failed((error as KalamError).status ?? 0, Date.now());
+      }
+      session = undefined;
+    }
+    if (step === READY) return machine.token();
+    if (step === FAIL_REQUEST) throw this.#error;
+    throw new KalamError(
+      step === FAIL_EXPIRED
+        ? {
+            code: "TOKEN_EXPIRED",
+            message: "the token has expired",
+            hint: "set `auth` to a function that fetches new tokens",
+          }
+        : {
+            code: "INVALID_CREDENTIALS",
+            message: "the server rejected the token",
+          },
+    );
+  }
+
+  async #signIn(auth: AuthKind): Promise<LoginResponse | undefined> {
+    if (auth.kind === "basic")
+      return this.#http.login(auth.user, auth.password);
+    return auth.kind === "exchange"
+      ? this.#http.exchange(auth.token)
+      : undefined;
+  }
+
+  async #provided(stale: string | undefined): Promise<AuthKind> {
+    const auth = this.#auth;
+    if (typeof auth !== "function") return auth;
+    // A session reports its own errors, such as an unreachable server.
+    if (auth.isSignedIn && auth.replace) return auth.replace(stale);
+    try {
+      return await auth();
+    } catch (cause) {
+      throw new KalamError({
+        code: "MISSING_AUTHORIZATION",
+        message: `the \`auth\` function failed: ${String(cause)}`,
+        retryable: true,
+        cause,
+      });
+    }
+  }
+}
