@@ -114,7 +114,7 @@ enum Part {
 }
 
 impl Offline {
-    /// Starts to open the storage. `random` must be a new random string of up to 32 bytes.
+    /// Starts to open the storage. `random` must be a new random string of up to 40 bytes.
     #[must_use]
     pub fn new(options: OfflineOptions, random: &str, session: &mut Session) -> Self {
         session.request_sync();

@@ -1,21 +1,26 @@
 //! Client configuration.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_link_core::message::{Compression, Serialization};
+use kalam_link_core::offline::{Offline, OfflineOptions};
 use kalam_link_core::session::{
     AuthenticateBy, BackoffOptions, HeartbeatOptions, Session, SessionOptions,
 };
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::auth::{Auth, Tokens};
 use crate::client::Client;
-use crate::driver::Parts;
+use crate::driver::{OfflineDriver, Parts};
 use crate::error::Error;
 use crate::http::{Http, millis};
+use crate::outbox::{OutboxState, OutboxView};
 use crate::server_url::Address;
+use crate::storage::{AnyStorage, Storage};
 use crate::tls::{self, Pem, Trust};
 use crate::transport::{HttpTransport, Timeouts};
 
@@ -38,7 +43,11 @@ pub struct ClientBuilder {
     heartbeat: Option<HeartbeatOptions>,
     buffer_rows: usize,
     trust: Trust,
+    offline: Option<(AnyStorage, OfflineOptions, Keys)>,
 }
+
+/// The primary key columns of each table.
+type Keys = BTreeMap<String, Vec<String>>;
 
 impl ClientBuilder {
     pub(crate) fn new(url: impl Into<String>) -> Self {
@@ -56,6 +65,7 @@ impl ClientBuilder {
             heartbeat: None,
             buffer_rows: BUFFER_ROWS,
             trust: Trust::System,
+            offline: None,
         }
     }
 
@@ -147,6 +157,23 @@ impl ClientBuilder {
         self
     }
 
+    /// Gives the client an [`Outbox`](crate::Outbox), and stores the results of [`Client::live`] on the device.
+    ///
+    /// `keys` has the primary key columns of each table that the outbox writes, such as `("app.tasks", &["id"])`.
+    pub fn offline(
+        mut self,
+        storage: impl Storage,
+        options: OfflineOptions,
+        keys: &[(&str, &[&str])],
+    ) -> Self {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let keys = keys
+            .iter()
+            .map(|(table, key)| ((*table).to_owned(), owned(key)));
+        self.offline = Some((AnyStorage::new(storage), options, keys.collect()));
+        self
+    }
+
     /// Creates the client on the current tokio runtime. The WebSocket opens on first use.
     ///
     /// Fails if a URL or a certificate is invalid, or if it is called outside a runtime.
@@ -171,8 +198,28 @@ impl ClientBuilder {
         let options = self.session_options(&addresses);
         let mut session = Session::new(options, seed);
         session.request_deltas();
+        let offline = self.offline.map(|(storage, options, keys)| {
+            let core = Offline::new(options, &http.new_request_id(), &mut session);
+            let (sender, state) = watch::channel(OutboxState::default());
+            let driver = OfflineDriver::new(
+                core,
+                storage,
+                Arc::clone(&http),
+                Arc::clone(&tokens),
+                sender,
+            );
+            (
+                driver,
+                OutboxView {
+                    keys: Arc::new(keys),
+                    state,
+                },
+            )
+        });
+        let (offline, outbox) = offline.unzip();
         let parts = Parts {
             session,
+            offline,
             tokens: Arc::clone(&tokens),
             tls: Arc::new(tls),
             addresses: addresses.len(),
@@ -180,7 +227,9 @@ impl ClientBuilder {
             backoff: self.backoff,
         };
         let timeout = self.timeouts.request;
-        Ok(Client::start(http, tokens, parts, timeout, &runtime))
+        Ok(Client::start(
+            http, tokens, parts, outbox, timeout, &runtime,
+        ))
     }
 
     /// Creates the client and opens its WebSocket, so that a wrong URL or password is reported immediately.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
-use kalam_link_core::message::{Params, SubscribeOptions, TRANSACTIONS_MAX};
+use kalam_link_core::message::{Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
 use kalam_link_core::session::{Delivery, NetworkHint, QueryId, SocketQuery, Subscribe};
 use kalam_link_core::time::Millis;
 use serde_json::Value as Json;
@@ -24,6 +24,7 @@ use crate::files::Files;
 use crate::http::{Http, accept, millis};
 use crate::insert_arrow::ArrowInsert;
 use crate::live::{Live, RowCache, RowCacheWriter};
+use crate::outbox::{Outbox, OutboxView, invalid};
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
 
@@ -42,8 +43,9 @@ pub struct Client {
 /// The state that all handles of one client share. Dropping it closes the command channel, which stops the driver.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    http: Arc<Http>,
+    pub http: Arc<Http>,
     tokens: Arc<Tokens>,
+    outbox: Option<OutboxView>,
     commands: mpsc::Sender<Command>,
     pub signals: Arc<Signals>,
     link: watch::Receiver<Link>,
@@ -101,6 +103,7 @@ impl Client {
         http: Arc<Http>,
         tokens: Arc<Tokens>,
         parts: Parts,
+        outbox: Option<OutboxView>,
         request_timeout: Duration,
         runtime: &Handle,
     ) -> Self {
@@ -114,6 +117,7 @@ impl Client {
             shared: Arc::new(Shared {
                 http,
                 tokens,
+                outbox,
                 commands,
                 signals,
                 link,
@@ -353,13 +357,63 @@ impl Client {
 
     /// Starts a live query and returns a stream of its complete result, which is updated as rows change.
     pub async fn live(&self, sql: impl Into<String>, params: &[Json]) -> Result<Live, Error> {
-        let cache = Arc::new(RowCache::default());
+        self.start_live(sql.into(), params, RowCache::default(), None)
+            .await
+    }
+
+    /// Like [`live`](Self::live), and shows the outbox's changes to `table` before the server has them.
+    ///
+    /// `map` stands in for the SQL: it returns a changed row as the query would, or `None` to hide it. The query must select
+    /// the table's key and its changed columns without aliases. [`LiveSnapshot::is_pending`](crate::LiveSnapshot::is_pending)
+    /// identifies the changed rows.
+    pub async fn live_optimistic(
+        &self,
+        sql: impl Into<String>,
+        params: &[Json],
+        table: &str,
+        map: impl Fn(RowObject) -> Option<RowObject> + Send + Sync + 'static,
+    ) -> Result<Live, Error> {
+        self.outbox()?;
+        self.start_live(
+            sql.into(),
+            params,
+            RowCache::optimistic(map),
+            Some(table.to_owned()),
+        )
+        .await
+    }
+
+    /// Returns the outbox. Fails unless the client was built with [`ClientBuilder::offline`].
+    pub fn outbox(&self) -> Result<Outbox, Error> {
+        let view = self.shared.outbox.clone();
+        let view =
+            view.ok_or_else(|| invalid("the client was built without `offline`".to_owned()))?;
+        Ok(Outbox {
+            shared: Arc::clone(&self.shared),
+            view,
+        })
+    }
+
+    async fn start_live(
+        &self,
+        sql: String,
+        params: &[Json],
+        cache: RowCache,
+        optimistic_table: Option<String>,
+    ) -> Result<Live, Error> {
+        let cache = Arc::new(cache);
         let writer = RowCacheWriter(Arc::clone(&cache));
         let options = SubscribeOptions::default();
         let request = self.live_query(sql, params, options, Delivery::Rows);
         let id = request.id.clone();
         let live = Live::new(id, cache, Arc::clone(&self.shared));
-        self.shared.send(Command::Live { request, writer }).await?;
+        self.shared
+            .send(Command::Live {
+                request,
+                writer,
+                optimistic_table,
+            })
+            .await?;
         Ok(live)
     }
 
@@ -431,7 +485,7 @@ impl Client {
 }
 
 impl Shared {
-    async fn send(&self, command: Command) -> Result<(), Error> {
+    pub async fn send(&self, command: Command) -> Result<(), Error> {
         self.commands.send(command).await.map_err(|_| Error::Closed)
     }
 

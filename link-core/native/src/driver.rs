@@ -6,6 +6,7 @@
 
 mod auth_recovery;
 mod backpressure;
+mod offline;
 mod open_socket;
 mod response;
 mod signals;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kalam_link_core::ids::SubscriptionId;
+use kalam_link_core::offline::ViewOptions;
 use kalam_link_core::session::{
     BackoffOptions, ConnectionId, CredentialsReason, DisconnectReason, Input, LinkState, Output,
     QueryError, QueryId, Session, SessionError, SessionEvent, SocketQuery, Subscribe,
@@ -37,6 +39,8 @@ use crate::live::RowCacheWriter;
 use crate::subscription::MailboxWriter;
 use auth_recovery::Recovery;
 use backpressure::Feed;
+use offline::Completion;
+pub(crate) use offline::{OfflineDriver, OutboxCommand};
 use open_socket::Dialled;
 pub(crate) use response::SocketResponse;
 use response::parse_response;
@@ -60,7 +64,9 @@ pub(crate) enum Command {
     Live {
         request: Subscribe,
         writer: RowCacheWriter,
+        optimistic_table: Option<String>,
     },
+    Outbox(OutboxCommand),
     Query {
         query: SocketQuery,
         transaction: Option<u64>,
@@ -71,6 +77,7 @@ pub(crate) enum Command {
 /// The dependencies and settings of a driver.
 pub(crate) struct Parts {
     pub session: Session,
+    pub offline: Option<OfflineDriver>,
     pub tokens: Arc<Tokens>,
     pub tls: Arc<ClientConfig>,
     /// The number of configured servers.
@@ -131,6 +138,7 @@ enum Event {
     Dialled(Dialled),
     Received(Received),
     Token(Result<Token, Error>),
+    Offline(Completion),
     Timer,
     /// The credentials are due to be retried.
     Recover,
@@ -194,12 +202,23 @@ impl Driver {
     }
 
     pub async fn run(mut self) {
+        // The WebSocket's state tells the outbox when to retry.
+        self.inputs
+            .extend(self.parts.offline.is_some().then_some(Input::Connect));
         loop {
+            self.run_session();
+            if self
+                .parts
+                .offline
+                .as_ref()
+                .is_some_and(|offline| offline.is_closed)
+            {
+                break;
+            }
             let event = self.next_event().await;
             if let Flow::Stop = self.handle_event(event) {
                 break;
             }
-            self.run_session();
         }
         self.stop().await;
     }
@@ -224,7 +243,14 @@ impl Driver {
                 Some(token_request) => token_request.await,
             }
         };
+        let offline = async {
+            match &mut self.parts.offline {
+                None => pending().await,
+                Some(offline) => offline.completion().await,
+            }
+        };
         tokio::select! {
+            completion = offline => Event::Offline(completion),
             command = self.commands.recv(), if has_capacity => {
                 command.map_or(Event::AllHandlesDropped, Event::Command)
             }
@@ -250,6 +276,11 @@ impl Driver {
             Event::Dialled(dialled) => self.dialled(dialled),
             Event::Received(received) => self.received(received),
             Event::Token(token) => self.token(token),
+            Event::Offline(completion) => {
+                if let Some(offline) = &mut self.parts.offline {
+                    offline.complete(completion, self.clock.now());
+                }
+            }
             Event::Timer => {
                 self.deadline = None;
                 self.inputs.push_back(Input::Timer);
@@ -285,11 +316,29 @@ impl Driver {
                     self.inputs.push_back(Input::Subscribe(request));
                 }
             }
-            Command::Live { request, writer } => {
+            Command::Live {
+                request,
+                writer,
+                optimistic_table,
+            } => {
                 if !writer.is_abandoned() {
                     self.readers
                         .insert(request.id.clone(), Reader::Rows(writer));
-                    self.inputs.push_back(Input::Subscribe(request));
+                    match &mut self.parts.offline {
+                        Some(offline) => offline.core.subscribe(
+                            request,
+                            ViewOptions {
+                                persist: true,
+                                optimistic_table,
+                            },
+                        ),
+                        None => self.inputs.push_back(Input::Subscribe(request)),
+                    }
+                }
+            }
+            Command::Outbox(command) => {
+                if let Some(offline) = &mut self.parts.offline {
+                    offline.command(command, self.clock.now());
                 }
             }
             Command::Query {
@@ -400,8 +449,16 @@ impl Driver {
 
     /// Feeds the pending inputs to the session and performs its outputs.
     fn run_session(&mut self) {
+        if self.parts.offline.is_some() {
+            self.perform_outputs(self.clock.now());
+        }
         while let Some(input) = self.inputs.pop_front() {
             let now = self.clock.now();
+            if let (Input::Unsubscribe { id }, Some(offline)) = (&input, &mut self.parts.offline) {
+                offline
+                    .core
+                    .unsubscribe(id, &self.parts.session, offline::now(now));
+            }
             self.parts.session.handle_input(input, now);
             self.perform_outputs(now);
         }
@@ -410,7 +467,16 @@ impl Driver {
     fn perform_outputs(&mut self, now: Millis) {
         loop {
             match self.parts.session.poll_output(now) {
-                Output::Wait(deadline) => {
+                Output::Wait(mut deadline) => {
+                    let Parts {
+                        session, offline, ..
+                    } = &mut self.parts;
+                    if let Some(offline) = offline {
+                        if offline.perform(session, &self.readers, now) || session.has_outputs() {
+                            continue;
+                        }
+                        deadline = deadline.into_iter().chain(offline.core.deadline()).min();
+                    }
                     self.deadline = deadline.map(|at| self.clock.instant(at));
                     return;
                 }
@@ -486,6 +552,9 @@ impl Driver {
     }
 
     fn event(&mut self, event: SessionEvent) {
+        if let Some(offline) = &mut self.parts.offline {
+            offline.core.observe(&event);
+        }
         match event {
             SessionEvent::Connected { user, role, .. } => {
                 tracing::debug!(%user, %role, "connected");
@@ -597,12 +666,37 @@ impl Driver {
         }
     }
 
+    /// Saves the live queries of an offline client, and waits until the storage has finished its work.
+    async fn close_storage(&mut self) {
+        let Parts {
+            session,
+            offline: Some(offline),
+            ..
+        } = &mut self.parts
+        else {
+            return;
+        };
+        for id in self.readers.keys() {
+            offline
+                .core
+                .unsubscribe(id, session, offline::now(self.clock.now()));
+        }
+        offline.core.close();
+        while !offline.is_closed {
+            if !offline.perform(session, &self.readers, self.clock.now()) {
+                let completion = offline.completion().await;
+                offline.complete(completion, self.clock.now());
+            }
+        }
+    }
+
     /// Disconnects gracefully and fails everything that is pending.
     async fn stop(mut self) {
         self.commands.close();
         self.connects.clear();
         self.inputs.push_back(Input::Disconnect);
         self.run_session();
+        self.close_storage().await;
         // Dropping the readers, replies and unprocessed commands notifies their owners.
         self.readers.clear();
         self.replies.clear();

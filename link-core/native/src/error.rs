@@ -118,6 +118,9 @@ pub enum Error {
     /// The reader passed to [`Files::upload`](crate::Files::upload) failed, which aborted the upload.
     #[error("cannot read the content to upload")]
     UploadContent(#[source] Arc<std::io::Error>),
+    /// An error that offline mode has found itself, such as `LOCAL_STORAGE`, `COMMIT_UNKNOWN` or `WRITES_LOST`.
+    #[error("{message}")]
+    Offline { code: String, message: String },
     /// The client has been closed.
     #[error("the client is closed")]
     Closed,
@@ -142,12 +145,12 @@ pub enum AddressProblem {
 
 impl Error {
     /// Returns the server's stable error code, such as `TABLE_NOT_FOUND` or `INVALID_SQL`. Client-side errors have
-    /// none.
+    /// none, except those of offline mode.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         match self {
             Self::Server { error, .. } => Some(error.code.as_str()),
-            Self::SignIn { reason, .. } => Some(reason),
+            Self::SignIn { reason: code, .. } | Self::Offline { code, .. } => Some(code),
             Self::Subscription(SubscriptionError::Server { code, .. }) => Some(code.as_str()),
             Self::Address { .. }
             | Self::Tls(_)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kalam_link_core::auth::TokenNeed;
 use kalam_link_core::http::failover::Repeat;
+use kalam_link_core::http::write_queue::WRITES_PATH;
 use kalam_link_core::http::{
     HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
     Status, health_reply, login_reply, sql_reply,
@@ -191,6 +192,20 @@ impl Http {
             return Ok(QueryStream::new(reply.address, response, idle_timeout));
         }
         Err(reply.failure("the rows are not in the requested format"))
+    }
+
+    /// Posts a batch of a durable writer. Nobody has asked for this attempt, so it does not repeat a rejected password.
+    pub async fn writes(&self, body: &str, tokens: &Arc<Tokens>) -> Result<Reply, Error> {
+        tokens.get(TokenNeed::Retry, None).await?;
+        let send_with = |token: Option<Token>| {
+            let credentials = token.map(Credentials::from);
+            self.send(move |base| HttpRequest {
+                url: format!("{base}{WRITES_PATH}"),
+                body: Some(body.to_owned()),
+                ..HttpRequest::sql(base, &SqlRequest::default(), credentials.as_ref())
+            })
+        };
+        send_with_token(tokens, send_with).await
     }
 
     async fn send_sql(

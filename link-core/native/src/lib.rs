@@ -12,6 +12,7 @@
 //! | receive individual changes | [`Client::subscribe`] |
 //! | consume a topic | [`Client::consume`] |
 //! | upload and download files | [`Client::files`] |
+//! | read and write without a network | [`ClientBuilder::offline`] |
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -48,8 +49,10 @@ mod files;
 mod http;
 mod insert_arrow;
 mod live;
+mod outbox;
 mod query_stream;
 mod server_url;
+mod storage;
 mod subscription;
 mod tls;
 mod transaction;
@@ -64,7 +67,9 @@ pub use error::{AddressProblem, Error};
 pub use files::{FileDownload, Files};
 pub use insert_arrow::ArrowInsert;
 pub use live::{Live, LiveSnapshot};
+pub use outbox::{Outbox, OutboxState, OutboxWrite, StoredWrite};
 pub use query_stream::{QueryStream, StreamFormat};
+pub use storage::Storage;
 pub use subscription::Subscription;
 pub use transaction::{Isolation, Transaction, TransactionOptions};
 
@@ -76,6 +81,7 @@ pub use kalam_link_core::message::{
     Change, ChangeType, Compression, Row, RowObject, Serialization, SubscribeOptions,
     SubscriptionAck, TransactionState,
 };
+pub use kalam_link_core::offline::{Commit, OfflineOptions};
 pub use kalam_link_core::session::{
     AuthenticateBy, BackoffOptions, CredentialsReason, DisconnectReason, HeartbeatOptions, Load,
     NetworkHint, QueryError, SessionError, SubscriptionError, SubscriptionEvent,

@@ -9,7 +9,8 @@ use std::task::{Context, Poll, Waker};
 use futures::Stream;
 use kalam_link_core::ids::SubscriptionId;
 use kalam_link_core::live_rows::{LiveRows, LiveStatus, Position, RowChange};
-use kalam_link_core::message::Row;
+use kalam_link_core::message::{Row, RowObject};
+use kalam_link_core::offline::{MapRow, RowEdit};
 use kalam_link_core::value::Field;
 
 use crate::client::Shared;
@@ -39,6 +40,14 @@ pub struct LiveSnapshot {
     pub rows: Vec<Arc<Row>>,
     /// Whether the rows are up to date.
     pub status: LiveStatus,
+}
+
+impl LiveSnapshot {
+    /// Returns whether a row of an optimistic query has changes that the server has not confirmed.
+    #[must_use]
+    pub fn is_pending(row: &Row) -> bool {
+        row.raw("\0").is_some()
+    }
 }
 
 impl Live {
@@ -88,7 +97,19 @@ impl Drop for Live {
 /// The reader's copy of the session's rows. It shares the rows but has its own map, so the driver writes only what
 /// changed and the reader pays for each snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct RowCache(Mutex<Contents>);
+pub(crate) struct RowCache {
+    contents: Mutex<Contents>,
+    map: Option<Map>,
+}
+
+/// The function of an optimistic query that stands in for its SQL.
+struct Map(Box<dyn Fn(RowObject) -> Option<RowObject> + Send + Sync>);
+
+impl std::fmt::Debug for Map {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Map")
+    }
+}
 
 /// The driver's handle to a row cache. Dropping it fails the stream, so the reader never waits forever for a driver
 /// that has exited.
@@ -113,6 +134,8 @@ impl Drop for RowCacheWriter {
 #[derive(Debug, Default)]
 struct Contents {
     rows: BTreeMap<Position, Arc<Row>>,
+    /// The rows of an optimistic query, which has no `rows`.
+    patched: Vec<Arc<Row>>,
     schema: Vec<Field>,
     status: LiveStatus,
     /// The version of the session's rows that `rows` matches.
@@ -154,7 +177,7 @@ enum Termination {
 
 impl Contents {
     fn rows(&self) -> Vec<Arc<Row>> {
-        self.rows.values().cloned().collect()
+        self.rows.values().chain(&self.patched).cloned().collect()
     }
 
     fn sync_with(&mut self, rows: &LiveRows) {
@@ -179,8 +202,14 @@ impl Contents {
             }
         }
         self.version = rows.version();
+        self.copy_status(rows);
+    }
+
+    fn copy_status(&mut self, rows: &LiveRows) {
+        self.unread = Unread::Some;
         self.status = rows.status();
-        if self.status == LiveStatus::Live {
+        // Only complete rows are offline, such as those of a stored result.
+        if matches!(self.status, LiveStatus::Live | LiveStatus::Offline) {
             self.load = FirstLoad::Complete;
         }
         if self.schema != rows.schema() {
@@ -190,11 +219,38 @@ impl Contents {
 }
 
 impl RowCache {
-    /// Copies the changes from the session's rows and wakes the reader.
+    pub fn optimistic(
+        map: impl Fn(RowObject) -> Option<RowObject> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            contents: Mutex::default(),
+            map: Some(Map(Box::new(map))),
+        }
+    }
+
+    /// Copies the changes from the session's rows and wakes the reader, unless the query is optimistic.
     pub fn update(&self, rows: &LiveRows) {
+        if self.map.is_none() {
+            let mut contents = self.lock();
+            contents.sync_with(rows);
+            wake(contents);
+        }
+    }
+
+    /// Applies the edits to an optimistic query's rows and wakes the reader.
+    pub fn update_patched(&self, rows: &LiveRows, edits: impl FnOnce(MapRow<'_>) -> Vec<RowEdit>) {
+        let Some(Map(map)) = &self.map else { return };
+        let edits =
+            edits(&mut |row| serde_json::to_string(&map(serde_json::from_str(row).ok()?)?).ok());
         let mut contents = self.lock();
-        contents.sync_with(rows);
-        contents.unread = Unread::Some;
+        for edit in edits {
+            match edit {
+                RowEdit::Remove(index) => drop(contents.patched.remove(index)),
+                RowEdit::Insert(index, row) => contents.patched.insert(index, row),
+                RowEdit::Replace(index, row) => contents.patched[index] = row,
+            }
+        }
+        contents.copy_status(rows);
         wake(contents);
     }
 
@@ -256,7 +312,7 @@ impl RowCache {
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
         // No operation under the lock can fail halfway, so a poisoned state is still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,6 +15,7 @@ pub mod raw_client;
 mod restarts;
 mod rfc6455_conformance;
 mod rust_client_live;
+mod rust_client_offline;
 pub mod test_client;
 mod transactions;
 mod user_isolation;
