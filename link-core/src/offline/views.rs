@@ -237,8 +237,10 @@ impl View {
         match rows.status() {
             // The `sync` has waited for the query, unless the query's snapshot is newer anyway.
             LiveStatus::Live => {
+                // Without the new number, the stored rows would be shown with patches that they already have.
+                let covers_more = self.optimistic.is_some() && synced > self.covered;
                 self.covered = self.covered.max(synced);
-                self.is_unsaved |= before != current && self.key.is_some();
+                self.is_unsaved |= (before != current || covers_more) && self.key.is_some();
             }
             // No further change will arrive, and the user may reload the page.
             LiveStatus::Offline if before.1 == LiveStatus::Live => self.save_after = Millis(0),

@@ -783,7 +783,7 @@ test.for([
     const ben = await signIn("ben", [...urls].reverse().join());
     const sent = ["one", "two", "three", "four", "five", "six", "seven"];
     await say(anna, "one");
-    await shows(tab, 1);
+    for (const page of [anna, tab]) await shows(page, 1);
     for (const proxy of proxies) proxy.setOffline(true);
     for (const [index, body] of sent.slice(1, 4).entries()) {
       await say(index % 2 ? tab : anna, body);
@@ -798,6 +798,7 @@ test.for([
     }
     for (const proxy of proxies) proxy.setOffline(false);
     await say(anna, "five");
+    await anna.waitForSelector(".bubble:has-text('five')");
     await ben.waitForSelector(".bubble:has-text('two')");
     await leader.stop("SIGKILL");
     for (const body of sent.slice(5)) await say(tab, body);

@@ -134,6 +134,7 @@ test("stored rows and pending writes of two tabs survive a reload, and commit on
   await first.evaluate(
     "client.query(`INSERT INTO tasks VALUES (1, 'b', false, '2024-01-02 03:04:05.000006'), (2, 'd', false, NULL), (3, 'x', false, NULL)`)",
   );
+  for (const page of [first, second]) await shows(page, "b,d,x");
   await isStored(first, "1704164645000006");
   device.proxy.setOffline(true);
   await first.evaluate("add(4, 'c', { at: new Date(5) })");
@@ -244,8 +245,11 @@ test("the outbox waits for an older server, an expired session and the right use
 test("close keeps the data, and erase deletes it and closes all tabs", async () => {
   const device = await Device.start();
   const [first, second] = [await device.openTab(), await device.openTab()];
+  // The result is saved when the row arrives, and again when `sync` has confirmed the write.
+  await isStored(first, "ack");
+  await first.waitForTimeout(1_000);
   await first.evaluate("add(1, 'a')");
-  await shows(first, "a");
+  for (const page of [first, second]) await shows(page, "a");
   device.proxy.setOffline(true);
   await first.evaluate("add(2, 'b').then(() => client.close())");
   expect(await failureOf(first, "add(3, 'c')")).toBe("DISCONNECTED");
@@ -275,6 +279,7 @@ test("revoked rows and expired results leave the device", async () => {
   );
   await isStored(page, "plans", false);
   device.proxy.setOffline(true);
+  await page.evaluate("client.close()");
   await page.clock.setFixedTime(Date.now() + 31 * 86_400_000);
   await reload(page);
   await isStored(page, "diary", false);
