@@ -11,7 +11,9 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
   alice.expectedFailures =
     /ERR_CONNECTION|ERR_EMPTY|WebSocket connection|status of 401/;
   const renewal = async () =>
-    (await alice.page.waitForResponse("**/auth/refresh")).finished();
+    (
+      await alice.page.waitForResponse("**/auth/refresh?session=admin")
+    ).finished();
   await alice.press("Insert row");
   await alice.fill({ id: "1", body: "half a thought" });
   await alice.keys("Escape");
@@ -42,7 +44,8 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
   await window.goto(alice.page.url());
   await window.getByText("half a thought").waitFor();
   await alice.press("Sign out");
-  await window.getByText("Your session has ended").waitFor();
+  await window.getByText("half a thought").waitFor({ state: "detached" });
+  await window.getByRole("button", { name: "Sign in" }).waitFor();
   await alice.signIn("root", fixture.server.password);
   await alice.sees("No rows");
   await alice.press("SQL Studio", "link");
