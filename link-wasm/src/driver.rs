@@ -61,6 +61,8 @@ pub struct Link {
     row_positions: Vec<(SubscriptionId, RowPositions)>,
     /// The last value of [`Session::synced`] that the host has received.
     synced: Option<u64>,
+    /// Whether the host has called `sync`. Other hosts may not know its event.
+    reports_synced: bool,
     offline: offline::Extension,
 }
 
@@ -117,6 +119,7 @@ impl Link {
             host,
             row_positions: Vec::new(),
             synced: Some(0),
+            reports_synced: false,
             offline: None,
         }
     }
@@ -259,6 +262,7 @@ impl Link {
     /// Starts a `sync` and returns its number. A `synced` event reports the highest number that is complete.
     pub fn sync(&mut self) -> f64 {
         let sync = self.session.sync();
+        self.reports_synced = true;
         // A server without `sync` is reported again.
         self.synced = self.synced.or(Some(0));
         self.perform_outputs(self.now());
@@ -347,7 +351,8 @@ impl Link {
                         continue;
                     };
                     let synced = self.session.synced();
-                    if std::mem::replace(&mut self.synced, synced) != synced {
+                    if std::mem::replace(&mut self.synced, synced) != synced && self.reports_synced
+                    {
                         self.host.event(&events::of_sync(synced));
                     }
                     let at = deadline.map_or(-1.0, |at| number(at.0));
