@@ -1,4 +1,4 @@
-//! Which failures a client retries, and after what delay. [`failover`](crate::http::failover) decides where a request goes.
+//! The retryable failures and the retry delays. [`failover`](crate::http::failover) decides where a request goes.
 //!
 //! JavaScript creates errors before the WebAssembly module has loaded. A test of `kalam-link` therefore generates `link-ts/src/retry-rules.ts`
 //! from these constants.

@@ -334,7 +334,7 @@ export interface LiveOptions<T = any> {
 export interface OptimisticOptions<T = Row> {
   table: string;
   /**
-   * Stands in for the query's SQL: returns a changed row as the query would, or `undefined` to hide it. A new row has only the
+   * Returns a changed row as the query would, or `undefined` to hide it. A new row has only the
    * columns that were written. Without this function, new rows are not shown. It must not call the client.
    */
   map?(row: T): T | undefined;

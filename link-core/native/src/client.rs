@@ -363,7 +363,7 @@ impl Client {
 
     /// Like [`live`](Self::live), and shows the outbox's changes to `table` before the server has them.
     ///
-    /// `map` stands in for the SQL: it returns a changed row as the query would, or `None` to hide it. The query must select
+    /// `map` returns a changed row as the query would, or `None` to hide it. The query must select
     /// the table's key and its changed columns without aliases. [`LiveSnapshot::is_pending`](crate::LiveSnapshot::is_pending)
     /// identifies the changed rows.
     pub async fn live_optimistic(

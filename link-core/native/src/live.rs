@@ -102,7 +102,7 @@ pub(crate) struct RowCache {
     map: Option<Map>,
 }
 
-/// The function of an optimistic query that stands in for its SQL.
+/// The function of an optimistic query that filters and completes patched rows.
 struct Map(Box<dyn Fn(RowObject) -> Option<RowObject> + Send + Sync>);
 
 impl std::fmt::Debug for Map {

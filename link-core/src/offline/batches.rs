@@ -33,7 +33,7 @@ pub(super) struct Batches {
     delay: Option<String>,
 }
 
-/// What the tab knew when it sent a batch.
+/// The state of the outbox at the time a batch was sent.
 #[derive(Debug)]
 struct Batch {
     writer: String,

@@ -13,6 +13,7 @@ import {
   fill,
   hasUnread,
   lines,
+  Received,
   say,
   screenshot,
   sendFile,
@@ -132,32 +133,6 @@ async function signIn(
   await page.click("button[type=submit]");
   await page.waitForSelector(".status[data-status=live]");
   return page;
-}
-
-/** Records every frame and response that a page receives. */
-class Received {
-  readonly frames: string[] = [];
-  readonly #responses: Promise<string>[] = [];
-
-  readonly watch = (page: Page): void => {
-    page.on("websocket", (socket) =>
-      socket.on("framereceived", ({ payload }) =>
-        this.frames.push(String(payload)),
-      ),
-    );
-    page.on("requestfinished", (request) => {
-      const text = request
-        .response()
-        .then((response) => response?.text() ?? "");
-      // An unreadable response fails `all`, unless it arrived after the test had closed the page.
-      text.catch(() => {});
-      this.#responses.push(text);
-    });
-  };
-
-  async all(): Promise<string> {
-    return [...this.frames, ...(await Promise.all(this.#responses))].join("\n");
-  }
 }
 
 /** Creates a client for the user, outside the page. */

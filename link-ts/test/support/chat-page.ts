@@ -83,3 +83,29 @@ export async function sendFile(
   await page.click(".composer button[type=submit]");
   await page.waitForSelector(`.attachment button:has-text('${name}')`);
 }
+
+/** Records every frame and response that a page receives. */
+export class Received {
+  readonly frames: string[] = [];
+  readonly #responses: Promise<string>[] = [];
+
+  readonly watch = (page: Page): void => {
+    page.on("websocket", (socket) =>
+      socket.on("framereceived", ({ payload }) =>
+        this.frames.push(String(payload)),
+      ),
+    );
+    page.on("requestfinished", (request) => {
+      const text = request
+        .response()
+        .then((response) => response?.text() ?? "");
+      // An unreadable response fails `all`, unless it arrived after the test had closed the page.
+      text.catch(() => {});
+      this.#responses.push(text);
+    });
+  };
+
+  async all(): Promise<string> {
+    return [...this.frames, ...(await Promise.all(this.#responses))].join("\n");
+  }
+}

@@ -30,7 +30,7 @@ export function Messages(props: {
     descending: true,
     pageSize: 200,
   });
-  // A list needs the server. Until it has loaded, the stored result of a query stands in for it.
+  // A list needs the server. Until it has loaded, the stored result of a query is shown instead.
   const recent = useLiveQuery<Message>(RECENT, [props.room]);
   const rows = status === "loading" ? recent.rows : loaded;
   const names = useDisplayNames(props.room);

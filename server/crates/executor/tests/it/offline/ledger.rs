@@ -1,4 +1,4 @@
-//! What the simulation knows about each write and each past result, and the checks against it.
+//! Records each write and each past result, and checks the clients and the database against them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
