@@ -16,6 +16,8 @@ pub struct Client {
     authorization: String,
     /// The value of the `Accept` header.
     pub accept: &'static str,
+    /// The port in the leader hint of the last response.
+    pub leader_port: Option<u16>,
 }
 
 /// The media type of an Arrow IPC stream.
@@ -28,6 +30,7 @@ impl Client {
             sender: dial(port).await?,
             authorization: String::new(),
             accept: "application/json",
+            leader_port: None,
         };
         let (status, _) = client.send("GET", "/health", Bytes::new()).await?;
         if status != StatusCode::OK {
@@ -89,6 +92,10 @@ impl Client {
         }
         let response = self.sender.send_request(request).await?;
         let status = response.status();
+        self.leader_port = response
+            .headers()
+            .get("kalamdb-leader")
+            .and_then(|url| url.to_str().ok()?.rsplit(':').next()?.parse().ok());
         Ok((status, response.into_body().collect().await?.to_bytes()))
     }
 

@@ -306,8 +306,9 @@ pub const ALL: &[Entry] = &[
     Entry {
         name: "C6",
         workload: "per-user writes on six nodes against three, with 32 groups",
-        target: "CPU and disk per node ≤ 0.6 × three nodes",
+        target: "CPU ≤ 1.4 × one group; CPU and disk per node ≤ 0.6 × three nodes",
         goals: &[
+            AtMost("CPU / not split", 1.4),
             AtMost("CPU / three nodes", 0.6),
             AtMost("disk / three nodes", 0.6),
         ],

@@ -152,7 +152,7 @@ async fn check_reachable(client: &Client, findings: &mut Vec<Finding>) -> Option
         findings.push(Finding::fail(
             "health",
             message,
-            "see the server log for the cause",
+            "run CLUSTER STATUS, or see the server log for the cause",
         ));
     }
     Some((health.version, health.api_version))
@@ -233,7 +233,20 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     let mut findings = checks::settings(&settings);
     findings.extend(checks::root_credential(&settings, address));
     findings.extend(impersonation(client).await);
+    findings.extend(cluster(client).await);
     findings
+}
+
+/// Reports the health of the server's cluster, if it has one.
+async fn cluster(client: &Client) -> Option<Finding> {
+    match client.query("CLUSTER STATUS", &[]).await {
+        Ok(response) => checks::cluster(response.results.first()?.message.as_deref()?),
+        Err(error) => Some(Finding::warn(
+            "cluster",
+            format!("not checked: {}", with_causes(&error)),
+            "run CLUSTER STATUS",
+        )),
+    }
 }
 
 /// Lists the service accounts that any service may impersonate because they have no explicit impersonation setting.

@@ -34,3 +34,6 @@ pub const TRANSACTION_BACKOFF: BackoffOptions = BackoffOptions {
 
 /// The delay before a statement that the client sends on its own, such as a consumer's, is sent again.
 pub const PAUSE_MS: u64 = 250;
+
+/// How long a client ignores leader hints after a server has failed. They might lead back to a server that it cannot reach.
+pub const HINT_PAUSE_MS: u64 = 60_000;

@@ -1,6 +1,7 @@
 // Sends an HTTP request to the servers in turn, as the core's `Failover` decides.
 import { Failover } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
+import { HINT_PAUSE_MS } from "./retry-rules.js";
 
 export interface HttpRequest {
   /** Defaults to POST. */
@@ -41,6 +42,8 @@ export class Servers {
   readonly #loadCore: (() => Promise<void>) | undefined;
   /** The index of the server that the next request tries first. */
   #preferred = 0;
+  /** The time at which a server last failed. */
+  #failedAt = 0;
 
   /** Creates the transport. With several servers, it needs the core. */
   constructor(
@@ -64,11 +67,16 @@ export class Servers {
     const results: (RawResponse | KalamError)[] = [];
     try {
       for (;;) {
-        const base = this.#bases[failover?.server() ?? 0] as string;
+        const index = failover?.server() ?? 0;
+        const base = this.#bases[index] as string;
         const [result, status, text] = await this.#try(base, request, failover);
         results.push(result);
         const pauseMs = failover?.record(status, text, Date.now()) ?? -1;
-        if (status !== 200) this.#preferred = failover?.server() ?? 0;
+        const next = failover?.server() ?? 0;
+        if (next !== index) {
+          this.#preferred = next;
+          this.#failedAt = Date.now();
+        }
         if (pauseMs < 0) {
           const final = results[-1 - pauseMs] as RawResponse | KalamError;
           if (final instanceof KalamError) throw final;
@@ -170,7 +178,11 @@ export class Servers {
   ): Promise<RawResponse> {
     const send = request.fetch ?? this.#fetch;
     const response = await send(base + request.path, init);
-    const { status } = response;
+    const { status, headers } = response;
+    // Only a URL of the application is followed, because requests carry credentials. A custom `fetch` may return no headers.
+    const leader = this.#bases.indexOf(headers?.get("kalamdb-leader") ?? "");
+    if (leader >= 0 && Date.now() >= this.#failedAt + HINT_PAUSE_MS)
+      this.#preferred = leader;
     if (request.isDownload && status === 200)
       return { base, status, text: "", unread: response };
     const text = await response.text();

@@ -167,6 +167,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-node.md
+      - alert: KalamDBGroupUnavailable
+        expr: max by (job) (kalamdb_raft_unavailable_groups) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} user group(s) of {{ $labels.job }} have no majority, so their users' requests fail."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-group.md
+      - alert: KalamDBGroupUnderReplicated
+        expr: min by (job) (kalamdb_raft_under_replicated_groups) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} user group(s) of {{ $labels.job }} will not survive another failure."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-node.md
       - alert: KalamDBNodeSilent
         expr: kalamdb_raft_follower_silence_seconds > 30
         for: 2m

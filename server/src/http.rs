@@ -10,6 +10,7 @@ mod exports;
 mod files;
 mod health;
 mod insert_rows;
+mod leader_hint;
 mod metrics;
 pub(crate) mod middleware;
 pub(crate) mod openapi;

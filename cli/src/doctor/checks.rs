@@ -203,6 +203,23 @@ pub fn root_credential(settings: &Settings, address: &str) -> Option<Finding> {
     Some(Finding::warn("root", message, hint))
 }
 
+/// Checks the message of CLUSTER STATUS, which is a summary with one further line per warning.
+pub fn cluster(status: &str) -> Option<Finding> {
+    let (message, hint) = (
+        status.replace("\nwarning: ", "; "),
+        "run CLUSTER STATUS, and follow the runbook for a lost node or group",
+    );
+    if status.contains(" is unhealthy") || status.contains(" has no leader") {
+        Some(Finding::fail("cluster", message, hint))
+    } else if status.contains(" is degraded") || status.contains('\n') {
+        Some(Finding::warn("cluster", message, hint))
+    } else {
+        status
+            .contains(" is healthy")
+            .then(|| Finding::ok("cluster", message))
+    }
+}
+
 /// Lists the service accounts that have no explicit impersonation setting. `services` holds their rows from
 /// `system.users`.
 pub fn impersonation(services: &QueryResult) -> Option<Finding> {

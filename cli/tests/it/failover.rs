@@ -41,7 +41,7 @@ fn has_partial_export(directory: &Path) -> bool {
 
 #[test]
 fn statements_imports_and_exports_continue_on_another_node() {
-    let [mut first, second, home] = Server::start_cluster(PASSWORD, 200);
+    let [mut first, second, home] = Server::start_cluster(PASSWORD);
     let urls = format!("{},{},{}", first.url, second.url, home.url);
     home.out(&["login", "--url", &urls, "--password", PASSWORD]);
 

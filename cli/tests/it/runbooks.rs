@@ -78,6 +78,11 @@ fn lost_node() {
 }
 
 #[test]
+fn lost_group_of_a_cluster() {
+    check("lost-group");
+}
+
+#[test]
 fn slow_query() {
     check("slow-query");
 }

@@ -41,13 +41,9 @@ impl Server {
     }
 
     /// Starts a cluster of three restartable nodes.
-    pub fn start_cluster(password: &'static str, heartbeat_ms: u32) -> [Self; 3] {
+    pub fn start_cluster(password: &'static str) -> [Self; 3] {
         let peers = [(); 3].map(|()| unused_address());
-        let heartbeat_ms = heartbeat_ms.to_string();
-        let extra = [
-            ("KALAMDB_ROOT_PASSWORD", password),
-            ("KALAMDB_CLUSTER_HEARTBEAT_MS", &heartbeat_ms),
-        ];
+        let extra = [("KALAMDB_ROOT_PASSWORD", password)];
         let starting = peers.each_ref().map(|address| {
             let settings = member_settings(address, &peers, &extra);
             std::thread::spawn(move || Self::launch_at(unused_address(), settings))

@@ -96,6 +96,21 @@ start_chat() {
 
 has_messages() { returns "EXECUTE AS USER '$1' (SELECT count(body) FROM chat.messages)" "$2"; }
 
+# Makes a node a member of the cluster with the given peers.
+configure() {
+    on_node "$1"
+    cat >"$home/server.toml" <<TOML
+[cluster]
+address = "$ip:2300$1"
+peers = [$(printf "\"$ip:2300%s\"," "${@:2}")]
+secret = "cluster-secret-of-tests-0123456789"
+TOML
+}
+
+has_voters() {
+    returns "SELECT node_id, is_voter, status FROM system.cluster ORDER BY node_id" "$(printf '%s,true,active\n' "$@")"
+}
+
 # Prints a section as a script, in which a `toml` block is appended to the configuration file.
 script_of() {
     awk -v heading="## $1" '

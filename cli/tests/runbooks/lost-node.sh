@@ -1,21 +1,5 @@
 # A cluster of three loses a process, a data directory, a machine, and finally its majority.
 
-# Makes a node a member of the cluster with the given peers.
-configure() {
-    on_node "$1"
-    cat >"$home/server.toml" <<TOML
-[cluster]
-address = "$ip:2300$1"
-peers = [$(printf "\"$ip:2300%s\"," "${@:2}")]
-secret = "cluster-secret-of-tests-0123456789"
-heartbeat_ms = 200
-TOML
-}
-
-has_voters() {
-    returns "SELECT node_id, is_voter, status FROM system.cluster ORDER BY node_id" "$(printf '%s,true,active\n' "$@")"
-}
-
 for number in 3 2; do
     configure $number 1 2 3
     systemctl start

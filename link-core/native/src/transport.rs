@@ -1,12 +1,12 @@
 //! Sends an HTTP request to the servers in turn, as [`Failover`] decides.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kalam_link_core::http::failover::{
-    Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, Next, Repeat,
+    Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, LEADER_HEADER, Next,
+    PreferredServer, Repeat,
 };
 use kalam_link_core::http::{HttpRequest, Method};
 use kalam_link_core::time::Millis;
@@ -38,8 +38,8 @@ pub(crate) struct HttpTransport {
     client: reqwest::Client,
     /// The servers' base URLs. There is at least one.
     pub addresses: Vec<String>,
-    /// The index of the server that the next request tries first.
-    preferred: AtomicUsize,
+    preferred: Mutex<PreferredServer>,
+    created_at: Instant,
     pub timeouts: Timeouts,
 }
 
@@ -82,14 +82,25 @@ impl HttpTransport {
         Ok(Self {
             client,
             addresses,
-            preferred: AtomicUsize::new(0),
+            preferred: Mutex::default(),
+            created_at: Instant::now(),
             timeouts,
         })
     }
 
     /// Returns the URL of the server that the next request tries first.
     pub fn address(&self) -> &str {
-        &self.addresses[self.preferred.load(Ordering::Relaxed)]
+        &self.addresses[self.preferred().index]
+    }
+
+    fn preferred(&self) -> MutexGuard<'_, PreferredServer> {
+        self.preferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Millis {
+        Millis(millis(self.created_at.elapsed()))
     }
 
     /// Sends the request that `request` builds for a server's URL, and fails over as far as `repeat` allows.
@@ -123,9 +134,8 @@ impl HttpTransport {
         streaming: Option<Streaming>,
         request: impl Fn(&str) -> RequestBuilder,
     ) -> Result<Reply, Error> {
-        let (servers, started) = (self.addresses.len(), Instant::now());
-        let first = self.preferred.load(Ordering::Relaxed);
-        let mut failover = Failover::new(servers, first, repeat, Millis(0));
+        let (servers, first) = (self.addresses.len(), self.preferred().index);
+        let mut failover = Failover::new(servers, first, repeat, self.now());
         loop {
             let index = failover.server();
             let address = &self.addresses[index];
@@ -146,14 +156,13 @@ impl HttpTransport {
                 Err(error) => (Err(unreachable(address, error)), Some(Failure::Unreachable)),
             };
             if failure.is_some() || result.is_err() {
-                self.preferred
-                    .store((index + 1) % servers, Ordering::Relaxed);
+                self.preferred().record_failure(index, servers, self.now());
             }
             let Some(failure) = failure else {
                 return result;
             };
             tracing::debug!(%address, ?failure, "server is unavailable");
-            match failover.fail(failure, result, Millis(millis(started.elapsed()))) {
+            match failover.fail(failure, result, self.now()) {
                 Next::Retry { pause_ms } => sleep(Duration::from_millis(pause_ms)).await,
                 Next::GiveUp(result) => return result,
             }
@@ -170,7 +179,7 @@ impl HttpTransport {
         let timeout = UPLOAD_TIMEOUT.saturating_add(self.timeouts.request);
         let prepared = self.prepare(request).body(body).timeout(timeout);
         let prepared = prepared.header(CONTENT_TYPE, "application/octet-stream");
-        match Self::exchange(address, prepared, None).await {
+        match self.exchange(address, prepared, None).await {
             Err(error) if error.is_timeout() && !error.is_connect() => Err(Error::Timeout {
                 timeout_ms: millis(timeout),
             }),
@@ -185,7 +194,7 @@ impl HttpTransport {
         streaming: Option<Streaming>,
     ) -> Attempt {
         let timeout = self.timeouts.request;
-        let exchange = tokio::time::timeout(timeout, Self::exchange(address, request, streaming));
+        let exchange = tokio::time::timeout(timeout, self.exchange(address, request, streaming));
         match exchange.await {
             Ok(Ok(reply)) => {
                 let failure = Failure::of_response(reply.status, &reply.body);
@@ -206,6 +215,7 @@ impl HttpTransport {
     }
 
     async fn exchange(
+        &self,
         address: &str,
         mut prepared: RequestBuilder,
         streaming: Option<Streaming>,
@@ -218,6 +228,14 @@ impl HttpTransport {
         }
         let response = prepared.send().await?;
         let status = response.status();
+        if let Some(Ok(leader)) = response
+            .headers()
+            .get(LEADER_HEADER)
+            .map(HeaderValue::to_str)
+        {
+            self.preferred()
+                .follow_hint(leader, &self.addresses, self.now());
+        }
         let is_stream = match (streaming, response.headers().get(CONTENT_TYPE)) {
             (Some(Streaming::Rows(format)), Some(kind)) => kind == format.content_type(),
             (Some(Streaming::File), _) => status == StatusCode::OK,

@@ -3,6 +3,7 @@
 
 use crate::error::ErrorCode;
 use crate::json::{field, items, text_field};
+use crate::retry::HINT_PAUSE_MS;
 use crate::statements::{Piece, pieces, split};
 use crate::time::Millis;
 
@@ -11,6 +12,9 @@ pub const HEALTH_CHECK_INTERVAL_MS: u64 = 2_000;
 
 /// The time after which a server that has not responded to a health check counts as unresponsive.
 pub const HEALTH_CHECK_TIMEOUT_MS: u64 = 3_000;
+
+/// The response header with the URL of the node that leads the caller's Raft group, if that is another node.
+pub const LEADER_HEADER: &str = "kalamdb-leader";
 
 /// The time after which a request no longer waits for the cluster to elect a leader.
 const RETRY_MS_MAX: u64 = 30_000;
@@ -117,6 +121,33 @@ impl Failure {
     }
 }
 
+/// The server that the next request tries first.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PreferredServer {
+    pub index: usize,
+    failed_at: Option<Millis>,
+}
+
+impl PreferredServer {
+    /// Moves on from the server with this index.
+    pub const fn record_failure(&mut self, index: usize, servers: usize, now: Millis) {
+        (self.index, self.failed_at) = ((index + 1) % servers, Some(now));
+    }
+
+    /// Follows the value of [`LEADER_HEADER`]. It must be one of the application's URLs, because requests carry credentials.
+    pub fn follow_hint(&mut self, leader: &str, urls: &[String], now: Millis) {
+        if self
+            .failed_at
+            .is_none_or(|at| now >= at.plus_ms(HINT_PAUSE_MS))
+        {
+            self.index = urls
+                .iter()
+                .position(|url| url == leader)
+                .unwrap_or(self.index);
+        }
+    }
+}
+
 /// The attempts of one request. `T` is the result of an attempt.
 #[derive(Debug)]
 pub struct Failover<T> {
@@ -214,6 +245,22 @@ mod tests {
             }
         });
         given_up.unwrap()
+    }
+
+    #[test]
+    fn a_hint_is_followed_only_to_a_known_url_and_not_after_a_failure() {
+        let (urls, mut preferred) = (
+            ["a", "b", "c"].map(str::to_owned),
+            PreferredServer::default(),
+        );
+        preferred.follow_hint("b", &urls, Millis(0));
+        preferred.follow_hint("other", &urls, Millis(0));
+        assert_eq!(preferred.index, 1);
+        preferred.record_failure(1, urls.len(), Millis(0));
+        for (now, index) in [(HINT_PAUSE_MS - 1, 2), (HINT_PAUSE_MS, 1)] {
+            preferred.follow_hint("b", &urls, Millis(now));
+            assert_eq!(preferred.index, index);
+        }
     }
 
     #[test]

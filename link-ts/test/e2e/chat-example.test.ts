@@ -726,12 +726,8 @@ test.for([
       size > 3 && !isLong,
       "only the long form repeats this on a larger cluster",
     );
-    // An election would fail the migrations. With this heartbeat, a leader must stall for three seconds to cause one.
     const cluster = new TestCluster(
-      {
-        KALAMDB_CLUSTER_HEARTBEAT_MS: "500",
-        KALAMDB_CLUSTER_INITIAL_GROUPS: groups,
-      },
+      { KALAMDB_CLUSTER_INITIAL_GROUPS: groups },
       size,
     );
     onTestFinished(() => cluster.dispose());

@@ -194,10 +194,7 @@ test("sync waits through a reconnect", async () => {
 test("after sync, no filter, window or join is stale on a split cluster", {
   timeout: 600_000,
 }, async () => {
-  const cluster = new TestCluster({
-    KALAMDB_CLUSTER_HEARTBEAT_MS: "500",
-    KALAMDB_CLUSTER_INITIAL_GROUPS: "2",
-  });
+  const cluster = new TestCluster({ KALAMDB_CLUSTER_INITIAL_GROUPS: "2" });
   onTestFinished(() => cluster.dispose());
   await cluster.start();
   const leader = await cluster.leader();

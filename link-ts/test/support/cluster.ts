@@ -27,8 +27,6 @@ export class TestCluster {
         KALAMDB_CLUSTER_ADDRESS: address(index),
         KALAMDB_CLUSTER_PEERS: indexes.map(address).join(),
         KALAMDB_CLUSTER_SECRET: "cluster-secret-of-tests-0123456789",
-        // Twice the default, so that a busy machine rarely causes an election.
-        KALAMDB_CLUSTER_HEARTBEAT_MS: "200",
         ...settings,
       });
     this.nodes = [node(0), node(1), node(2), ...indexes.slice(3).map(node)];

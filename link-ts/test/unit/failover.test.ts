@@ -136,3 +136,29 @@ test("a browser, which hides the cause of a failure, signs in and changes the sc
     ...["one/healthcheck", "two/sql"],
   ]);
 });
+
+test("a leader hint is followed only to a known URL, and not after a failure", async () => {
+  const hosts: string[] = [];
+  let [leader, isDown] = ["http://other", false];
+  const client = createClient({
+    url: ["http://a", "http://b"],
+    auth: Auth.jwt("token"),
+    fetch: async (url) => {
+      const { host } = new URL(String(url));
+      hosts.push(host);
+      if (isDown && host === "b") throw new TypeError("failed", REFUSED);
+      return Response.json(
+        { status: "success", results: [{ rows: [] }] },
+        { headers: { "KalamDB-Leader": leader } },
+      );
+    },
+  });
+  await client.query("SELECT 1");
+  leader = "http://b";
+  await client.query("SELECT 1");
+  await client.query("SELECT 1");
+  isDown = true;
+  await client.query("SELECT 1");
+  await client.query("SELECT 1");
+  expect(hosts.join("")).toBe("aabbaa");
+});

@@ -1,6 +1,6 @@
 //! Sends a request with `fetch` to the servers in turn, as [`Failover`] decides.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::pin::pin;
 
 use futures::channel::oneshot;
@@ -9,7 +9,8 @@ use gloo_timers::callback::Timeout;
 use js_sys::Promise;
 use kalam_link_core::http::HttpRequest;
 use kalam_link_core::http::failover::{
-    Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, Next, Repeat,
+    Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, LEADER_HEADER, Next,
+    PreferredServer, Repeat,
 };
 use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
@@ -27,22 +28,21 @@ extern "C" {
     fn fetch(request: &Request) -> Promise;
 }
 
-/// The status and body of a response.
-type Reply = (u16, String);
+/// The status, the body and the leader hint of a response.
+type Reply = (u16, String, Option<String>);
 
 /// The servers of one database.
 pub(super) struct Transport {
     /// There is at least one.
     urls: Vec<String>,
-    /// The index of the server that the next request tries first.
-    preferred: Cell<usize>,
+    preferred: RefCell<PreferredServer>,
 }
 
 impl Transport {
     pub fn new(urls: Vec<String>) -> Self {
         Self {
             urls,
-            preferred: Cell::new(0),
+            preferred: RefCell::default(),
         }
     }
 
@@ -51,17 +51,27 @@ impl Transport {
         &self,
         repeat: Repeat,
         build: impl Fn(&str) -> HttpRequest,
-    ) -> Result<Reply, Error> {
+    ) -> Result<(u16, String), Error> {
         let (servers, clock) = (self.urls.len(), || Millis(whole(now())));
-        let mut failover = Failover::new(servers, self.preferred.get(), repeat, clock());
+        let mut failover = Failover::new(servers, self.preferred.borrow().index, repeat, clock());
         loop {
             let index = failover.server();
             let url = &self.urls[index];
             let (result, failure) = attempt(&failover, url, &build(url)).await;
+            let result = result.map(|(status, body, leader)| {
+                leader.inspect(|leader| {
+                    self.preferred
+                        .borrow_mut()
+                        .follow_hint(leader, &self.urls, clock())
+                });
+                (status, body)
+            });
             let Some(failure) = failure else {
                 return result;
             };
-            self.preferred.set((index + 1) % servers);
+            self.preferred
+                .borrow_mut()
+                .record_failure(index, servers, clock());
             match failover.fail(failure, result, clock()) {
                 Next::Retry { pause_ms } => sleep(pause_ms).await,
                 Next::GiveUp(result) => return result,
@@ -95,7 +105,7 @@ async fn attempt<T>(
     // Browsers do not reveal whether a failed request was sent.
     let failure = result
         .as_ref()
-        .map_or(Some(Failure::Interrupted), |(status, body)| {
+        .map_or(Some(Failure::Interrupted), |(status, body, _)| {
             Failure::of_response(*status, body.as_bytes())
         });
     (result, failure)
@@ -135,7 +145,11 @@ async fn exchange(request: &HttpRequest) -> Result<Reply, Error> {
         }
         let response: Response = JsFuture::from(fetch(&outgoing)).await?.unchecked_into();
         let body = JsFuture::from(response.text()?).await?;
-        Ok((response.status(), body.as_string().unwrap_or_default()))
+        Ok((
+            response.status(),
+            body.as_string().unwrap_or_default(),
+            response.headers().get(LEADER_HEADER)?,
+        ))
     };
     exchange
         .await

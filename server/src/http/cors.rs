@@ -15,6 +15,7 @@ use kalam_serving::response::RequestError;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use super::Exposure;
+use super::leader_hint::LEADER;
 use super::middleware::REQUEST_ID;
 
 const PREFLIGHT_SECONDS: u64 = 600;
@@ -48,6 +49,7 @@ pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
             CONTENT_DISPOSITION,
             CONTENT_RANGE,
             ETAG,
+            LEADER,
         ])
         .max_age(Duration::from_secs(PREFLIGHT_SECONDS))
 }

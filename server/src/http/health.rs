@@ -36,9 +36,9 @@ pub(crate) async fn livez() -> Response {
 }
 
 /// Readiness probe: succeeds while the server should receive requests. A full disk does not fail it, because the
-/// server still serves reads, and the deletes that free space.
+/// server still serves reads, and the deletes that free space. Neither does a lost user group, which no other node can serve.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
-    (status = 200, description = "ready; the status is `disk_full` while writes are rejected for lack of disk space"),
+    (status = 200, description = "ready; the status is `disk_full` while writes are rejected for lack of disk space, and `group_unavailable` while a user group has no majority"),
     (status = 503, description = "shutting down, the storage has failed, or the node is not in contact with a majority of its cluster"),
 ))]
 pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
@@ -50,6 +50,7 @@ pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
         "storage_unavailable"
     };
     let (code, status) = match status {
+        "ok" if !state.engine.lost_groups().is_empty() => (StatusCode::OK, "group_unavailable"),
         "ok" if state.engine.is_disk_full() => (StatusCode::OK, "disk_full"),
         "ok" => (StatusCode::OK, status),
         _ => (StatusCode::SERVICE_UNAVAILABLE, status),
@@ -70,8 +71,8 @@ fn cluster_status(engine: &Engine) -> &'static str {
     }
 }
 
-/// Returns the server's version and status: `healthy`, or `degraded` while the storage rejects writes or a
-/// background worker is failing.
+/// Returns the server's version and status: `healthy`, or `degraded` while the storage rejects writes, a
+/// background worker is failing or a user group has no majority.
 #[utoipa::path(get, path = "/health", tag = "health", responses((status = 200, body = openapi::HealthResponse)))]
 pub(crate) async fn health(State(state): State<HealthState>) -> Response {
     describe(&state.engine)
@@ -88,6 +89,7 @@ pub(crate) async fn healthcheck(State(state): State<HealthState>) -> Response {
 fn describe(engine: &Engine) -> Response {
     let is_healthy = engine.is_accepting_writes()
         && !engine.is_disk_full()
+        && engine.lost_groups().is_empty()
         && !engine.store().workers().is_any_failing();
     let body = HealthResponse {
         status: if is_healthy { "healthy" } else { "degraded" }.to_owned(),

@@ -31,6 +31,7 @@ use kalam_serving::response::{
 use kalam_serving::statement_runner::{StatementRunner, milliseconds, rows_bytes, take_unsent};
 
 use super::accept_header::bytes_encoding;
+use super::leader_hint::add_leader_hint;
 use super::middleware::RequestId;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
@@ -150,10 +151,8 @@ pub(super) async fn handle(
         ))
         .await;
     }
-    encode(
-        statements.run(caller, sql, meta, running).await,
-        admitted.staleness,
-    )
+    let response = statements.run(caller, sql, meta, running).await;
+    add_leader_hint(encode(response, admitted.staleness), &state.engine, caller)
 }
 
 /// Returns the host at which the client can open a WebSocket, and whether the client uses TLS, to this server or to a

@@ -26,6 +26,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::accept_header::bytes_encoding;
+use super::leader_hint::add_leader_hint;
 use super::middleware::RequestId;
 use super::openapi;
 use super::read_body::parse;
@@ -133,7 +134,11 @@ pub(super) async fn handle(
     let ran = execute(state, id, peer.ip(), parts, body).await;
     running.finish();
     match ran {
-        Ok((numbers, outcome)) => encode(state, &numbers, outcome, milliseconds(&running)),
+        Ok((caller, numbers, outcome)) => add_leader_hint(
+            encode(state, &numbers, outcome, milliseconds(&running)),
+            &state.engine,
+            &caller,
+        ),
         Err(failure) => {
             state
                 .statements
@@ -144,14 +149,14 @@ pub(super) async fn handle(
     }
 }
 
-/// Returns the numbers of the writes, and their outcomes.
+/// Returns the caller, the numbers of the writes, and their outcomes.
 async fn execute(
     state: &SqlState,
     id: &RequestId,
     from: IpAddr,
     parts: &Parts,
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-) -> Result<(Vec<u64>, BatchOutcome), RequestError> {
+) -> Result<(Caller, Vec<u64>, BatchOutcome), RequestError> {
     let (auth, executor) = (&state.auth, &state.statements.executor);
     let credentials = authorization(&parts.headers);
     let authenticated = auth
@@ -189,7 +194,7 @@ async fn execute(
     {
         outcome.outcomes.extend(over_limit);
     }
-    Ok((numbers, outcome))
+    Ok((caller, numbers, outcome))
 }
 
 fn batch_of(text: &[u8], caller: &Caller) -> Result<WriteBatch, RequestError> {

@@ -1,9 +1,11 @@
 //! Tests of clusters, with real processes unless a test says otherwise.
 
 mod audit;
+mod availability;
 pub(crate) mod cold_tier;
 mod faults;
 mod forwarding;
+mod lost_group;
 mod operations;
 mod presence;
 mod reads;

@@ -25,10 +25,7 @@ const SCHEMA: &str = "
     ALTER TOPIC changes ADD SOURCE notes ON DELETE";
 
 /// The settings of a split cluster, in which a busy machine causes no election.
-const CLUSTER: &[(&str, &str)] = &[
-    ("KALAMDB_CLUSTER_INITIAL_GROUPS", "2"),
-    ("KALAMDB_CLUSTER_HEARTBEAT_MS", "500"),
-];
+const CLUSTER: &[(&str, &str)] = &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")];
 
 /// Runs statements, and returns the rows of the last.
 async fn run(session: &Session, sql: &str) -> Value {

@@ -44,67 +44,138 @@ fn writer_count(plan: &RunPlan) -> usize {
     plan.unless_trial(256, 8)
 }
 
-/// The cost of one write to the average node.
+/// The cost of one write.
 struct WriteCost {
     results: LoadResult,
-    cpu_us: f64,
-    written_bytes: f64,
+    cpu_per_node_us: f64,
+    written_bytes_per_node: f64,
+    log_entries: f64,
+    tcp_segments: f64,
+}
+
+/// The node to which a user sends its writes.
+#[derive(Clone, Copy)]
+enum Routing {
+    /// Any node, as behind a load balancer.
+    AnyNode,
+    /// The node that the server's hint names, as an SDK with the URLs of all nodes does.
+    Leader,
 }
 
 async fn compare_sizes(plan: &RunPlan) -> Result<(), Failure> {
-    let describe = |name: &str, cost: &WriteCost| {
+    let describe = |name: String, cost: &WriteCost| {
         let measurement = cost.results.measurement(
             "C6",
             &format!("INSERT, {} users, {name}", writer_count(plan)),
         );
         measurement
-            .metric("CPU per node [µs]", cost.cpu_us)
-            .metric("written per node [B]", cost.written_bytes)
+            .metric("CPU per node [µs]", cost.cpu_per_node_us)
+            .metric("written per node [B]", cost.written_bytes_per_node)
+            .metric("writes per log entry", 1.0 / cost.log_entries)
+            .metric("TCP segments", cost.tcp_segments)
     };
-    plan.record(
-        describe("three nodes, not split", &write_cost(plan, NODES, 0).await?).into_reference(),
-    );
+    let [whole] = write_costs(plan, NODES, 0, [Routing::AnyNode]).await?;
+    plan.record(describe("three nodes, not split".to_owned(), &whole).into_reference());
+    let routings = [Routing::Leader, Routing::AnyNode];
     let (three, six) = (
-        write_cost(plan, NODES, group_count(plan)).await?,
-        write_cost(plan, 2 * NODES, group_count(plan)).await?,
+        write_costs(plan, NODES, group_count(plan), routings).await?,
+        write_costs(plan, 2 * NODES, group_count(plan), routings).await?,
     );
-    plan.record(describe("three nodes", &three).into_reference());
-    plan.record(
-        describe("six nodes", &six)
-            .metric("CPU / three nodes", six.cpu_us / three.cpu_us)
-            .metric(
-                "disk / three nodes",
-                six.written_bytes / three.written_bytes,
-            ),
-    );
+    for (name, (three, six)) in ["to leaders", "to any node"]
+        .into_iter()
+        .zip(three.iter().zip(&six))
+    {
+        plan.record(describe(format!("three nodes, {name}"), three).metric(
+            "CPU / not split",
+            three.cpu_per_node_us / whole.cpu_per_node_us,
+        ));
+        plan.record(
+            describe(format!("six nodes, {name}"), six)
+                .metric(
+                    "CPU / three nodes",
+                    six.cpu_per_node_us / three.cpu_per_node_us,
+                )
+                .metric(
+                    "disk / three nodes",
+                    six.written_bytes_per_node / three.written_bytes_per_node,
+                ),
+        );
+    }
     Ok(())
 }
 
-/// Spreads the users over the nodes as a load balancer would, whichever nodes have their rows.
-async fn write_cost(plan: &RunPlan, nodes: usize, groups: u16) -> Result<WriteCost, Failure> {
+async fn write_costs<const N: usize>(
+    plan: &RunPlan,
+    nodes: usize,
+    groups: u16,
+    routings: [Routing; N],
+) -> Result<[WriteCost; N], Failure> {
+    const LOG_ENTRIES: &str =
+        "SELECT sum(last_log_index)::DOUBLE FROM system.cluster_groups WHERE state = 'leader'";
     let cluster = KalamCluster::with_groups(plan, nodes, groups).await?;
-    let (mut client, mut writers) = (cluster.client(0).await?, Vec::new());
+    let (mut root, mut costs) = (cluster.client(0).await?, Vec::new());
     let users = Accounts::from_root(&cluster.root)?
-        .create(&mut client, writer_count(plan))
+        .create(&mut root, writer_count(plan))
         .await?;
-    for (authorization, server) in users.iter().zip(cluster.servers.iter().cycle()) {
-        client.authorize(authorization);
-        writers.extend(insert_clients(server.port, &client, 1).await?);
-    }
-    let written = || {
-        cluster
+    let mut counters = async || -> Result<[f64; 3], Failure> {
+        let written = cluster
             .servers
             .iter()
             .map(|server| server.process.written_bytes())
-            .sum::<Result<u64, Failure>>()
+            .sum::<Result<u64, Failure>>()?;
+        let entries = root.sql(LOG_ENTRIES, json!([])).await?["results"][0]["rows"][0][0]
+            .as_f64()
+            .ok_or("a group has no leader")?;
+        Ok([written as f64, entries, sent_tcp_segments()?])
     };
-    let before = written()?;
-    let results = generate_load(plan, writers, 0, &|| cluster.cpu()).await?;
-    Ok(WriteCost {
-        cpu_us: results.cpu_per_operation() / nodes as f64,
-        written_bytes: (written()? - before) as f64 / results.operations() as f64 / nodes as f64,
-        results,
-    })
+    for routing in routings {
+        let mut writers = Vec::new();
+        for (authorization, node) in users.iter().zip((0..nodes).cycle()) {
+            let mut client = cluster.client(node).await?;
+            client.authorize(authorization);
+            client.sql("SELECT 1", json!([])).await?;
+            let hint = client
+                .leader_port
+                .filter(|_| matches!(routing, Routing::Leader));
+            writers.extend(
+                insert_clients(hint.unwrap_or(cluster.servers[node].port), &client, 1).await?,
+            );
+        }
+        let before = counters().await?;
+        let results =
+            generate_load(plan, writers, (costs.len() as u64) << 40, &|| cluster.cpu()).await?;
+        let after = counters().await?;
+        let [written, log_entries, tcp_segments] =
+            [0, 1, 2].map(|index| (after[index] - before[index]) / results.operations() as f64);
+        costs.push(WriteCost {
+            cpu_per_node_us: results.cpu_per_operation() / nodes as f64,
+            written_bytes_per_node: written / nodes as f64,
+            log_entries,
+            tcp_segments,
+            results,
+        });
+    }
+    costs
+        .try_into()
+        .map_err(|_| "a routing has no result".into())
+}
+
+/// Returns the number of segments that the machine has sent, including those of the clients.
+fn sent_tcp_segments() -> Result<f64, Failure> {
+    let counters = std::fs::read_to_string("/proc/net/snmp")?;
+    let mut lines = counters
+        .lines()
+        .filter(|line| line.starts_with("Tcp:"))
+        .map(str::split_whitespace);
+    let (names, values) = lines
+        .next()
+        .zip(lines.next())
+        .ok_or("no TCP counters in /proc")?;
+    let (_, count) = names
+        .zip(values)
+        .find(|(name, _)| *name == "OutSegs")
+        .ok_or("no OutSegs in /proc")?;
+    Ok(count.parse()?)
 }
 
 async fn compare_nodes(plan: &RunPlan) -> Result<(), Failure> {

@@ -46,30 +46,37 @@ fn finish(runner: Child) -> String {
 }
 
 #[test]
-fn concurrent_runners_on_a_cluster_apply_each_file_once() {
-    // An election would fail a runner. With this heartbeat, a busy machine does not cause one.
-    let [first, second, third] = Server::start_cluster("Root-secret-123", 1_000);
+fn concurrent_runners_on_a_cluster_apply_each_file_once_despite_elections() {
+    let [first, second, third] = Server::start_cluster("Root-secret-123");
     let urls = [&first, &second, &third].map(|node| node.url.clone());
     let project = Project::on(first);
     project.write("1_counter.sql", COUNTER);
     project.write("2_increments.sql", increments());
     let up = |url: &String| format!("up --url {url} --password Root-secret-123");
-    let runners = urls.each_ref().map(|url| spawn(&project, &up(url)));
+    let mut runners = urls.each_ref().map(|url| spawn(&project, &up(url)));
+    let run = |sql| {
+        second.out(&[
+            "--password",
+            "Root-secret-123",
+            "--url",
+            &urls[1],
+            "-Atc",
+            sql,
+        ])
+    };
+    while runners
+        .iter_mut()
+        .any(|runner| runner.try_wait().unwrap().is_none())
+    {
+        run("CLUSTER STEPDOWN");
+    }
     let messages = runners.map(finish).concat();
     assert_eq!(
         messages.matches("Applying 1_counter.sql").count(),
         1,
         "{messages}"
     );
-    let query = [
-        "--password",
-        "Root-secret-123",
-        "--url",
-        &urls[1],
-        "-Atc",
-        "SELECT n FROM counter",
-    ];
-    assert_eq!(second.out(&query), format!("{INCREMENTS}\n"));
+    assert_eq!(run("SELECT n FROM counter"), format!("{INCREMENTS}\n"));
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub(crate) fn copy_files(
 fn checkpoint(engine: &Engine) -> Result<Checkpoint, Error> {
     let earlier = engine.snapshot();
     if engine.layout().is_split() {
-        earlier.pin_remote_groups()?;
+        earlier.pin_remote_groups(|_| true)?;
         block_on(engine.catch_up_with(UserRows::All, Duration::ZERO))?;
     }
     Ok(engine.store().checkpoint_after(&earlier)?)

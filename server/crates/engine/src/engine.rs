@@ -9,6 +9,7 @@ mod snowflake_watermark;
 mod transaction_reads;
 mod uploads;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,10 +18,10 @@ use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
 use kalam_live::{Live, seq_gaps};
 use kalam_model::{
-    ApplyResult, Command, GroupId, GroupLayout, RowKey, SnowflakeGenerator, Timestamp, UserId,
-    WriteCommand,
+    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, SnowflakeGenerator, Timestamp,
+    UserId, WriteCommand,
 };
-use kalam_state::cluster::{Cluster, UserRows};
+use kalam_state::cluster::{Availability, Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
 use kalam_state::{
     Applier, Catalog, EngineOptions, Error, InjectedBugs, NodeState, PolicyCache, Proposer,
@@ -186,6 +187,15 @@ impl Engine {
     #[must_use]
     pub fn layout(&self) -> GroupLayout {
         self.cluster().map(Cluster::layout).unwrap_or_default()
+    }
+
+    /// Returns the user groups that have lost their majority.
+    #[must_use]
+    pub fn lost_groups(&self) -> BTreeSet<RaftGroup> {
+        let groups = self.cluster().into_iter().flat_map(Cluster::availability);
+        groups
+            .filter_map(|(group, state)| (state == Availability::Lost).then_some(group))
+            .collect()
     }
 
     /// Returns whether this node runs the background jobs, as a single node and the leader of a cluster do.

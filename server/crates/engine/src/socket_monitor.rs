@@ -219,11 +219,12 @@ async fn clean_up_after_members(
             } else {
                 engine.snapshot()
             };
-            let ranges = sockets.clone();
-            let has_rows =
-                !run_blocking(move || Ok(presence_records::groups_with(&snapshot, &ranges)?))
-                    .await?
-                    .is_empty();
+            let (ranges, lost) = (sockets.clone(), engine.lost_groups());
+            let has_rows = !run_blocking(move || {
+                Ok(presence_records::groups_with(&snapshot, &ranges, &lost)?)
+            })
+            .await?
+            .is_empty();
             if !was_searched && !has_rows {
                 searched.insert(member.id, Instant::now());
             }

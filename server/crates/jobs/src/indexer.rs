@@ -133,7 +133,7 @@ impl IndexWorker {
     fn build_all(&self, suspended: &mut Suspended) -> Result<(), Error> {
         self.upgrade_analyzer(suspended)?;
         let unfinished = self.jobs.unfinished(JobKind::Index);
-        let mut resumable = std::mem::take(suspended);
+        let (mut resumable, mut interrupted) = (std::mem::take(suspended), Ok(()));
         for table in self.state.catalog().tables() {
             for index in table
                 .indexes
@@ -148,9 +148,15 @@ impl IndexWorker {
                     }
                     _ => self.start_build(table, index)?,
                 };
-                suspended.extend(self.build(index, build)?.map(|build| (index.number, build)));
+                match self.build(index, build) {
+                    Ok(build) => suspended.extend(build.map(|build| (index.number, build))),
+                    // A user group without a majority must not delay the indexes of shared tables.
+                    Err(error) if is_interruption(&error) => interrupted = Err(error),
+                    Err(error) => return Err(error),
+                }
             }
         }
+        interrupted?;
         // Any other job that is still unfinished belongs to an index that was dropped before its build started.
         for job in unfinished {
             if !suspended.values().any(|build| build.job.is_same(&job)) {

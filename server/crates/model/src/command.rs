@@ -468,6 +468,11 @@ pub enum MetaCommand {
         index: IndexNumber,
         version: AnalyzerVersion,
     },
+    /// Builds an index again, because a recovered user group may lack some of its entries. Needs cluster level 12.
+    RefillIndex {
+        table: TableNumber,
+        index: IndexNumber,
+    },
     DropIndex {
         table: TableNumber,
         index: IndexNumber,

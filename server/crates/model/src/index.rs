@@ -108,8 +108,8 @@ pub enum IndexState {
     Building,
     /// Every live row has an entry (I15).
     Ready,
-    /// Like `Building`, for a full-text index that was ready with an older analyzer. Searches read the rows meanwhile, and a
-    /// failure does not drop the index.
+    /// Like `Building`, for an index that was ready with an older analyzer, or before the recovery of a user group. Searches
+    /// read the rows meanwhile, and a failure does not drop the index.
     Rebuilding,
 }
 

@@ -58,6 +58,17 @@ impl Placement {
         self.target.difference(&self.voters).copied()
     }
 
+    /// Returns whether the group may have lost entries since it had an earlier placement, because a replica has been replaced.
+    pub fn may_be_recovered_since(&self, earlier: &Self) -> bool {
+        let is_replaced = |(member, generation)| {
+            earlier
+                .replicas
+                .get(member)
+                .is_some_and(|earlier| earlier != generation)
+        };
+        self.replicas.iter().any(is_replaced)
+    }
+
     /// Returns the placement after a change, or `None` if the change is invalid or was planned for another revision.
     pub fn changed_by(mut self, revision: u32, change: PlacementChange) -> Option<Self> {
         if revision != self.revision {
@@ -80,6 +91,12 @@ impl Placement {
                     .retain(|member, _| self.target.contains(member));
                 self.voters.clone_from(&self.target);
             }
+            PlacementChange::Recover { survivor } => {
+                self.replicas.get(&survivor)?;
+                self.replicas = [(survivor, self.revision)].into();
+                (self.voters, self.target) = ([survivor].into(), [survivor].into());
+                self.preferred_leader = Some(survivor);
+            }
         }
         Some(self)
     }
@@ -94,4 +111,11 @@ pub enum PlacementChange {
     },
     /// Records that the target nodes are the group's committed voters. The other nodes then delete their replicas.
     FinishMove,
+    /// Makes one replica the only voter, under a new generation. The group loses the entries that this replica lacks.
+    Recover { survivor: MemberId },
+}
+
+impl PlacementChange {
+    /// The first cluster level that has [`Recover`](Self::Recover).
+    pub const RECOVER_LEVEL: u32 = 12;
 }

@@ -224,6 +224,8 @@ pub enum Error {
     NodeAddressTaken { address: String, owner: String },
     #[error("node {id} cannot leave, because it is the last member of the cluster")]
     LastNode { id: MemberId },
+    #[error("group {group} cannot be recovered, because {reason}")]
+    CannotRecover { group: u16, reason: String },
 
     // Transactions.
     #[error("BEGIN without COMMIT or ROLLBACK: nothing was written")]
@@ -468,7 +470,9 @@ impl Error {
             | Self::NeededByView { .. }
             | Self::Backfill { .. }
             | Self::WrongTableType { .. } => ErrorCode::InvalidInput,
-            Self::SingleNode | Self::LastNode { .. } => ErrorCode::InvalidInput,
+            Self::SingleNode | Self::LastNode { .. } | Self::CannotRecover { .. } => {
+                ErrorCode::InvalidInput
+            }
             Self::NodeIdTaken { .. } | Self::NodeAddressTaken { .. } => ErrorCode::AlreadyExists,
             Self::TableNotFound { .. } => ErrorCode::TableNotFound,
             Self::NamespaceNotFound { .. } => ErrorCode::NamespaceNotFound,

@@ -89,6 +89,8 @@ pub enum InjectedBug {
     RelayNumbersIgnored,
     /// The old replica of a group is deleted while it is still a voter.
     MoveFinishedEarly,
+    /// Two nodes that cannot reach each other do not connect through a third.
+    NoProxies,
 }
 
 /// A point in time on the environment's monotonic clock.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kalam_model::{GroupLayout, RaftGroup};
+use kalam_model::GroupLayout;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::Error;
@@ -52,19 +52,18 @@ impl ClusterOptions {
         self.heartbeat() * 7 / 2
     }
 
-    pub(crate) fn raft_config(&self, group: RaftGroup) -> Result<Config, Error> {
+    pub(crate) fn raft_config(&self) -> Result<Config, Error> {
         let config = Config {
-            heartbeat_interval: self.heartbeat_ms,
+            // This is only the time limit of a heartbeat, and must be below the election timeout. The main group's leader triggers its
+            // heartbeats, and the pings between the nodes replace those of user groups.
+            heartbeat_interval: self.heartbeat_ms * 12 / 5,
+            enable_heartbeat: false,
             election_timeout_min: self.heartbeat_ms * 5 / 2,
             election_timeout_max: self.heartbeat_ms * 7 / 2,
             enable_pre_vote: Some(true),
             // A power failure can undo applied entries, and a restored leader would not notice.
             // Upstream: <https://github.com/databendlabs/openraft/issues/1511>
             enable_leader_restore: Some(false),
-            // Without it, a leader that can send but not receive keeps its followers from electing another.
-            quorum_loss_probe_interval: group.is_main().then_some(self.heartbeat_ms * 10),
-            // The pings between the nodes replace the heartbeats of user groups.
-            enable_heartbeat: group.is_main(),
             // By default the leader panics when a follower's disk was rolled back. This lets it repair the follower.
             allow_log_reversion: Some(true),
             // openraft would purge during a snapshot transfer, so `log_retention` purges instead.

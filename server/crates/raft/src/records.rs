@@ -24,7 +24,8 @@ use crate::types::{
 const VERSION: u8 = 1;
 
 pub(crate) fn encode(record: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+    let mut bytes = Vec::with_capacity(256);
+    bytes.push(VERSION);
     rmp_serde::encode::write(&mut bytes, record)
         .expect("records are plain data, and writing to memory does not fail");
     bytes
@@ -54,6 +55,17 @@ pub(crate) struct Position {
     pub term: u64,
     pub leader: NodeId,
     pub index: u64,
+}
+
+impl Position {
+    /// Returns the position at which a new group's log starts.
+    pub const fn first(leader: NodeId) -> Self {
+        Self {
+            term: 1,
+            leader,
+            index: 1,
+        }
+    }
 }
 
 impl From<LogId> for Position {
@@ -236,14 +248,9 @@ impl AppliedState {
     pub fn write_initial(
         batch: &mut Batch,
         group: RaftGroup,
-        founder: NodeId,
+        first: Position,
         membership: MembershipRecord,
     ) {
-        let first = Position {
-            term: 1,
-            leader: founder,
-            index: 1,
-        };
         let state = Self {
             last: Some(first),
             membership: Some((first, membership)),
@@ -254,7 +261,7 @@ impl AppliedState {
         RaftKey::Purged.of(group).put(batch, encode(&first));
         RaftKey::Vote.of(group).put(
             batch,
-            encode(&VoteRecord::from(Vote::new(first.term, founder))),
+            encode(&VoteRecord::from(Vote::new(first.term, first.leader))),
         );
     }
 

@@ -12,17 +12,13 @@ use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
 use kalam_store::{Store, presence_records, raft_groups, raft_records};
-use openraft::RaftLogReader as _;
 
 use crate::endpoint::check_level;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::log::Log;
-use crate::records::{AppliedState, Position};
-use crate::state_machine::{Outputs, SharedState, StateMachine, finish_interrupted_install};
-
-/// An id that no member has, so that no result is kept for the node that proposed an entry.
-const NO_MEMBER: MemberId = MemberId(0);
+use crate::records::AppliedState;
+use crate::state_machine::{SharedState, apply_log, finish_interrupted_install};
 
 /// The result of recovering a member's database.
 #[derive(Clone, Copy, Debug)]
@@ -65,10 +61,15 @@ pub(crate) async fn recover_single<E: Environment>(
         Log::open(environment, store)?,
         Arc::<SharedState>::default(),
     );
-    let last = apply_log(environment, store, log.clone(), RaftGroup::MAIN, &shared).await?;
+    let apply = async |group, log| {
+        let applier = Applier::load_group(&store.snapshot(), group)?;
+        let live = Live::detached(store.clone(), &applier);
+        Ok::<_, Error>(apply_log(environment, store, log, applier, live, &shared).await?)
+    };
+    let last = apply(RaftGroup::MAIN, log.clone()).await?;
     check_level(store)?;
     for group in shared.layout.get().user_groups() {
-        apply_log(environment, store, log.open_other(group)?, group, &shared).await?;
+        apply(group, log.open_other(group)?).await?;
     }
     let mut batch = store.batch();
     identity.delete(&mut batch)?;
@@ -83,45 +84,4 @@ pub(crate) async fn recover_single<E: Environment>(
         last_term: last.term,
         last_index: last.index,
     }))
-}
-
-/// Applies a group's remaining entries, and returns the position of the final one. A user group stops at the first entry
-/// that needs more of the main group's log than this node has.
-async fn apply_log<E: Environment>(
-    environment: &Arc<E>,
-    store: &Store,
-    mut log: Log<E>,
-    group: RaftGroup,
-    shared: &Arc<SharedState>,
-) -> Result<Position, Error> {
-    let applier = Applier::load_group(&store.snapshot(), group)?;
-    let mut last = AppliedState::read(&store.snapshot(), group)?
-        .last
-        .expect("the caller has checked that every group has data");
-    let outputs = Outputs::new(
-        group,
-        NO_MEMBER,
-        0,
-        Live::detached(store.clone(), &applier),
-        Arc::clone(shared),
-    );
-    let state_machine = StateMachine::start(environment, store, log.clone(), applier, outputs)?;
-    loop {
-        let entries = log
-            .limited_get_log_entries(last.index + 1, u64::MAX)
-            .await?;
-        let entries = Vec::from_iter(
-            entries
-                .into_iter()
-                .take_while(|entry| shared.is_ready_for(entry)),
-        );
-        let next = entries.first().map(|entry| Position::from(entry.log_id));
-        // After a crash during an installation, the log can hold entries of an older term, which the snapshot replaced.
-        let is_successor = next.is_some_and(|next| next.index == last.index + 1 && next > last);
-        match entries.last() {
-            Some(entry) if is_successor => last = entry.log_id.into(),
-            _ => return Ok(last),
-        }
-        state_machine.apply_when_synced(entries).await?;
-    }
 }

@@ -1,6 +1,7 @@
 //! [`Replica`], a running cluster member. Each submodule adds one of its duties.
 
 mod ask_group_leader;
+mod availability;
 mod call;
 mod change_membership;
 mod compare_clocks;
@@ -20,6 +21,7 @@ mod prepare_voters;
 mod propose;
 mod read_index;
 mod receive_snapshot;
+mod recover_group;
 mod relay;
 mod remote_source;
 mod replica_lifecycle;
@@ -57,7 +59,7 @@ use crate::options::ClusterOptions;
 use crate::records::Position;
 use crate::send_queue::SendQueue;
 use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, SharedState, StateMachine};
-use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
+use crate::transport::{Links, Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{NodeId, member_id, replica_id};
 use crate::watched::Watched;
 use large_writes::Reservations;
@@ -87,7 +89,7 @@ pub(crate) struct ReplicaState<E: Environment> {
     live: Arc<Live>,
     raft: Raft<E::Types, StateMachine<E>>,
     log: Log<E>,
-    peers: Arc<Peers<E>>,
+    pub peers: Arc<Peers<E>>,
     transfers: Arc<SnapshotTransfers>,
     started_at: Instant<E>,
     send_queue: Arc<SendQueue>,
@@ -102,6 +104,8 @@ pub(crate) struct ReplicaState<E: Environment> {
     marked: Arc<MarkedSnapshots>,
     leader: Watched<Option<Leader>>,
     leader_changes: AtomicU64,
+    /// The uptime at which this node learned of the last leader.
+    leader_since: Mutex<Duration>,
     /// The term in which this node leads, once it has applied the entries of all earlier terms.
     leading_term: Watched<Option<Term>>,
     /// The voters that this node is about to change to, while it leads.
@@ -138,6 +142,12 @@ impl<E: Environment> Replica<E> {
         let source = RemoteReplicas::attach(&setup.store)?;
         let main = ReplicaState::start(&setup, applier, 0, None).await?;
         source.connect(&main);
+        let serving = Arc::downgrade(&main);
+        main.peers.links.serve_channels(move |hello, channel| {
+            if let Some(main) = serving.upgrade() {
+                main.serve_channel(&hello, channel);
+            }
+        });
         main.spawn(|main| main.run_user_groups(setup, load_applier));
         Ok(Self(main))
     }
@@ -173,13 +183,24 @@ impl<E: Environment> ReplicaState<E> {
         let state_machine =
             StateMachine::start(environment, store, log.clone(), applier, outputs.clone())?;
         let drafts = state_machine.drafts();
-        let peers = Peers::new(Arc::clone(environment), identity.cluster, member, group);
+        let links = main.map_or_else(
+            || {
+                Arc::new(Links::new(
+                    Arc::clone(environment),
+                    identity.cluster,
+                    member,
+                    identity.address.clone(),
+                ))
+            },
+            |main| Arc::clone(&main.peers.links),
+        );
+        let peers = Peers::new(links, group, Arc::clone(&outputs.shared));
         let (peers, transfers) = (Arc::new(peers), Arc::default());
         let network = RaftNetwork {
             peers: Arc::clone(&peers),
             transfers: Arc::clone(&transfers),
         };
-        let config = Arc::new(setup.options.raft_config(group)?);
+        let config = Arc::new(setup.options.raft_config()?);
         let raft = Raft::new(id, config, network, log.clone(), state_machine)
             .await
             .map_err(Error::stopped)?;
@@ -217,6 +238,7 @@ impl<E: Environment> ReplicaState<E> {
             marked: outputs.marked,
             leader: Watched::default(),
             leader_changes: AtomicU64::new(0),
+            leader_since: Mutex::default(),
             leading_term: Watched::default(),
             next_voters: Mutex::default(),
             last_append: Mutex::default(),

@@ -3,6 +3,7 @@
 //! A Raft snapshot is not built. It is a RocksDB snapshot, which contains its own applied position.
 
 mod apply;
+mod apply_log;
 mod delete_replica;
 mod draft;
 mod install;
@@ -22,6 +23,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use apply_log::apply_log;
 pub(crate) use draft::ExpectedWrite;
 pub(crate) use install::{StagedSnapshot, finish_interrupted_install};
 pub(crate) use marked_snapshots::MarkedSnapshots;
@@ -93,13 +95,15 @@ impl Outputs {
 /// The state that the state machines of all groups on a node share.
 #[derive(Default)]
 pub(crate) struct SharedState {
+    /// The cluster level, or zero until this node has the cluster's data.
+    pub level: Watched<u32>,
     pub layout: Watched<GroupLayout>,
     pub placements: Watched<Arc<[Placement]>>,
     /// The deleted replicas whose data may still be in files, each with RocksDB's sequence number after its deletion.
     pub unerased: Watched<BTreeMap<RaftGroup, u64>>,
     main_outbox: Arc<Watched<Arc<Outbox>>>,
     /// Held for each job, so that no group commits while another has frozen the store to install a snapshot.
-    turn: tokio::sync::Mutex<()>,
+    pub turn: tokio::sync::Mutex<()>,
 }
 
 impl SharedState {

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 /// A waker that unparks the blocked thread.
 struct Unpark {
     thread: Thread,
@@ -37,6 +39,14 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
                 }
             }
         }
+    }
+}
+
+/// Works like [`block_on`], but an async worker thread first passes its other tasks to another thread.
+pub fn block_in_place_on<T>(future: impl Future<Output = T>) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| block_on(future)),
+        _ => block_on(future),
     }
 }
 

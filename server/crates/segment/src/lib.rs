@@ -20,7 +20,7 @@ pub mod uploaded_file;
 mod validate_storage;
 mod write;
 
-pub use block_on::{block_on, block_on_all, yield_now};
+pub use block_on::{block_in_place_on, block_on, block_on_all, yield_now};
 pub use error::Error;
 pub use footer::{ColumnBounds, NullPresence, RowRun};
 pub use read::{Reader, SelectedRows, is_present, read_in_parts, read_stored, restore, verify};

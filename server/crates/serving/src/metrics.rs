@@ -268,7 +268,7 @@ impl Metrics {
         with_local_recorder(&self.recorder, || self.measure(engine));
         let mut text = self.handle.render();
         if let Some(cluster) = engine.cluster() {
-            raft::render(&cluster.status(), &mut text);
+            raft::render(cluster, &mut text);
         }
         text
     }

@@ -26,6 +26,7 @@ mod policy_dependencies;
 mod presence;
 mod read_validation;
 mod reconcile_schemas;
+mod recover_group;
 mod relay;
 mod rename_table;
 mod rows;
@@ -63,6 +64,7 @@ pub use merge_groups::merge_groups;
 pub use overlay::{ConstraintChecks, Overlay};
 pub use read_validation::first_stale_read;
 pub use reconcile_schemas::reconcile_schemas;
+pub use recover_group::{recover_group, stale_indexes};
 pub use topic::partition_of;
 use topic_sources::{DeferredMessages, TopicSources};
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use call::{Call, CallHandler, Target};
-pub use status::{FollowerProgress, RaftRole, ReplicaStatus};
+pub use status::{Availability, FollowerProgress, RaftRole, ReplicaStatus};
 
 use crate::error::Error;
 
@@ -123,6 +123,12 @@ pub trait Cluster: Send + Sync {
 
     /// Returns the leader that this node last heard of. That node may have failed since.
     fn leader(&self) -> Option<Leader>;
+
+    /// Returns the time since this node learned of the last leader.
+    fn leader_age(&self) -> Duration;
+
+    /// Returns the state of each user group, as the other nodes' pings show it.
+    fn availability(&self) -> BTreeMap<RaftGroup, Availability>;
 
     /// Waits until [`leader`](Self::leader) returns something other than `known`.
     fn leader_changed(&self, known: Option<Leader>) -> BoxFuture<'_, ()>;

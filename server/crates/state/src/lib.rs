@@ -34,7 +34,8 @@ pub mod usage_cache;
 
 pub use apply::{
     Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, SliceName, first_stale_read,
-    membership_changes, merge_groups, partition_of, reconcile_schemas,
+    membership_changes, merge_groups, partition_of, reconcile_schemas, recover_group,
+    stale_indexes,
 };
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use error::Error;

@@ -139,6 +139,16 @@ impl Outbox {
         Some(new)
     }
 
+    /// Moves the counters of a recovered user group past everything that the main group has sent and received, and writes them.
+    pub fn skip_to_main_group(&mut self, batch: &mut Batch, main: &Self) -> Result<(), Error> {
+        let delivered = main.received_from(self.group).max(self.start());
+        batch.clear(Family::Meta, self.keys(0..delivered))?;
+        (self.end, self.received, self.confirmed) =
+            (self.end.max(delivered), vec![main.end], vec![delivered]);
+        self.write(batch);
+        Ok(())
+    }
+
     /// Removes a purged user's topic messages from the stored records, so that erasure need not wait for their deletion.
     pub fn purge_messages_of(&self, batch: &mut Batch, user: &UserId) -> Result<(), Error> {
         let records = RECORDS.in_group(self.group);

@@ -73,9 +73,13 @@ pub fn of_sockets(
 pub fn groups_with(
     reader: &impl Reader,
     sockets: &[RangeInclusive<SocketId>],
+    skipped: &BTreeSet<RaftGroup>,
 ) -> Result<BTreeSet<RaftGroup>, Error> {
     let mut groups = BTreeSet::new();
-    for group in raft_groups::layout(reader)?.groups() {
+    for group in raft_groups::layout(reader)?
+        .groups()
+        .filter(|group| !skipped.contains(group))
+    {
         for sockets in sockets {
             if !groups.contains(&group) && !of_sockets(reader, group, sockets, 1)?.is_empty() {
                 groups.insert(group);

@@ -5,9 +5,6 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 pub const CLUSTER_SECRET: &str = "cluster-secret-of-tests-0123456789";
 
-/// Twice the default, so that a busy machine rarely causes an election.
-const HEARTBEAT_MS: &str = "200";
-
 /// Returns an address that no other test uses, and that stays free while its node restarts. Each test process has its
 /// own loopback address, and the ports are below those that the operating system assigns.
 pub fn unused_address() -> String {
@@ -38,7 +35,6 @@ pub fn member_settings(
         ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
         ("KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET),
         ("KALAMDB_CLUSTER_INITIAL_GROUPS", groups.as_str()),
-        ("KALAMDB_CLUSTER_HEARTBEAT_MS", HEARTBEAT_MS),
     ];
     settings
         .iter()

@@ -115,9 +115,7 @@ async fn i3_a_backup_of_a_cluster_becomes_a_new_cluster() {
     let (dir, s3) = (tempfile::tempdir().unwrap(), S3Server::start().await);
     let (manual, scheduled) = (dir.path().join("manual"), dir.path().join("scheduled"));
     let schedule = ("KALAMDB_BACKUP_DIRECTORY", scheduled.to_str().unwrap());
-    // An election would fail a STORAGE statement.
-    let heartbeat = ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000");
-    let original = TestCluster::start(3, &[schedule, heartbeat]).await;
+    let original = TestCluster::start(3, &[schedule]).await;
     let session = original[original.follower().await].session();
     rows(&session, &s3.create_storage()).await;
     bank::open(&session, "far").await;
@@ -135,7 +133,7 @@ async fn i3_a_backup_of_a_cluster_becomes_a_new_cluster() {
     let addresses = [(); 3].map(|()| unused_address());
     let mut nodes = addresses
         .each_ref()
-        .map(|address| ClusterProcess::new(address, &addresses[..1], &[heartbeat]));
+        .map(|address| ClusterProcess::new(address, &addresses[..1], &[]));
     let source = [manual.to_str().unwrap()];
     restore(&source, &nodes[0].data(), &Vec::new())
         .await

@@ -12,11 +12,8 @@ mod workload;
 use std::time::{Duration, Instant};
 
 use crate::harness::TestCluster;
-use kalam_testkit::{by_form, short_or_long};
+use kalam_testkit::by_form;
 use workload::Workload;
-
-/// The settings of the long forms, which measure failovers with the default heartbeat.
-const DEFAULT_HEARTBEAT: &[(&str, &str)] = &[("KALAMDB_CLUSTER_HEARTBEAT_MS", "100")];
 
 /// Kills the leader and restarts it. Returns the time until writes resumed.
 async fn kill_leader(cluster: &mut TestCluster, workload: &mut Workload) -> Duration {
@@ -51,8 +48,7 @@ fn print_outages(fault: &str, mut outages: Vec<Duration>) {
 #[tokio::test]
 async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
     let kills = by_form(1, 5, 50);
-    let settings = short_or_long(&[][..], DEFAULT_HEARTBEAT);
-    let mut cluster = TestCluster::start(3, settings).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let mut workload = Workload::start(&cluster).await;
     let mut outages = Vec::new();
     for _ in 0..kills {

@@ -3,7 +3,7 @@
 use kalam_testkit::is_long;
 use serde_json::{Value, json};
 
-use super::topics::{RARE_ELECTIONS, deliveries, open_socket, query_ok};
+use super::topics::{deliveries, open_socket, query_ok};
 use crate::harness::{ClusterProcess, TestCluster, eventually, unused_address};
 use crate::ws::test_client::{Client, CloseStatus};
 
@@ -41,7 +41,7 @@ async fn expect_delete(node: &ClusterProcess, subscriber: &mut Client, name: &st
 /// The long form also pauses a node, which takes as long as losing one.
 #[tokio::test]
 async fn only_the_rows_of_a_closed_socket_or_a_lost_node_are_deleted() {
-    let mut cluster = TestCluster::start(3, RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let (victim, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster[leader].sql_ok(SETUP).await;

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::cold_tier::{files, run};
-use super::topics::{RARE_ELECTIONS, open_socket, query_ok};
+use super::topics::{open_socket, query_ok};
 use crate::backup::restored;
 use crate::cold_tier::mock_bucket::MockBucket;
 use crate::files::{FileClient, USER_TABLE};
@@ -27,7 +27,7 @@ async fn wait_for_rows(node: &ClusterProcess, sql: &str, count: u64) {
 
 #[tokio::test]
 async fn a_relayed_socket_has_live_joins_transactions_and_presence() {
-    let mut cluster = TestCluster::with_gateway(RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::with_gateway(&[]).await;
     let node = &cluster[4];
     let schema = "CREATE SHARED TABLE rooms (id INT PRIMARY KEY); INSERT INTO rooms VALUES (1);
         CREATE STREAM TABLE online (name TEXT) WITH (TTL_SECONDS=3600, ON_DISCONNECT='DELETE')";
@@ -63,7 +63,7 @@ async fn a_relayed_socket_has_live_joins_transactions_and_presence() {
 
 #[tokio::test]
 async fn i20_files_backups_and_exports_include_the_groups_of_other_nodes() {
-    let mut cluster = TestCluster::with_gateway(RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::with_gateway(&[]).await;
     let (node, dir) = (&cluster[3], tempfile::tempdir().unwrap());
     let fill = "CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT; INSERT INTO notes VALUES (0, 'cold'); STORAGE FLUSH ALL;
         INSERT INTO notes SELECT value, repeat('hot ', 900) FROM generate_series(1, 900); CREATE INDEX ON notes USING fulltext (body)";
@@ -77,6 +77,9 @@ async fn i20_files_backups_and_exports_include_the_groups_of_other_nodes() {
         node.rows("EXPORT USER DATA").await[0][3],
         "902 row(s) in 2 table(s)"
     );
+
+    let usage = "SELECT * FROM system.storage_usage ORDER BY 1";
+    assert_eq!(node.rows(usage).await, cluster[0].rows(usage).await);
 
     let path = dir.path().to_str().unwrap();
     node.sql_ok(&format!(
@@ -115,7 +118,7 @@ async fn i20_files_backups_and_exports_include_the_groups_of_other_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_replica_maintains_buckets_and_erases_users() {
-    let settings = [RARE_ELECTIONS, &[("KALAMDB_RETENTION_USER_DAYS", "0")]].concat();
+    let settings = [("KALAMDB_RETENTION_USER_DAYS", "0")];
     let (bucket, cluster) = (
         MockBucket::start().await,
         TestCluster::with_gateway(&settings).await,

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use futures::StreamExt as _;
 use kalam_link::{Auth, Client, SqlRequest, SubscribeOptions, SubscriptionEvent, Transport, json};
 
-use crate::harness::{ROOT_PASSWORD, TestCluster, eventually};
+use crate::harness::{ROOT_PASSWORD, TestCluster, USER_PASSWORD, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_and_a_killed_leader_fail_no_call_and_leave_no_gap() {
@@ -72,4 +72,28 @@ async fn restarts_and_a_killed_leader_fail_no_call_and_leave_no_gap() {
         followed.extend(rows.iter().map(|row| vec![row.get("n").unwrap()]));
     }
     assert_eq!(followed, expected);
+}
+
+#[tokio::test]
+async fn a_client_follows_the_hint_to_the_leader_of_its_group() {
+    let cluster = TestCluster::start(3, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
+    let users = cluster.create_user_per_group(2).await;
+    cluster[0].wait_until_balanced().await;
+    for (group, (name, _)) in (1..).zip(&users) {
+        let builder = Client::builder(cluster[2].url())
+            .url(cluster[1].url())
+            .url(cluster[0].url());
+        let client = builder
+            .auth(Auth::basic(name, USER_PASSWORD))
+            .build()
+            .unwrap();
+        let leader = format!(
+            "SELECT api_addr FROM system.cluster JOIN system.cluster_groups USING (node_id) WHERE group_id = {group} AND state = 'leader'"
+        );
+        eventually("the leader's URL", async || {
+            client.query("SELECT 1", &[]).await.unwrap();
+            (cluster[0].rows(&leader).await == json!([[client.address()]])).then_some(())
+        })
+        .await;
+    }
 }

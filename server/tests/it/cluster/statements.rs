@@ -6,7 +6,6 @@ use kalam_store::system_records::COUNTERS;
 use kalam_store::{Store, StoreOptions};
 use serde_json::{Value, json};
 
-use super::topics::RARE_ELECTIONS;
 use crate::harness::{
     ClusterProcess, TestCluster, TestNode, TestResponse, eventually, unused_address,
 };
@@ -95,7 +94,7 @@ async fn a_single_node_is_its_own_leader() {
 
 #[tokio::test]
 async fn the_leadership_moves_and_the_status_follows_failures() {
-    let mut cluster = TestCluster::start(3, RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let all_active = json!(["active", "active", "active"]);
     let status = wait_for(&cluster[1], "CLUSTER STATUS", "status", all_active).await;
     assert!(

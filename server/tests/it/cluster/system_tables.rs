@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::topics::{RARE_ELECTIONS, open_socket};
+use super::topics::open_socket;
 use crate::harness::{Session, TestCluster, USER_PASSWORD, eventually, login};
 use crate::ws::test_client::{Client, all_features};
 
@@ -26,7 +26,7 @@ async fn id_from(session: &Session, query: &str) -> String {
 
 #[tokio::test]
 async fn activity_on_one_node_is_listed_and_killed_from_another() {
-    let mut cluster = TestCluster::start(3, RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let setup = format!(
         "CREATE USER TABLE notes (id INT PRIMARY KEY); INSERT INTO notes VALUES (1);
          CREATE USER alice WITH PASSWORD '{USER_PASSWORD}' ROLE user"

@@ -11,9 +11,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::harness::{ClusterProcess, Session, TestCluster, eventually};
 use crate::ws::test_client::{Client, CloseStatus, all_features};
 
-/// For tests that follow single deliveries, which an unexpected election would repeat.
-pub(super) const RARE_ELECTIONS: &[(&str, &str)] = &[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")];
-
 const SETUP: &str = "CREATE TABLE notes (id INT PRIMARY KEY);
     CREATE TOPIC news;
     ALTER TOPIC news ADD SOURCE notes ON INSERT";
@@ -75,7 +72,7 @@ async fn call_route(node: &ClusterProcess, route: &str, body: Value) -> Value {
 
 #[tokio::test]
 async fn leases_hold_on_all_nodes_and_long_polls_outlast_the_leader() {
-    let mut cluster = TestCluster::start(3, RARE_ELECTIONS).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster[one].sql_ok(SETUP).await;

@@ -8,12 +8,13 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use kalam_model::{GroupLayout, UserId};
 use kalam_testkit::{Log, Process, member_settings, unused_address};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::process::spawn_server;
-use super::{DATA, ROOT_PASSWORD, Session, TestNode, client, login};
+use super::{DATA, ROOT_PASSWORD, Session, TestNode, USER_PASSWORD, client, login};
 
 /// How long a test waits for a condition before it fails.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -44,8 +45,6 @@ impl TestNode {
 
     /// Starts a cluster of in-process nodes with the ids 1 to N. Node 1 leads unless there was an election.
     pub async fn start_nodes<const N: usize>(settings: &[(&str, &str)]) -> [Self; N] {
-        // An election would fail a STORAGE statement. These nodes cannot crash, so no test waits for an election.
-        let settings = &[&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")], settings].concat();
         let peers = [(); N].map(|()| unused_address());
         let starting = peers.iter().map(|address| {
             Self::start_in(
@@ -106,6 +105,25 @@ impl TestCluster {
         })
         .await;
         cluster
+    }
+
+    /// Creates one user in each of that many user groups. Returns their names and tokens, in the order of the groups.
+    pub async fn create_user_per_group(&self, groups: u16) -> Vec<(String, String)> {
+        let (layout, mut users) = (GroupLayout::split_into(groups).unwrap(), Vec::new());
+        for group in layout.user_groups() {
+            let mut names = (0..).map(|number| format!("user{number}"));
+            let name = names
+                .find(|name| layout.group_of_user(&UserId::new(name).unwrap()) == group)
+                .unwrap();
+            self[0]
+                .sql_ok(&format!(
+                    "CREATE USER '{name}' WITH PASSWORD '{USER_PASSWORD}'"
+                ))
+                .await;
+            let token = login(&client(), &self[0].url(), &name, USER_PASSWORD).await;
+            users.push((name, token));
+        }
+        users
     }
 
     /// Returns the index of a running node that is not the leader.
@@ -266,6 +284,18 @@ impl ClusterProcess {
     /// Runs a statement as root and returns the response body, whether it succeeded or not.
     pub async fn sql(&self, sql: &str) -> Value {
         self.session()
+            .try_sql(sql, Value::Null)
+            .await
+            .unwrap_or_else(|| panic!("no response to {sql}"))
+    }
+
+    /// Runs a statement with a user's token, and returns the response body.
+    pub async fn sql_as(&self, token: &str, sql: &str) -> Value {
+        let session = Session {
+            token: token.to_owned(),
+            ..self.session()
+        };
+        session
             .try_sql(sql, Value::Null)
             .await
             .unwrap_or_else(|| panic!("no response to {sql}"))

@@ -5,13 +5,11 @@ use serde_json::json;
 use super::{TABLE, assert_closed};
 use crate::harness::{PgClient, Protocol, TestNode, eventually};
 
-const STABLE: (&str, &str) = ("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000");
 const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(1)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_serves_current_rows_schemas_and_credentials() {
-    let nodes =
-        TestNode::start_nodes::<4>(&[STABLE, ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
+async fn every_node_serves_current_rows_schemas_snapshots_and_credentials() {
+    let nodes = TestNode::start_nodes::<4>(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
     eventually("the placement", async || nodes[0].sql("root", "SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0").await["results"][0]["rows"][0][0].as_u64()).await;
     nodes[0].create_user("alice", "user").await;
     let mut clients =
@@ -42,6 +40,26 @@ async fn every_node_serves_current_rows_schemas_and_credentials() {
             client.ok("COPY (SELECT count(*) FROM t) TO STDOUT").await,
             json!([format!("{}\n", 2 * index + 2)])
         );
+    }
+    nodes[1]
+        .sql_ok(
+            "root",
+            "CREATE SHARED TABLE rooms (id INT PRIMARY KEY) WITH (ACCESS_LEVEL='PUBLIC')",
+        )
+        .await;
+    for client in &mut clients {
+        client
+            .ok("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM rooms")
+            .await;
+    }
+    nodes[1].sql_ok("alice", "INSERT INTO t VALUES (99)").await;
+    for client in &mut clients {
+        assert_eq!(
+            client.ok("SELECT count(*)::INT FROM t WHERE id = 99").await,
+            json!([[0]]),
+            "the snapshot is later"
+        );
+        client.ok("COMMIT").await;
     }
     nodes[2].sql_ok("root", "DROP USER 'alice'").await;
     for client in &mut clients {
@@ -98,14 +116,18 @@ async fn advisory_locks_exclude_administrators_on_one_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_closes_the_connections_that_hold_advisory_locks() {
-    let nodes = TestNode::start_cluster(&[STABLE]).await;
+async fn a_new_leader_keeps_the_advisory_locks() {
+    let nodes = TestNode::start_cluster(&[]).await;
     let (mut holder, mut other) = (
         check_locks(&nodes[1], &nodes[2]).await,
         PgClient::open(&nodes[0], "root").await,
     );
     other.ok("CLUSTER STEPDOWN").await;
-    assert_closed(&mut holder, "57P01").await;
+    assert_eq!(other.ok(TRY_LOCK).await, json!([[false]]));
+    assert_eq!(
+        holder.ok("SELECT pg_advisory_unlock(1)").await,
+        json!([[true]])
+    );
     assert_eq!(other.ok(TRY_LOCK).await, json!([[true]]));
     futures::future::join_all(nodes.map(TestNode::stop)).await;
 }

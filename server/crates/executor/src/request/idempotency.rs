@@ -15,7 +15,7 @@ use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, sl
 use kalam_planner::Error;
 use kalam_planner::output::json_encoding;
 use kalam_planner::output::result::StatementResult;
-use kalam_store::{Snapshot, idempotent_requests};
+use kalam_store::idempotent_requests;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use twox_hash::XxHash64;
@@ -117,15 +117,16 @@ impl RequestKey {
     /// Returns the first sequence number and the results of an earlier attempt, if there was one.
     pub fn stored(
         &self,
-        snapshot: &Snapshot,
+        engine: &Engine,
         slots: RequestSlots,
     ) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
         if self.writer.as_ref().map(Self::id_of_writer).as_ref() == Some(&self.id) {
             return Ok(None);
         }
-        let find = |slot| idempotent_requests::get(snapshot, slot, &self.user, &self.id);
-        let stored = match (find(slots.current)?, slots.former) {
-            (None, Some(former)) => find(former)?,
+        let find = |snapshot, slot| idempotent_requests::get(&snapshot, slot, &self.user, &self.id);
+        let stored = match (find(engine.snapshot(), slots.current)?, slots.former) {
+            // That slot belongs to a user group, which a shared write must not depend on.
+            (None, Some(former)) => find(engine.store().snapshot(), former)?,
             (found, _) => found,
         };
         let Some(stored) = stored else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kalam_engine::{ConstraintChecks, DrawnIds};
+use kalam_engine::DrawnIds;
 use kalam_link_core::{Role, UserId};
 use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
@@ -31,7 +31,7 @@ pub(super) struct InteractiveTransaction {
 impl InteractiveTransaction {
     pub fn new(modes: TransactionModes, registration: Registration) -> Self {
         Self {
-            transaction: Transaction::new(modes, ConstraintChecks::Immediate),
+            transaction: Transaction::interactive(modes),
             journal: Journal::new(modes),
             impersonated: BTreeMap::new(),
             registration,

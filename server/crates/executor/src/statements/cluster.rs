@@ -3,6 +3,7 @@
 pub(super) mod check;
 pub(super) mod group_actions;
 pub(super) mod membership;
+mod recover_group;
 mod split;
 
 use kalam_engine::Engine;
@@ -49,6 +50,7 @@ pub(crate) async fn run(
         S::Stepdown => group_actions::step_down(env).await,
         S::TriggerElection => group_actions::trigger_election(env).await,
         S::Split(layout) => split::run(env, *layout).await,
+        S::RecoverGroup(group) => recover_group::run(env, *group).await,
         S::Rebalance => group_actions::rebalance(env).await,
     }
 }

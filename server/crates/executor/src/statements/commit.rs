@@ -76,11 +76,7 @@ pub(crate) async fn run(
         Some(key) => Some((key, request_keys::request_slots(env, unit)?)),
         None => None,
     };
-    let stored = || {
-        request.map_or(Ok(None), |(key, slots)| {
-            key.stored(&engine.snapshot(), slots)
-        })
-    };
+    let stored = || request.map_or(Ok(None), |(key, slots)| key.stored(engine, slots));
     if let Some((first_seq, results)) = stored()? {
         return Ok(finish(results, first_seq));
     }

@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use kalam_engine::Error::OutcomeUnknown;
-use kalam_engine::cluster::{Target, UserRows};
+use kalam_engine::cluster::{Cluster, Target, UserRows};
 use kalam_model::{ErrorCode, IndexDef, RaftGroup, TableId};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 
+use super::cluster::group_actions::confirmed_leader;
 use super::commit::CommitUnit;
 use crate::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
@@ -26,16 +27,60 @@ const REPEATS_MAX: u32 = 20;
 /// The pause before an interrupted call is repeated.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs a DDL or administrative statement on `target`. The call is not repeated, because the statement may not be
-/// idempotent.
+/// Runs an administrative statement on `target`.
 pub(crate) async fn utility(
     env: &StatementEnv<'_>,
     target: Target,
 ) -> Result<StatementResult, Error> {
     let statements = vec![ForwardedStatement::of(env)];
     let call = ForwardedCall::new(env, ForwardedAction::Utility, statements);
-    let result = send(env, target, &call).await?.pop();
-    result.ok_or_else(|| Error::internal("a forwarded statement returned no result"))
+    let mut results = match env.state.engine.cluster() {
+        Some(cluster) if target == Target::Leader => {
+            run_across_elections(env, cluster, call).await?
+        }
+        _ => send(env, target, &call).await?,
+    };
+    results
+        .pop()
+        .ok_or_else(|| Error::internal("a forwarded statement returned no result"))
+}
+
+/// Runs a statement on the leader, and repeats it if an election has interrupted it. A former leader may finish its attempt, so the
+/// call outlives the term.
+async fn run_across_elections(
+    env: &StatementEnv<'_>,
+    cluster: &dyn Cluster,
+    mut call: ForwardedCall,
+) -> Result<Vec<StatementResult>, Error> {
+    let leaders = || {
+        (
+            cluster.leader(),
+            Vec::from_iter(
+                cluster
+                    .layout()
+                    .user_groups()
+                    .map(|group| cluster.leader_of(group)),
+            ),
+        )
+    };
+    let mut leader = confirmed_leader(cluster).await?;
+    for attempt in 0..REPEATS_MAX {
+        let known = leaders();
+        call.timeout_ms = remaining_ms(env);
+        let error = match send(env, Target::Member(leader), &call).await {
+            Err(error) if is_interruption(&error) && remaining_ms(env) > 0 => error,
+            // The interrupted attempt may have dropped the object.
+            Err(error) if attempt > 0 && error.code() == ErrorCode::NotFound => break,
+            outcome => return outcome,
+        };
+        leader = confirmed_leader(cluster)
+            .await
+            .map_err(|_| OutcomeUnknown)?;
+        if leaders() == known {
+            return Err(error);
+        }
+    }
+    Err(OutcomeUnknown.into())
 }
 
 /// Runs a write on the leader of its group. A write without an idempotency key gets one, so that the call can be repeated.

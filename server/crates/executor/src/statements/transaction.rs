@@ -48,6 +48,8 @@ pub(crate) struct Transaction {
     /// The number of statements that have run.
     steps: usize,
     has_run_query: bool,
+    /// Whether the client sees results between the statements.
+    is_interactive: bool,
 }
 
 /// The result of one statement of a transaction.
@@ -93,6 +95,15 @@ impl Transaction {
             savepoints: Vec::new(),
             steps: 0,
             has_run_query: false,
+            is_interactive: false,
+        }
+    }
+
+    /// Begins a transaction that spans requests.
+    pub fn interactive(modes: TransactionModes) -> Self {
+        Self {
+            is_interactive: true,
+            ..Self::new(modes, ConstraintChecks::Immediate)
         }
     }
 
@@ -144,8 +155,13 @@ impl Transaction {
         self.has_run_query = true;
         let keeps_view =
             self.view.is_some() || is_locking || self.isolation > IsolationLevel::ReadCommitted;
-        let new_view = || KeptView::now(&step.env.state.engine);
-        let mut view = self.view.take().unwrap_or_else(new_view);
+        let mut view = self.view.take().unwrap_or_else(|| {
+            let view = KeptView::now(&step.env.state.engine);
+            if self.is_interactive && self.isolation > IsolationLevel::ReadCommitted {
+                view.pin_remote_rows(&step.env);
+            }
+            view
+        });
         if is_locking || self.isolation == IsolationLevel::Serializable {
             view.validate_all_reads();
         }

@@ -314,7 +314,16 @@ impl ColdTierWorker {
             self.sweep()?;
             self.start_due()?;
         }
-        self.maintain_files()
+        match self.maintain_files() {
+            // A pass can need a user group that is unavailable, which must not delay the flushes of other groups.
+            Err(error) if error.code() == ErrorCode::ClusterUnavailable => {
+                tracing::warn!(%error, "file maintenance failed and will be retried");
+                self.not_before.pass = now + DELAY_AFTER_FAILURE;
+                self.next_pass.get_or_insert(Buckets::Skipped);
+                Ok(())
+            }
+            maintained => maintained,
+        }
     }
 
     fn each_minute(&mut self) -> Result<(), Error> {

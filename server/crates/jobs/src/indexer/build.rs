@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_model::{
-    Command, ErrorCode, IndexDef, IndexEntry, IndexState, MetaCommand, RaftGroup, Scope, SeqRange,
-    TableOptions, Timestamp,
+    Command, ErrorCode, IndexDef, IndexEntry, IndexState, MetaCommand, Placement, RaftGroup, Scope,
+    SeqRange, TableOptions, Timestamp,
 };
 use kalam_segment::Error::{Missing, Unavailable};
 use kalam_segment::{block_on, storage_lease};
 use kalam_state::{Error, Table};
 use kalam_store::index::{VALUES_BYTES_MAX, stored_entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
+use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier, raft_groups};
 
 use super::{
     COMMAND_ENTRIES, IndexWorker, RETRY_AFTER, is_interruption, mark_running, record_outcome,
@@ -28,6 +28,8 @@ pub(super) struct Build {
     pub job: Job,
     /// The time at which a failed rebuild starts over.
     pub restart_at: Option<Instant>,
+    /// The placements of the user groups when the build started.
+    placements: Vec<Placement>,
     lister: SliceLister,
     /// The remaining slices of the current page.
     scopes: VecDeque<Scope>,
@@ -45,6 +47,7 @@ impl Build {
         Self {
             job,
             restart_at: None,
+            placements: Vec::new(),
             lister: SliceLister::new(index.table, SlicesWith::Keys),
             scopes: VecDeque::new(),
             unread: SeqRange::ALL,
@@ -74,7 +77,10 @@ impl IndexWorker {
         }
         let job = self.job_of(&table.def.id, def)?;
         mark_running(&job);
-        Ok(Build::new(job, def))
+        Ok(Build {
+            placements: raft_groups::placements(&self.store.snapshot())?,
+            ..Build::new(job, def)
+        })
     }
 
     /// Adds the entries of some rows of one slice.
@@ -166,8 +172,18 @@ impl IndexWorker {
     }
 
     fn fill(&self, build: &mut Build, index: &IndexDef) -> Result<(), Error> {
+        let is_shared = self
+            .state
+            .catalog()
+            .table_by_number(index.table)
+            .is_some_and(|table| table.def.has_one_scope());
         loop {
-            let snapshot = self.store.cluster_snapshot();
+            // An index of a shared table must not depend on the user groups.
+            let snapshot = if is_shared {
+                self.store.snapshot()
+            } else {
+                self.store.cluster_snapshot()
+            };
             if build.scopes.is_empty() {
                 let page = build.lister.next_page(&snapshot)?;
                 build.scopes = page.into_iter().map(|found| found.scope).collect();
@@ -175,7 +191,19 @@ impl IndexWorker {
             let is_done = build.scopes.is_empty();
             self.fill_slices(build, index, &snapshot)?;
             if is_done {
-                return Ok(());
+                let placements = raft_groups::placements(&self.store.snapshot())?;
+                if !placements
+                    .iter()
+                    .zip(&build.placements)
+                    .any(|(now, earlier)| now.may_be_recovered_since(earlier))
+                {
+                    return Ok(());
+                }
+                // A recovered group may have lost entries of this build (I15).
+                *build = Build {
+                    placements,
+                    ..Build::new(build.job.clone(), index)
+                };
             }
             let progress = build.lister.progress();
             build.job.update(|info| info.progress = progress);

@@ -34,6 +34,9 @@ pub struct NodeReport {
     pub machine_memory_bytes: Option<u64>,
     pub process_memory_bytes: Option<u64>,
     pub cpu_percent: Option<f64>,
+    /// Whether the node rejects writes, because its disk or that of another voter is full.
+    #[serde(default)]
+    pub is_disk_full: bool,
 }
 
 impl NodeReport {
@@ -56,6 +59,7 @@ impl NodeReport {
             machine_memory_bytes: facts.machine_memory_bytes,
             process_memory_bytes,
             cpu_percent,
+            is_disk_full: engine.is_disk_full(),
         }
     }
 }

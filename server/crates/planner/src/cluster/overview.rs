@@ -123,7 +123,7 @@ impl ClusterOverview {
         ))
     }
 
-    /// Returns `healthy`, `degraded` if a member needs attention, or `unhealthy` if there is no leader.
+    /// Returns `healthy`, `degraded` if a member, a disk or a user group needs attention, or `unhealthy` if there is no leader.
     #[must_use]
     pub fn health(&self) -> &'static str {
         let is_fine = |node: &NodeOverview| {
@@ -131,9 +131,42 @@ impl ClusterOverview {
         };
         match self.leader {
             None => "unhealthy",
+            Some(_) if self.is_disk_full() || self.groups_without_majority().next().is_some() => {
+                "degraded"
+            }
             Some(_) if self.nodes.iter().all(is_fine) => "healthy",
             Some(_) => "degraded",
         }
+    }
+
+    /// Returns whether a group has a leader, or enough running replicas to elect one at any step of a move.
+    #[must_use]
+    pub fn has_majority(&self, placement: &Placement) -> bool {
+        let is_running = |id: &&MemberId| {
+            self.nodes
+                .iter()
+                .any(|node| node.id == **id && node.replica_in(placement.group).is_some())
+        };
+        let is_majority = |voters: &BTreeSet<MemberId>| {
+            voters.iter().filter(is_running).count() > voters.len() / 2
+        };
+        self.leader_of(placement).is_some()
+            || (is_majority(&placement.voters) && is_majority(&placement.target))
+    }
+
+    fn groups_without_majority(&self) -> impl Iterator<Item = RaftGroup> {
+        let lost = self
+            .placements
+            .iter()
+            .filter(|placement| !self.has_majority(placement));
+        lost.map(|placement| placement.group)
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.nodes
+            .iter()
+            .filter_map(|node| node.report.as_ref())
+            .any(|report| report.is_disk_full)
     }
 
     /// Returns the layout that the placements belong to.
@@ -193,6 +226,9 @@ impl ClusterOverview {
                 placement.group.0
             )
         }));
+        if self.is_disk_full() {
+            warnings.push("writes are rejected, because a disk is full".to_owned());
+        }
         let clocks = self.nodes.iter();
         let clocks = clocks.filter_map(|node| Some((node.clock_offset_ms?, node.id)));
         if let Some(((low, behind), (high, ahead))) = clocks.clone().min().zip(clocks.max())

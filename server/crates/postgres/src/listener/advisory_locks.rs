@@ -1,7 +1,8 @@
 //! Advisory locks, with which migration tools exclude each other.
 //!
 //! The leader keeps the locks in memory as leases. A connection sends its whole set of locks with every change and every
-//! renewal. If the leader does not confirm that set, or has changed, the connection is closed.
+//! renewal. If the leader does not confirm that set, the connection is closed. After an election, the holders claim their locks again
+//! before any other lock is taken.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -13,7 +14,7 @@ use kalam_engine::live::ConnQueue;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,6 +27,10 @@ use crate::protocol::settings::Scope;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection waits for the leader. It gives up well before its lease expires.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long after its last confirmation a connection may claim its locks from a new leader, and how long that leader accepts claims.
+const RECLAIM_MAX: Duration = Duration::from_secs(5);
+/// The age of a leader from which connections take new locks.
+const GRACE_PERIOD: Duration = Duration::from_secs(6);
 const LEASE: Duration = Duration::from_secs(15);
 /// The number of locks that a connection can hold.
 const LOCKS_MAX: usize = 1_000;
@@ -78,13 +83,43 @@ impl AdvisoryLocks {
         self.engine.cluster().and_then(Cluster::leader)
     }
 
+    fn leader_age(&self) -> Duration {
+        self.engine
+            .cluster()
+            .map_or(Duration::MAX, Cluster::leader_age)
+    }
+
+    /// Returns the leader once its grace period has ended.
+    async fn settled_leader(&self) -> Option<Leader> {
+        loop {
+            let (leader, age) = (self.leader(), self.leader_age());
+            if age >= GRACE_PERIOD {
+                return leader;
+            }
+            tokio::time::sleep(GRACE_PERIOD - age).await;
+        }
+    }
+
+    /// Returns whether the leader is other than `known` before the deadline.
+    async fn is_replaced(&self, known: Option<Leader>, deadline: Instant) -> bool {
+        let Some(cluster) = self.engine.cluster() else {
+            return false;
+        };
+        timeout_at(deadline, cluster.leader_changed(known))
+            .await
+            .is_ok()
+            && Instant::now() < deadline
+    }
+
     fn grant(&self, request: HoldLocks) -> Option<bool> {
         let (mut leases, leader) = (self.leases.lock(), self.leader());
         leases.retain(|_, (renewed_at, lease)| {
             lease.leader == leader && renewed_at.elapsed() < LEASE
         });
-        if request.leader != leader || (request.is_renewal && !leases.contains_key(&request.owner))
-        {
+        let is_lost = request.is_renewal
+            && !leases.contains_key(&request.owner)
+            && self.leader_age() >= RECLAIM_MAX;
+        if request.leader != leader || is_lost {
             return None;
         }
         let is_free = leases.values().all(|(_, lease)| {
@@ -103,7 +138,10 @@ impl AdvisoryLocks {
             return self.grant(request);
         };
         let call = cluster.call(Target::Member(request.leader?.member), &request);
-        tokio::time::timeout(CALL_WAIT_MAX, call).await.ok()?.ok()?
+        tokio::select! {
+            response = tokio::time::timeout(CALL_WAIT_MAX, call) => response.ok()?.ok()?,
+            () = cluster.leader_changed(request.leader) => None,
+        }
     }
 }
 
@@ -119,6 +157,8 @@ pub(super) struct HeldLocks {
 /// The state of a connection that holds at least one lock.
 struct Lease {
     leader: Option<Leader>,
+    /// The time at which the last confirmed request was sent.
+    confirmed_at: Instant,
     held: Vec<(LockKey, Scope)>,
     _renewal: AbortOnDropHandle<()>,
 }
@@ -144,37 +184,59 @@ impl HeldLocks {
         scope: Scope,
         cancelled: &CancellationToken,
     ) -> Result<bool, Error> {
-        let mut state = self.state.lock().await;
-        let (leader, mut held) = state
-            .as_ref()
-            .map_or((self.locks.leader(), Vec::new()), |lease| {
-                (lease.leader, lease.held.clone())
-            });
-        if held.len() == LOCKS_MAX {
-            return Err(Error::new(
-                sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                format!("a connection can hold at most {LOCKS_MAX} advisory locks"),
-            ));
-        }
-        held.push((key, scope));
-        let is_free = self
-            .send(self.request(leader, state.is_some(), &held))
-            .await
-            .ok_or_else(|| Error::new(sqlstate::CANNOT_CONNECT_NOW, LOST))?;
-        if is_free && cancelled.is_cancelled() {
-            self.send(self.request(leader, true, &held[..held.len() - 1]))
-                .await;
-            return Ok(false);
-        }
-        if is_free {
-            let start = || Lease {
-                leader,
-                held: Vec::new(),
-                _renewal: AbortOnDropHandle::new(tokio::spawn(renew(Arc::downgrade(self)))),
+        loop {
+            let Some(leader) = cancelled
+                .run_until_cancelled(self.locks.settled_leader())
+                .await
+            else {
+                return Ok(false);
             };
-            state.get_or_insert_with(start).held = held;
+            let mut state = self.state.lock().await;
+            let mut held = state
+                .as_ref()
+                .map_or(Vec::new(), |lease| lease.held.clone());
+            if held.len() == LOCKS_MAX {
+                return Err(Error::new(
+                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                    format!("a connection can hold at most {LOCKS_MAX} advisory locks"),
+                ));
+            }
+            held.push((key, scope));
+            let sent_at = Instant::now();
+            match self
+                .locks
+                .ask_leader(self.request(leader, state.is_some(), &held))
+                .await
+            {
+                Some(false) => return Ok(false),
+                Some(true) => {
+                    let start = || Lease {
+                        leader,
+                        confirmed_at: sent_at,
+                        held: Vec::new(),
+                        _renewal: AbortOnDropHandle::new(tokio::spawn(renew(Arc::downgrade(self)))),
+                    };
+                    let lease = state.get_or_insert_with(start);
+                    if !cancelled.is_cancelled() {
+                        lease.held = held;
+                        return Ok(true);
+                    }
+                    self.confirm(lease).await;
+                    state.take_if(|lease| lease.held.is_empty());
+                    return Ok(false);
+                }
+                None => drop(state),
+            }
+            // The same leader may still grant the request, so only a new leader is asked again.
+            if !self
+                .locks
+                .is_replaced(leader, sent_at + CALL_WAIT_MAX)
+                .await
+            {
+                self.connection.ask_to_reconnect(LOST);
+                return Err(Error::new(sqlstate::CANNOT_CONNECT_NOW, LOST));
+            }
         }
-        Ok(is_free)
     }
 
     /// Releases the selected locks, and returns whether there were any.
@@ -188,8 +250,7 @@ impl HeldLocks {
             .extract_if(.., |(key, scope)| is_selected(*key, *scope))
             .count();
         if released > 0 {
-            self.send(self.request(lease.leader, true, &lease.held))
-                .await;
+            self.confirm(lease).await;
         }
         state.take_if(|lease| lease.held.is_empty());
         released > 0
@@ -213,13 +274,32 @@ impl HeldLocks {
         }
     }
 
-    /// Sends a request, and closes the connection if its outcome is unknown or the lease is lost.
-    async fn send(&self, request: HoldLocks) -> Option<bool> {
-        let response = self.locks.ask_leader(request).await;
-        if response.is_none() {
-            self.connection.ask_to_reconnect(LOST);
+    /// Has the current leader confirm the held locks. Closes the connection and returns false if it does not.
+    async fn confirm(&self, lease: &mut Lease) -> bool {
+        loop {
+            let sent_at = Instant::now();
+            match self
+                .locks
+                .ask_leader(self.request(lease.leader, true, &lease.held))
+                .await
+            {
+                Some(true) => {
+                    lease.confirmed_at = sent_at;
+                    return true;
+                }
+                None if self
+                    .locks
+                    .is_replaced(lease.leader, lease.confirmed_at + RECLAIM_MAX)
+                    .await =>
+                {
+                    lease.leader = self.locks.leader()
+                }
+                _ => {
+                    self.connection.ask_to_reconnect(LOST);
+                    return false;
+                }
+            }
         }
-        response
     }
 }
 
@@ -229,15 +309,11 @@ async fn renew(locks: Weak<HeldLocks>) {
         let Some(locks) = locks.upgrade() else {
             return;
         };
-        let state = locks.state.lock().await;
-        let Some(lease) = &*state else {
+        let mut state = locks.state.lock().await;
+        let Some(lease) = &mut *state else {
             return;
         };
-        if locks
-            .send(locks.request(lease.leader, true, &lease.held))
-            .await
-            .is_none()
-        {
+        if !locks.confirm(lease).await {
             return;
         }
     }

@@ -1,7 +1,6 @@
 //! Checks the first frame of an incoming connection, and serves the connection or passes it to the replica.
 
 use std::io;
-use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +9,11 @@ use kalam_store::cluster_records::MEMBERS;
 
 use super::Endpoint;
 use crate::environment::{Environment, timeout};
+use crate::error::invalid_data;
 use crate::records::AppliedState;
-use crate::replica::ReplicaState;
-use crate::transport::Connection;
+use crate::replica::{Replica, ReplicaState};
 use crate::transport::messages::{FormingRequest, Hello, NodeKind, Refusal, Response};
-use crate::types::{NodeId, member_id, replica_id};
+use crate::transport::{Connection, serve_as_proxy};
 
 /// The time limit for the first frame.
 const HELLO_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -60,11 +59,10 @@ impl<E: Environment> Endpoint<E> {
                 to,
                 purpose,
                 generation,
-            } => match self.replica_for(
-                cluster,
-                group,
-                replica_id(to, generation.map_or(0, NonZero::get)),
-            ) {
+            } => match self
+                .main_replica(cluster, to)
+                .and_then(|main| main.addressed_replica(group, generation))
+            {
                 Ok(replica) => {
                     connection.send(&Response::Ok(())).await?;
                     replica
@@ -74,15 +72,33 @@ impl<E: Environment> Endpoint<E> {
                 }
                 Err(refusal) => connection.send(&Response::<()>::Err(refusal)).await,
             },
+            Hello::Link {
+                cluster,
+                from,
+                to,
+                lane,
+                route,
+            } => {
+                let main = self.main_replica(cluster, to);
+                connection.send(&main.as_ref().map(drop)).await?;
+                if let Ok(main) = main {
+                    main.peers.links.accept(from, lane, route, connection).await;
+                }
+                Ok(())
+            }
+            Hello::Proxy { address } => {
+                serve_as_proxy(&*self.environment, &address, connection).await
+            }
+            Hello::FindRoute { .. } => Err(invalid_data("only a channel can ask for a route")),
         }
     }
 
-    fn replica_for(
+    /// Returns the main group's replica if this node is that member of that cluster.
+    fn main_replica(
         &self,
         cluster: ClusterId,
-        group: RaftGroup,
-        id: NodeId,
-    ) -> Response<Arc<ReplicaState<E>>> {
+        member: MemberId,
+    ) -> Response<&Arc<ReplicaState<E>>> {
         match self.identity.get() {
             None => Err(Refusal::failed(
                 "the node at this address has an empty data directory",
@@ -90,15 +106,14 @@ impl<E: Environment> Endpoint<E> {
             Some(own) if own.cluster != cluster => Err(Refusal::failed(
                 "the node at this address belongs to another cluster",
             )),
-            Some(own) if own.member != member_id(id) => Err(Refusal::failed(format!(
+            Some(own) if own.member != member => Err(Refusal::failed(format!(
                 "the node at this address is node {}",
                 own.member
             ))),
             Some(_) => self
                 .replica
                 .get()
-                .and_then(|replica| replica.state().running_replica(group))
-                .filter(|replica| replica.id == id)
+                .map(Replica::state)
                 .ok_or(Refusal::Starting),
         }
     }

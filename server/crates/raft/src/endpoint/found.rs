@@ -9,7 +9,7 @@ use kalam_store::system_records::{EmptyKey, STORAGES};
 use super::Endpoint;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::records::{AppliedState, MembershipRecord};
+use crate::records::{AppliedState, MembershipRecord, Position};
 use crate::types::node_id;
 
 impl<E: Environment> Endpoint<E> {
@@ -76,7 +76,12 @@ impl<E: Environment> Endpoint<E> {
             voters: vec![[node].into()],
             addresses: [(node, address.clone())].into(),
         };
-        AppliedState::write_initial(&mut batch, RaftGroup::MAIN, node, membership);
+        AppliedState::write_initial(
+            &mut batch,
+            RaftGroup::MAIN,
+            Position::first(node),
+            membership,
+        );
         let identity = Identity::new(&self.store, cluster.id, founder.id, address.clone())?;
         identity.write(&mut batch)?;
         file_records::enter_cluster(&self.store, &mut batch)?;

@@ -15,7 +15,7 @@ use crate::environment::{Environment, sleep};
 use crate::send_queue::LEADER_WAIT_MAX;
 use crate::transport::Connection;
 use crate::transport::Peer;
-use crate::transport::messages::{GroupRequest, Refusal, Request, Response};
+use crate::transport::messages::{GroupRequest, Lane, Refusal, Request, Response};
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) fn leader_of(&self, group: RaftGroup) -> Option<MemberId> {
@@ -29,10 +29,9 @@ impl<E: Environment> ReplicaState<E> {
             .get(&group)
             .filter(|replica| replica.is_leader())
             .and_then(|replica| replica.leader.get());
-        let other = self.contacts.leader(
-            group,
-            self.uptime().saturating_sub(self.options.leader_lease()),
-        );
+        let other = self
+            .contacts
+            .leader(group, self.uptime(), self.options.leader_lease());
         own.into_iter()
             .chain(other)
             .max_by_key(|leader| leader.term)
@@ -45,7 +44,7 @@ impl<E: Environment> ReplicaState<E> {
         request: GroupRequest,
     ) -> Result<T, Error> {
         let (response, peer, connection) = self.open_exchange(group, request).await?;
-        self.peers.put_back(&peer, connection);
+        self.peers.put_back(&peer, Lane::Data, connection);
         Ok(response)
     }
 
@@ -64,9 +63,9 @@ impl<E: Environment> ReplicaState<E> {
             Request::Group(group, request),
             self.uptime() + LEADER_WAIT_MAX,
         );
-        while self.uptime() < deadline {
+        while self.uptime() < deadline && !self.is_lost(group) {
             if let Some(peer) = self.leader_of(group).and_then(|leader| self.peer(leader))
-                && let Ok(mut connection) = self.peers.take_connection(&peer).await
+                && let Ok(mut connection) = self.peers.take_connection(&peer, &request).await
             {
                 match self.exchange(&peer, &mut connection, &request).await {
                     Ok(Ok(response)) => return Ok((response, peer, connection)),

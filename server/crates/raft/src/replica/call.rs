@@ -96,15 +96,15 @@ impl<E: Environment> ReplicaState<E> {
         let unknown =
             || RequestError::NotSent(io::Error::other("it is not a member of the cluster"));
         let peer = self.peer(member).ok_or_else(unknown)?;
-        let connection = tokio::select! {
-            biased;
-            error = term_ended() => Err(error),
-            connection = self.peers.take_connection(&peer) => connection,
-        };
         let request = Request::Call {
             name: name.to_owned(),
             is_for_leader,
             request,
+        };
+        let connection = tokio::select! {
+            biased;
+            error = term_ended() => Err(error),
+            connection = self.peers.take_connection(&peer, &request) => connection,
         };
         tokio::select! {
             biased;

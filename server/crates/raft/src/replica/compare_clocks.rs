@@ -19,10 +19,7 @@ use crate::environment::{Environment, sleep, timeout};
 use crate::transport::messages::Request;
 use crate::watched::Watched;
 
-/// The call whose response is a [`Reading`]. An older release rejects an unknown call, but could not decode a new request.
-pub(super) const READ_CLOCK: &str = "read_clock";
-
-/// The cluster level from which every member responds to that call.
+/// The cluster level from which every member responds to [`Request::READ_CLOCK`] with a [`Reading`].
 const LEVEL: u32 = 9;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -166,7 +163,7 @@ impl<E: Environment> ReplicaState<E> {
     /// Returns the readings of this node and of the members that respond, as of now.
     async fn read_all_clocks(&self) -> Readings {
         let request = Request::Call {
-            name: READ_CLOCK.to_owned(),
+            name: Request::READ_CLOCK.to_owned(),
             is_for_leader: false,
             request: Bytes::new(),
         };

@@ -21,6 +21,8 @@ pub(super) struct Contacts(Mutex<BTreeMap<MemberId, Contact>>);
 struct Contact {
     ping: Ping,
     times: PingTimes,
+    /// Whether the connection has closed since.
+    is_disconnected: bool,
 }
 
 /// The bounds on the moment that a ping describes.
@@ -32,6 +34,12 @@ pub(super) struct PingTimes {
 }
 
 impl Contact {
+    /// Returns whether the ping is recent enough to rely on. Like the main group's followers, a node waits for two leases, or for one
+    /// if the sender has probably exited.
+    fn is_current(&self, now: Duration, lease: Duration) -> bool {
+        now <= self.times.received_at + lease * if self.is_disconnected { 1 } else { 2 }
+    }
+
     fn report(&self, group: RaftGroup) -> Option<ReplicaReport> {
         let replicas = &self.ping.replicas;
         Some(
@@ -58,8 +66,40 @@ impl Contacts {
                     sent_after,
                     received_at: now.uptime,
                 },
+                is_disconnected: false,
             },
         );
+    }
+
+    pub fn record_disconnect(&self, member: MemberId) {
+        if let Some(contact) = self.0.lock().get_mut(&member) {
+            contact.is_disconnected = true;
+        }
+    }
+
+    /// Returns the members whose last pings are current, each with the groups of its running replicas.
+    pub fn current_replicas(
+        &self,
+        now: Duration,
+        lease: Duration,
+    ) -> BTreeMap<MemberId, Vec<RaftGroup>> {
+        let contacts = self.0.lock();
+        let current = contacts
+            .iter()
+            .filter(|(_, contact)| contact.is_current(now, lease));
+        current
+            .map(|(member, contact)| {
+                (
+                    *member,
+                    contact
+                        .ping
+                        .replicas
+                        .iter()
+                        .map(|report| report.group)
+                        .collect(),
+                )
+            })
+            .collect()
     }
 
     pub fn remove(&self, member: MemberId) {
@@ -88,12 +128,12 @@ impl Contacts {
         ))
     }
 
-    /// Returns the node with the highest term among those that have claimed to lead a group since this time.
-    pub fn leader(&self, group: RaftGroup, since: Duration) -> Option<Leader> {
+    /// Returns the node with the highest term among those whose current pings claim to lead a group.
+    pub fn leader(&self, group: RaftGroup, now: Duration, lease: Duration) -> Option<Leader> {
         let claim = |(member, contact): (&MemberId, &Contact)| {
             let report = contact
                 .report(group)
-                .filter(|report| report.is_leading && contact.times.received_at >= since)?;
+                .filter(|report| report.is_leading && contact.is_current(now, lease))?;
             Some(Leader {
                 member: *member,
                 term: report.term?,
@@ -106,11 +146,11 @@ impl Contacts {
             .max_by_key(|leader| leader.term)
     }
 
-    pub fn is_stopping(&self, member: MemberId) -> bool {
+    pub fn declines_leadership(&self, member: MemberId) -> bool {
         self.0
             .lock()
             .get(&member)
-            .is_some_and(|contact| contact.ping.is_stopping)
+            .is_some_and(|contact| contact.ping.declines_leadership)
     }
 
     /// Returns the running nodes whose disks may have data of a user group.

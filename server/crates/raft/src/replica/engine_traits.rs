@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use kalam_model::{Command, GroupId, GroupLayout, MemberId, RaftGroup};
 use kalam_state::cluster::{
-    BoxFuture, CallHandler, Cluster, JobResult, Leader, MarkedSnapshot, OpenTunnel, ReplicaStatus,
-    Target, Term, Tunnel, TunnelHandler, UserRows,
+    Availability, BoxFuture, CallHandler, Cluster, JobResult, Leader, MarkedSnapshot, OpenTunnel,
+    ReplicaStatus, Target, Term, Tunnel, TunnelHandler, UserRows,
 };
 use kalam_state::{Error, PinSnapshots, Proposer, Proposing};
 
@@ -75,6 +75,19 @@ impl<E: Environment> Cluster for Replica<E> {
 
     fn leader(&self) -> Option<Leader> {
         self.0.leader.get()
+    }
+
+    fn leader_age(&self) -> Duration {
+        self.0.uptime().saturating_sub(*self.0.leader_since.lock())
+    }
+
+    fn availability(&self) -> BTreeMap<RaftGroup, Availability> {
+        let availability = self.0.user_groups.availability.get();
+        self.0
+            .layout()
+            .user_groups()
+            .zip(availability.iter().copied())
+            .collect()
     }
 
     fn leader_changed(&self, known: Option<Leader>) -> BoxFuture<'_, ()> {
@@ -204,10 +217,12 @@ impl<E: Environment> Cluster for Replica<E> {
                     },
                 )
                 .await?;
-            Ok((
-                Box::new(connection.into_stream()) as Box<dyn Tunnel>,
-                peer.member,
-            ))
+            let stream = connection
+                .into_stream()
+                .map_err(|error| Error::CallFailed {
+                    reason: error.to_string(),
+                })?;
+            Ok((Box::new(stream) as Box<dyn Tunnel>, peer.member))
         }))
     }
 

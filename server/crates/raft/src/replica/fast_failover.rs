@@ -10,7 +10,7 @@ use kalam_state::cluster::Leader;
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep};
-use crate::transport::messages::Purpose;
+use crate::transport::messages::{Lane, Purpose};
 
 /// The number of early elections, after which openraft's own timeout is due anyway.
 const ATTEMPTS_MAX: u32 = 8;
@@ -54,7 +54,10 @@ impl<E: Environment> ReplicaState<E> {
         let Some(peer) = self.peer(leader.member) else {
             return false;
         };
-        let connected = self.peers.connect(&peer, Purpose::Requests).await;
+        let connected = self
+            .peers
+            .connect(&peer, Purpose::Requests, Some(Lane::Control))
+            .await;
         connected.is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
     }
 }

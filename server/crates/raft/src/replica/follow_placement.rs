@@ -172,7 +172,7 @@ impl<E: Environment> ReplicaState<E> {
         target: BTreeSet<NodeId>,
     ) -> Option<MoveStep> {
         let mut ready = &self.ready_nodes() & &placement.target;
-        ready.retain(|member| !self.contacts.is_stopping(*member));
+        ready.retain(|member| !self.contacts.declines_leadership(*member));
         let is_ready = |id: &NodeId| ready.contains(&member_id(*id));
         let mut successors = Vec::from_iter(voters.iter().copied().filter(is_ready).map(member_id));
         successors.retain(|member| !self.clocks.is_wrong(*member));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::{Instant as _, LogIdOptionExt as _};
+use openraft::LogIdOptionExt as _;
 
 use super::ReplicaState;
 use super::serving::Serving;
@@ -57,11 +57,11 @@ impl<E: Environment> ReplicaState<E> {
             had_leader: has_leader,
         };
         // A node that is cut off from the main group too keeps its replicas, for reads that accept stale rows.
-        if self.serving.get() == Serving::Yes
-            && self.refresh_read_index(self.time_confirmed_by_pings(), REFRESH_AGE)
-                > SERVING_AGE_MAX
-            && main.confirmed_age(SERVING_AGE_MAX / 2).is_some()
-        {
+        let is_outdated = || {
+            self.refresh_read_index(self.time_confirmed_by_pings(), REFRESH_AGE) > SERVING_AGE_MAX
+                && main.confirmed_age(SERVING_AGE_MAX / 2).is_some()
+        };
+        if self.serving.get() == Serving::Yes && (is_outdated() || main.is_lost(self.group)) {
             tracing::warn!(
                 group = self.group.0,
                 "this node has lost contact with the majority of a group"
@@ -78,10 +78,9 @@ impl<E: Environment> ReplicaState<E> {
                 *self.handed_over.lock() != Some(leader.term) && self.hears_majority()
             }
             Some(leader) => {
-                self.contacts.leader(
-                    self.group,
-                    self.uptime().saturating_sub(self.options.leader_lease()),
-                ) == Some(leader)
+                self.contacts
+                    .leader(self.group, self.uptime(), self.options.leader_lease())
+                    == Some(leader)
             }
             None => false,
         }
@@ -103,21 +102,6 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) fn recent_report(&self, id: NodeId) -> Option<ReplicaReport> {
         let (report, times) = self.contacts.report(self.group, id)?;
         (self.uptime() <= times.received_at + self.options.leader_lease()).then_some(report)
-    }
-
-    /// Sends a heartbeat if the group has been idle, because openraft drops the writes of a leader without a recent majority.
-    pub(super) async fn renew_lease(&self) {
-        let is_recent = || {
-            self.read_metrics(|metrics| {
-                metrics
-                    .last_quorum_acked
-                    .as_ref()
-                    .is_some_and(|at| at.elapsed() < self.options.leader_lease() / 2)
-            })
-        };
-        if !self.group.is_main() && self.is_leader() && !is_recent() {
-            self.read_index().await;
-        }
     }
 
     /// Returns whether a replica has restarted, has missed a commit or knows a newer leader.

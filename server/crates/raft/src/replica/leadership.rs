@@ -8,8 +8,8 @@ use futures::future::join;
 use kalam_model::MemberId;
 use kalam_state::Error;
 use kalam_state::cluster::{Leader, Term};
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
@@ -40,6 +40,7 @@ impl<E: Environment> ReplicaState<E> {
                 && let Some(leader) = leader
             {
                 self.leader_changes.fetch_add(1, Ordering::Relaxed);
+                *self.leader_since.lock() = self.uptime();
                 if self.group.is_main() {
                     tracing::info!(
                         node = leader.member.0,
@@ -66,11 +67,36 @@ impl<E: Environment> ReplicaState<E> {
             tokio::select! {
                 biased;
                 () = self.leader_changed(leader) => {}
+                () = self.send_heartbeats(), if self.group.is_main() => {}
                 () = self.lead(term) => {}
             }
             self.leading_term.set(None);
             self.send_queue.fail_jobs();
             self.live.leadership_changed();
+        }
+    }
+
+    /// Sends the main group's heartbeats. openraft would use one setting for their interval and their time limit.
+    async fn send_heartbeats(&self) {
+        loop {
+            // Raft has stopped if this fails, and the term then ends.
+            let _ = self.raft.trigger().heartbeat().await;
+            sleep::<E>(self.options.heartbeat()).await;
+        }
+    }
+
+    /// Sends a heartbeat unless a majority has responded recently, because openraft drops the writes of a leader without a lease.
+    pub(super) async fn renew_lease(&self) {
+        let is_recent = || {
+            self.read_metrics(|metrics| {
+                metrics
+                    .last_quorum_acked
+                    .as_ref()
+                    .is_some_and(|at| at.elapsed() < self.options.leader_lease() * 3 / 4)
+            })
+        };
+        if self.is_leader() && !is_recent() {
+            self.read_index().await;
         }
     }
 
@@ -125,7 +151,7 @@ impl<E: Environment> ReplicaState<E> {
                 let ready = followers.filter(|(member, progress)| {
                     candidates.contains(member)
                         && self.is_responsive(progress)
-                        && !self.contacts.is_stopping(*member)
+                        && !self.contacts.declines_leadership(*member)
                         && progress.matched >= status.last_log_index
                 });
                 if let Some((member, _)) = ready.max_by_key(|(_, progress)| progress.matched) {

@@ -15,7 +15,7 @@ use super::idle_groups::PreviousRound;
 use crate::environment::{Environment, sleep, timeout};
 use crate::transport::Connection;
 use crate::transport::Peer;
-use crate::transport::messages::{Ping, Purpose, Stamp};
+use crate::transport::messages::{Lane, Ping, Purpose, Stamp};
 use crate::watched::Watched;
 
 /// The number of heartbeat intervals without an echo after which a connection is replaced. TCP can take much longer to recover.
@@ -25,7 +25,9 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn exchange_pings(self: Arc<Self>) {
         let (latest, mut known) = (Arc::<Watched<Arc<Ping>>>::default(), BTreeSet::new());
         let mut rounds = BTreeMap::<_, PreviousRound>::new();
+        let mut rounds_without_majority = Vec::new();
         loop {
+            self.review_availability(&mut rounds_without_majority);
             for peer in self
                 .other_peers()
                 .into_iter()
@@ -40,14 +42,13 @@ impl<E: Environment> ReplicaState<E> {
                     rounds.entry((replica.group, replica.id)).or_default(),
                 ));
             }
-            let (is_stopping, has_user_data) =
-                (self.user_groups.is_stopping.get(), self.has_user_data());
             latest.set(Arc::new(Ping {
                 stamp,
                 echoes,
                 replicas,
-                is_stopping,
-                has_user_data,
+                declines_leadership: self.user_groups.is_stopping.get()
+                    || self.user_groups.is_cut_off.get(),
+                has_user_data: self.has_user_data(),
             }));
             sleep::<E>(self.options.heartbeat()).await;
         }
@@ -57,13 +58,11 @@ impl<E: Environment> ReplicaState<E> {
         &self,
         from: MemberId,
         mut connection: Connection<E::Stream>,
-    ) -> io::Result<()> {
-        loop {
-            let ping = timeout::<E, _>(SILENCE_MAX, connection.receive())
-                .await
-                .ok_or(io::ErrorKind::TimedOut)??;
+    ) {
+        while let Some(Ok(ping)) = timeout::<E, _>(SILENCE_MAX, connection.receive()).await {
             self.contacts.record(from, ping, self.member, self.stamp());
         }
+        self.contacts.record_disconnect(from);
     }
 
     /// Hands over every user group that this node leads, once the other nodes know that it is stopping.
@@ -101,7 +100,10 @@ impl<E: Environment> ReplicaState<E> {
     }
 
     async fn send_pings(&self, peer: &Peer, latest: &Watched<Arc<Ping>>) -> io::Result<()> {
-        let mut connection = self.peers.connect(peer, Purpose::Ping).await?;
+        let mut connection = self
+            .peers
+            .connect(peer, Purpose::Ping, Some(Lane::Control))
+            .await?;
         let (connected_at, mut sent) = (self.uptime(), Stamp::default());
         loop {
             let ping = latest.wait_until(|ping| ping.stamp != sent).await;

@@ -71,9 +71,17 @@ impl Plan<'_> {
             .count()
     }
 
-    /// Returns the nodes that can receive a group now, emptiest first.
+    /// Returns the nodes that can receive a group now, emptiest first. A group without a majority sends nothing, so it occupies no node.
     fn free_nodes(&self) -> Vec<MemberId> {
-        let receivers = BTreeSet::from_iter(self.placements.iter().flat_map(Placement::receivers));
+        let has_majority = |placement: &&Placement| {
+            placement.voters.intersection(&self.nodes.ready).count() > placement.voters.len() / 2
+        };
+        let receivers = BTreeSet::from_iter(
+            self.placements
+                .iter()
+                .filter(has_majority)
+                .flat_map(Placement::receivers),
+        );
         let mut free = Vec::from_iter(&(&self.nodes.joined & &self.nodes.ready) - &receivers);
         free.sort_by_key(|node| self.replicas_on(*node));
         free

@@ -14,7 +14,7 @@ use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
 use crate::proposal::{Commands, Proposal, ProposalId, Sender};
 use crate::send_queue::CommandOutcome;
-use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, Request};
+use crate::transport::messages::{DraftRequest, ForwardedProposal, Lane, Purpose, Request};
 use crate::types::LeaderId;
 
 /// The maximum total size of the commands that have no result yet. Further callers wait.
@@ -26,6 +26,9 @@ const COMMAND_BYTES_MIN: usize = 4 << 10;
 /// How often a caller yields before it queues its command. Tokio resumes it after the other ready requests, so a busy
 /// node queues its commands in bursts, which share a proposal. An idle node resumes the caller immediately.
 const BATCHING_YIELDS: usize = 3;
+
+/// How long a user group's leader holds a proposal back. Over a slower network, the rounds of replication overlap.
+const BATCHING_WAIT_MAX: Duration = Duration::from_millis(25);
 
 /// How often the commands' time limits are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -162,6 +165,14 @@ impl<E: Environment> ReplicaState<E> {
                 () = self.leader_changed(leader) => {}
             }
         }
+        // A user group has few writers per node, so the proposals that arrive during one round of replication share the next.
+        if let Some(last) = self
+            .log
+            .last_index()
+            .filter(|_| !self.group.is_main() && self.is_leader())
+        {
+            timeout::<E, _>(BATCHING_WAIT_MAX, self.wait_until_applied(last)).await;
+        }
         self.renew_lease().await;
         let proposal = Proposal {
             at: self.time_of_entry(Some(member), &commands),
@@ -197,7 +208,11 @@ impl<E: Environment> ReplicaState<E> {
         let mut connection = None;
         if leader.member != self.member {
             let peer = self.peer(leader.member).ok_or(io::ErrorKind::NotFound)?;
-            connection = Some(self.peers.connect(&peer, Purpose::Propose).await?);
+            connection = Some(
+                self.peers
+                    .connect(&peer, Purpose::Propose, Some(Lane::Data))
+                    .await?,
+            );
         }
         let mut sent = 0;
         loop {

@@ -1,26 +1,24 @@
 //! Connects the store's remote reads to the leaders of the user groups. Each pinned snapshot has a connection and a task.
 
 use std::io;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
 
-use futures::StreamExt as _;
-use futures::channel::mpsc;
+use futures::channel::{mpsc, oneshot};
+use futures::{FutureExt as _, StreamExt as _};
 use kalam_model::RaftGroup;
 use kalam_store::raft_records::RaftKey;
-use kalam_store::remote::{Page, RemoteRead, RemoteSnapshot, RemoteSource};
+use kalam_store::remote::{Page, RemoteRead, RemoteResponse, RemoteSnapshot, RemoteSource};
 use kalam_store::{Store, raft_groups};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::ReplicaState;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::transport::messages::GroupRequest;
+use crate::transport::messages::{GroupRequest, Lane};
 
 const DISCONNECTED: &str = "the connection to that node has closed";
 
-/// The channel on which a blocked thread receives a response.
-type Reply<T> = SyncSender<Result<T, String>>;
+/// The channel on which a reader receives a response.
+type Reply<T> = oneshot::Sender<Result<T, String>>;
 
 /// The store's access to the other nodes. The replica owns the store, so the reference is weak.
 pub(super) struct RemoteReplicas<E: Environment>(OnceLock<Weak<ReplicaState<E>>>);
@@ -47,32 +45,26 @@ impl<E: Environment> RemoteReplicas<E> {
 }
 
 impl<E: Environment> RemoteSource for RemoteReplicas<E> {
-    fn pin(&self, group: RaftGroup, definitions: u64) -> Result<(RemoteSnapshot, u64), String> {
-        let main = self.0.get().and_then(Weak::upgrade).ok_or(DISCONNECTED)?;
-        // Each clone of the sender has a slot of its own, so the queue holds one read per blocked thread.
-        let ((reads, queue), (reply, pinned)) = (mpsc::channel(0), sync_channel(1));
-        main.spawn(|main| async move {
-            drop(main.read_remotely(group, definitions, reply, queue).await)
+    fn pin(&self, group: RaftGroup, definitions: u64) -> RemoteResponse<(RemoteSnapshot, u64)> {
+        // Each clone of the sender has a slot of its own, so the queue holds one read per waiting reader.
+        let ((reads, queue), (reply, pinned)) = (mpsc::channel(0), oneshot::channel());
+        if let Some(main) = self.0.get().and_then(Weak::upgrade) {
+            main.spawn(|main| async move {
+                drop(main.read_remotely(group, definitions, reply, queue).await)
+            });
+        }
+        let read: RemoteSnapshot = Box::new(move |request| {
+            let (reply, page) = oneshot::channel();
+            // A closed queue drops the reply, which the reader notices.
+            let _ = reads.clone().try_send((request, reply));
+            receive(page).boxed()
         });
-        let read = move |request: RemoteRead| {
-            let (reply, page) = sync_channel(1);
-            reads
-                .clone()
-                .try_send((request, reply))
-                .map_err(|_| DISCONNECTED)?;
-            wait_for(&page)
-        };
-        Ok((Box::new(read), wait_for(&pinned)?))
+        async move { Ok((read, receive(pinned).await?)) }.boxed()
     }
 }
 
-/// Blocks until a response arrives. An async worker thread first passes its other tasks to another thread.
-fn wait_for<T>(response: &Receiver<Result<T, String>>) -> Result<T, String> {
-    let receive = || response.recv().map_err(|_| DISCONNECTED)?;
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(receive),
-        _ => receive(),
-    }
+async fn receive<T>(response: oneshot::Receiver<Result<T, String>>) -> Result<T, String> {
+    response.await.map_err(|_| DISCONNECTED)?
 }
 
 impl<E: Environment> ReplicaState<E> {
@@ -88,9 +80,8 @@ impl<E: Environment> ReplicaState<E> {
             .open_exchange(group, GroupRequest::Pin { definitions })
             .await
         else {
-            return reply
-                .send(Err(format!("Raft group {} has no leader", group.0)))
-                .map_err(io::Error::other);
+            let _ = reply.send(Err(format!("Raft group {} has no leader", group.0)));
+            return Ok(());
         };
         let _ = reply.send(Ok(received));
         while let Some((request, reply)) = queue.next().await {
@@ -100,7 +91,7 @@ impl<E: Environment> ReplicaState<E> {
             let _ = reply.send(page.map_err(|refusal| refusal.to_string()));
         }
         connection.send(&None::<RemoteRead>).await?;
-        self.peers.put_back(&peer, connection);
+        self.peers.put_back(&peer, Lane::Data, connection);
         Ok(())
     }
 }

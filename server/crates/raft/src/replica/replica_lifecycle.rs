@@ -96,33 +96,47 @@ impl<E: Environment> ReplicaState<E> {
                 .placements
                 .wait_until(|placements| self.placed_generation(placements, group) != stored)
                 .await;
-            if let Some(replica) = self.running_replica(group) {
-                replica.stop().await?;
-                tracing::info!(
-                    group = group.0,
-                    "deleting the replica of a group that has left this node"
-                );
+            let was_running = match self.running_replica(group) {
+                Some(replica) => replica.stop().await.map(|()| true)?,
+                None => false,
+            };
+            let next = self.placed_generation(&placements, group);
+            // Only a recovery makes a voter of a generation that has not run yet.
+            let is_only_voter = placements.iter().any(|placement| {
+                placement.group == group && placement.voters == [self.member].into()
+            });
+            if let Some(generation) = next.filter(|_| is_only_voter) {
+                self.recover_replica(group, generation, load_applier)
+                    .await?;
+            } else {
+                if was_running {
+                    tracing::info!(
+                        group = group.0,
+                        "deleting the replica of a group that has left this node"
+                    );
+                }
+                let main = Arc::clone(self);
+                self.run_on_apply_thread(async move {
+                    Ok(main
+                        .shared
+                        .delete_replica(&*main.environment, &main.store, group, next)
+                        .await?)
+                })
+                .await?;
             }
-            let (environment, store, shared) = (
-                Arc::clone(&self.environment),
-                self.store.clone(),
-                Arc::clone(&self.shared),
-            );
-            let (next, (reply, deleted)) = (
-                self.placed_generation(&placements, group),
-                oneshot::channel(),
-            );
-            self.environment.spawn_worker("kalam-apply", async move {
-                let _ = reply.send(
-                    shared
-                        .delete_replica(&*environment, &store, group, next)
-                        .await,
-                );
-            })?;
-            deleted.await.map_err(Error::stopped)??;
             self.user_groups.replicas.write().remove(&group);
             self.start_if_placed(group, setup, load_applier).await?;
         }
+    }
+
+    pub(super) async fn run_on_apply_thread(
+        &self,
+        work: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) -> Result<(), Error> {
+        let (reply, outcome) = oneshot::channel();
+        self.environment
+            .spawn_worker("kalam-apply", async move { drop(reply.send(work.await)) })?;
+        outcome.await.map_err(Error::stopped)?
     }
 
     /// Starts the stored replica of a group, unless the placement has no replica of that generation on this node.
@@ -178,6 +192,7 @@ impl<E: Environment> ReplicaState<E> {
                 () = self.relay_to(&main) => {}
                 () = main.relay_to(&self) => {}
                 () = self.follow_placement(&main) => {}
+                () = main.hand_over_while_cut_off(&self) => {}
             }
         }
     }

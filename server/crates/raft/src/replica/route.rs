@@ -13,8 +13,8 @@ use kalam_state::Error;
 use kalam_state::cluster::{JobResult, Term};
 
 use super::ReplicaState;
-use super::propose::may_change_permissions;
-use crate::environment::Environment;
+use super::propose::{RETRY_PAUSE, may_change_permissions};
+use crate::environment::{Environment, sleep};
 use crate::proposal::Commands;
 use crate::send_queue::LEADER_WAIT_MAX;
 use crate::transport::messages::GroupRequest;
@@ -27,7 +27,7 @@ impl<E: Environment> ReplicaState<E> {
         self.record_presence_write(&command);
         let may_be_relayed = may_change_permissions(&command)
             || matches!(command.without_audit(), Command::AllUsers { .. });
-        let closed = closed_sockets(&command);
+        let (closed, definitions) = (closed_sockets(&command), self.outbox.get().end());
         let result = if self.layout().is_split() {
             Box::pin(self.propose_to_owners(command)).await?
         } else {
@@ -40,7 +40,7 @@ impl<E: Environment> ReplicaState<E> {
         {
             self.user_groups.presence_scopes.lock().remove(socket);
         }
-        if may_be_relayed && self.layout().is_split() {
+        if may_be_relayed && self.outbox.get().end() > definitions {
             Box::pin(self.wait_for_user_groups()).await?;
         }
         Ok(result)
@@ -112,6 +112,32 @@ impl<E: Environment> ReplicaState<E> {
         if group.is_main() {
             return self.propose(command).await;
         }
+        if matches!(command, Command::Presence(PresenceCommand::End { .. })) && self.is_lost(group)
+        {
+            self.propose_after_loss(group, command);
+            return Ok(ApplyResult::Done);
+        }
+        self.propose_to_user_group(group, command).await
+    }
+
+    /// Deletes presence rows once their group is available again, so that the rows of other groups need not wait.
+    fn propose_after_loss(self: &Arc<Self>, group: RaftGroup, command: Command) {
+        self.spawn(|main| async move {
+            loop {
+                main.wait_for_loss(group, false).await;
+                match main.propose_to_user_group(group, command.clone()).await {
+                    Ok(ApplyResult::Unfinished) | Err(_) => sleep::<E>(RETRY_PAUSE).await,
+                    Ok(_) => return,
+                }
+            }
+        });
+    }
+
+    async fn propose_to_user_group(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        command: Command,
+    ) -> Result<ApplyResult, Error> {
         let definitions = self.outbox.get().end();
         if let Some(replica) = self
             .replica_with(group, definitions, LEADER_WAIT_MAX)
@@ -149,30 +175,37 @@ impl<E: Environment> ReplicaState<E> {
         Ok(result)
     }
 
+    /// Waits until the user groups have the main group's records. A lost group gets them before it serves another request.
     async fn wait_for_user_groups(self: &Arc<Self>) -> Result<(), Error> {
-        let (outbox, groups) = (self.outbox.get(), self.layout().user_groups());
-        let waits = groups.map(|group| {
-            let (definitions, confirmed) = (outbox.end(), outbox.confirmed_by(group));
-            async move {
-                if self
-                    .replica_with(group, definitions, RELAY_WAIT_MAX)
-                    .await?
-                    .is_some()
-                    || confirmed >= definitions
-                {
-                    return Ok(());
-                }
-                self.run(|main| async move {
-                    main.ask_group_leader(group, GroupRequest::Wait { definitions })
-                        .await
-                })
-                .await
+        let waits = self.layout().user_groups().map(|group| async move {
+            tokio::select! {
+                biased;
+                () = self.wait_for_loss(group, true) => Ok(()),
+                waited = self.wait_for_user_group(group) => waited,
             }
         });
         try_join_all(waits)
             .await
             .map(drop)
             .map_err(|_| Error::OutcomeUnknown)
+    }
+
+    async fn wait_for_user_group(self: &Arc<Self>, group: RaftGroup) -> Result<(), Error> {
+        let outbox = self.outbox.get();
+        let (definitions, confirmed) = (outbox.end(), outbox.confirmed_by(group));
+        if self
+            .replica_with(group, definitions, RELAY_WAIT_MAX)
+            .await?
+            .is_some()
+            || confirmed >= definitions
+        {
+            return Ok(());
+        }
+        self.run(|main| async move {
+            main.ask_group_leader(group, GroupRequest::Wait { definitions })
+                .await
+        })
+        .await
     }
 
     /// Proposes the commands of a job that runs on the main group's leader. The main group comes last, because its entry may

@@ -1,25 +1,62 @@
 //! Serves the connections that other members open to this node.
 
 use std::io;
+use std::num::NonZero;
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use kalam_model::MemberId;
+use kalam_model::{Generation, MemberId, RaftGroup};
 use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::ReplicaState;
-use super::compare_clocks::READ_CLOCK;
 use crate::environment::Environment;
-use crate::transport::Connection;
 use crate::transport::messages::{
-    AppendRequest, AppendResponse, ForwardedProposal, GroupRequest, Purpose, Refusal, Request,
-    Response, VoteReply,
+    AppendRequest, AppendResponse, ForwardedProposal, GroupRequest, Hello, Purpose, Refusal,
+    Request, Response, VoteReply,
 };
+use crate::transport::{Channel, Connection};
+use crate::types::replica_id;
 
 impl<E: Environment> ReplicaState<E> {
+    /// Returns the replica that a greeting names. Call it on the main group's replica.
+    pub fn addressed_replica(
+        self: &Arc<Self>,
+        group: RaftGroup,
+        generation: Option<NonZero<Generation>>,
+    ) -> Response<Arc<Self>> {
+        let id = replica_id(self.member, generation.map_or(0, NonZero::get));
+        self.running_replica(group)
+            .filter(|replica| replica.id == id)
+            .ok_or(Refusal::Starting)
+    }
+
+    /// Serves a new channel in a task of its replica. Call it on the main group's replica.
+    pub(super) fn serve_channel(self: &Arc<Self>, hello: &Hello, channel: Channel) {
+        let &Hello::Member {
+            group,
+            from,
+            purpose,
+            generation,
+            ..
+        } = hello
+        else {
+            return channel.reject("this greeting needs a dedicated connection");
+        };
+        match self.addressed_replica(group, generation) {
+            Ok(replica) => replica.spawn(|replica| async move {
+                drop(
+                    replica
+                        .serve(from, purpose, Connection::Multiplexed(channel))
+                        .await,
+                );
+            }),
+            Err(refusal) => channel.reject(&refusal.to_string()),
+        }
+    }
+
     /// Serves a connection from `member` until it closes or fails.
     pub async fn serve(
         self: &Arc<Self>,
@@ -50,7 +87,10 @@ impl<E: Environment> ReplicaState<E> {
                 let (id, commands) = connection.receive::<ForwardedProposal>().await?;
                 self.append(member, id, commands).await?;
             },
-            Purpose::Ping => self.receive_pings(member, connection).await,
+            Purpose::Ping => {
+                self.receive_pings(member, connection).await;
+                Ok(())
+            }
             Purpose::Snapshot => self.receive_snapshot(connection).await,
         }
     }
@@ -114,7 +154,7 @@ impl<E: Environment> ReplicaState<E> {
             Request::Draft(request) => {
                 respond::<E, _>(connection, self.serve_draft(member, request)).await
             }
-            Request::Call { name, .. } if name == READ_CLOCK => {
+            Request::Call { name, .. } if name == Request::READ_CLOCK => {
                 connection.send(&Response::Ok(self.read_clock())).await
             }
             Request::Call {

@@ -83,7 +83,7 @@ impl<E: Environment> ReplicaState<E> {
             .and_then(|_| self.tunnel_handler.lock().clone().ok_or(Refusal::Starting));
         connection.send(&accepted.as_ref().map(drop)).await?;
         if let Ok(handler) = accepted {
-            handler(Box::new(connection.into_stream()), header);
+            handler(Box::new(connection.into_stream()?), header);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{try_join, try_join_all};
 use kalam_model::{GroupLayout, RaftGroup, Scope, SocketId};
 use kalam_state::Error;
-use kalam_state::cluster::{Leader, Term, UserRows};
+use kalam_state::cluster::{Availability, Leader, Term, UserRows};
 use parking_lot::{Mutex, RwLock};
 
 use super::ReplicaState;
@@ -23,6 +23,10 @@ pub(super) struct UserGroups<E: Environment> {
     pub has_started: Watched<bool>,
     /// Whether this node is shutting down.
     pub is_stopping: Watched<bool>,
+    /// Whether this node has had no recent contact with the main group's leader.
+    pub is_cut_off: Watched<bool>,
+    /// The state of each group, in the order of the groups.
+    pub availability: Watched<Arc<[Availability]>>,
     /// The reason why a replica has failed.
     pub failure: Watched<Option<String>>,
     /// The scopes in which each socket of this node has written presence rows.
@@ -35,6 +39,8 @@ impl<E: Environment> Default for UserGroups<E> {
             replicas: RwLock::default(),
             has_started: Watched::default(),
             is_stopping: Watched::default(),
+            is_cut_off: Watched::default(),
+            availability: Watched::default(),
             failure: Watched::default(),
             presence_scopes: Mutex::default(),
         }

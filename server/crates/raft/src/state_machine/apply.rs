@@ -8,6 +8,8 @@ use std::sync::Arc;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_state::cluster::MarkedSnapshot;
 use kalam_state::{Applier, Draft, Drafter};
+use kalam_store::cluster_records::CLUSTER;
+use kalam_store::system_records::EmptyKey;
 use kalam_store::{Batch, Store, raft_groups};
 
 use super::{ExpectedWrite, Outputs};
@@ -25,7 +27,7 @@ pub(super) struct Worker<E> {
     pub outputs: Outputs,
     /// The token and log index of each `MemberCommand::Mark` in the current commit.
     pub marks: Vec<(u64, u64)>,
-    /// Whether the placements may have changed since they were published.
+    /// Whether the level or the placements may have changed since they were published.
     pub has_new_placements: bool,
     /// The write whose draft `drafter` has.
     pub expected: Option<ExpectedWrite>,
@@ -69,8 +71,15 @@ impl<E: Environment> Worker<E> {
     /// Tells the replica how far the group has come. The entry comes last, so its waiters see the rest.
     pub fn publish_position(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.has_new_placements) {
-            let placements =
-                raft_groups::placements(&self.store.latest_snapshot()).map_err(io::Error::other)?;
+            let snapshot = self.store.latest_snapshot();
+            let cluster = CLUSTER
+                .get(&snapshot, &EmptyKey)
+                .map_err(io::Error::other)?;
+            self.outputs
+                .shared
+                .level
+                .set(cluster.map_or(0, |cluster| cluster.level));
+            let placements = raft_groups::placements(&snapshot).map_err(io::Error::other)?;
             self.outputs.shared.placements.set(placements.into());
         }
         if self.applier.group().is_main() {
@@ -229,7 +238,12 @@ impl<E: Environment> Worker<E> {
         }
         if !was_split && let Some((_, membership)) = &self.state.membership {
             for group in self.applier.layout().user_groups() {
-                AppliedState::write_initial(batch, group, position.leader, membership.clone());
+                AppliedState::write_initial(
+                    batch,
+                    group,
+                    Position::first(position.leader),
+                    membership.clone(),
+                );
             }
         }
         Ok(results)

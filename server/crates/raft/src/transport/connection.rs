@@ -9,24 +9,29 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
+use super::link::Channel;
+use crate::error::invalid_data;
 use crate::records;
 
-/// The maximum size of a frame. It is far above the limits on commands and results.
-const FRAME_BYTES_MAX: usize = 1 << 30;
+/// The maximum size of a message. It is far above the limits on commands and results.
+pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// The frame size above which the buffer is freed after use, so that idle connections hold little memory.
+/// The message size above which the buffer is freed after use, so that idle connections hold little memory.
 const KEPT_BUFFER_BYTES: usize = 256 << 10;
 
-/// A stream of length-prefixed records.
-pub(crate) struct Connection<S>(Framed<S, LengthDelimitedCodec>);
+/// A sequence of records in each direction.
+pub(crate) enum Connection<S> {
+    /// A stream of its own, on which each record follows its length.
+    Dedicated(Box<Framed<S, LengthDelimitedCodec>>),
+    Multiplexed(Channel),
+}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub fn new(stream: S) -> Self {
-        Self(
-            LengthDelimitedCodec::builder()
-                .max_frame_length(FRAME_BYTES_MAX)
-                .new_framed(stream),
-        )
+        let framed = LengthDelimitedCodec::builder()
+            .max_frame_length(MESSAGE_BYTES_MAX)
+            .new_framed(stream);
+        Self::Dedicated(Box::new(framed))
     }
 
     /// Sends a message. If the future is dropped, the connection must be dropped too.
@@ -34,12 +39,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         &mut self,
         message: &T,
     ) -> impl Future<Output = io::Result<()>> + use<'_, S, T> {
-        let frame = Bytes::from(records::encode(message));
+        let message = records::encode(message);
         async move {
-            let is_large = frame.len() > KEPT_BUFFER_BYTES;
-            self.0.send(frame).await?;
+            let framed = match self {
+                Self::Multiplexed(channel) => return channel.send(message).await,
+                Self::Dedicated(framed) => framed,
+            };
+            let is_large = message.len() > KEPT_BUFFER_BYTES;
+            framed.send(Bytes::from(message)).await?;
             if is_large {
-                *self.0.write_buffer_mut() = BytesMut::new();
+                *framed.write_buffer_mut() = BytesMut::new();
             }
             Ok(())
         }
@@ -47,31 +56,43 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Receives a message. Dropping the future loses nothing.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        records::decode(&self.receive_encoded().await?)
+    }
+
+    async fn receive_encoded(&mut self) -> io::Result<Bytes> {
+        let framed = match self {
+            Self::Multiplexed(channel) => return channel.receive().await,
+            Self::Dedicated(framed) => framed,
+        };
         let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed");
-        let frame = self.0.next().await.ok_or_else(closed)??;
-        if frame.len() > KEPT_BUFFER_BYTES {
-            *self.0.read_buffer_mut() = BytesMut::from(&self.0.read_buffer()[..]);
+        let message = framed.next().await.ok_or_else(closed)??;
+        if message.len() > KEPT_BUFFER_BYTES {
+            *framed.read_buffer_mut() = BytesMut::from(&framed.read_buffer()[..]);
         }
-        records::decode(&frame)
+        Ok(message.freeze())
     }
 
     /// Waits until the connection closes. Use it only while no message is expected.
     pub async fn closed(&mut self) {
-        self.0.next().await;
+        let _ = self.receive_encoded().await;
     }
 
-    /// Returns the stream, including the bytes that have arrived after the last message.
-    pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Unpin + use<S> {
-        let parts = self.0.into_parts();
+    /// Returns the stream of a dedicated connection, including the bytes that have arrived after the last message.
+    pub fn into_stream(self) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + use<S>> {
+        let Self::Dedicated(framed) = self else {
+            return Err(invalid_data("a channel cannot become a stream"));
+        };
+        let parts = framed.into_parts();
         let (reader, writer) = tokio::io::split(parts.io);
-        tokio::io::join(
+        Ok(tokio::io::join(
             io::Cursor::new(parts.read_buf.to_vec()).chain(reader),
             writer,
-        )
+        ))
     }
 
-    /// Returns whether an idle connection is still open, as far as is known.
-    pub fn is_open(&mut self) -> bool {
-        self.closed().now_or_never().is_none()
+    /// Returns whether an idle connection may be used again.
+    pub fn is_reusable(&mut self) -> bool {
+        !matches!(self, Self::Multiplexed(channel) if channel.is_retired())
+            && self.closed().now_or_never().is_none()
     }
 }

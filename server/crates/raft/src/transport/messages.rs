@@ -19,7 +19,7 @@ use crate::proposal::{Commands, ProposalId};
 use crate::records::{AppliedState, EntryRecord, Position, VoteRecord};
 use crate::types::{Entry, NodeId};
 
-/// The first frame of a connection. The response is a `Response<()>`.
+/// The first message of a connection. The response is a `Response<()>`, except on a channel.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Hello {
     /// A connection on which a node that need not be a member sends one [`FormingRequest`].
@@ -36,6 +36,29 @@ pub(crate) enum Hello {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         generation: Option<NonZero<Generation>>,
     },
+    /// A stream that becomes a link. `from` has the dialer's address. This variant and the following ones need cluster level 12.
+    Link {
+        cluster: ClusterId,
+        from: (MemberId, String),
+        to: MemberId,
+        lane: Lane,
+        route: Route,
+    },
+    /// A stream that the receiver connects to another node. The next message is for that node.
+    Proxy { address: String },
+    /// A channel on which the receiver sends its [`Route`] to a member. It closes the channel if it has none.
+    FindRoute { to: MemberId },
+}
+
+/// The addresses of the proxies between two members.
+pub(crate) type Route = Vec<String>;
+
+/// The class of a link's traffic. Each has its own TCP connection, so that no heartbeat waits behind data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Lane {
+    /// Small messages with short time limits.
+    Control,
+    Data,
 }
 
 /// The frames that follow [`Hello::Member`].
@@ -129,6 +152,25 @@ pub(crate) enum Request {
     Group(RaftGroup, GroupRequest),
 }
 
+impl Request {
+    /// The call that reads a member's clocks. An older release rejects an unknown call, but could not decode a new request.
+    pub const READ_CLOCK: &str = "read_clock";
+
+    /// Returns the lane of the request, or `None` if it needs a dedicated connection.
+    pub fn lane(&self) -> Option<Lane> {
+        match self {
+            Self::Group(_, GroupRequest::Tunnel { .. }) => None,
+            Self::Call { name, .. } if name == Self::READ_CLOCK => Some(Lane::Control),
+            Self::Call { .. } | Self::Draft(_) | Self::Group(..) => Some(Lane::Data),
+            Self::Vote(_)
+            | Self::PreVote(_)
+            | Self::TransferLeader { .. }
+            | Self::ReadIndex
+            | Self::WaitUntilApplied { .. } => Some(Lane::Control),
+        }
+    }
+}
+
 /// A request to the leader of a user group from any member. `definitions` is the number of the main group's outbox records that
 /// the group must have applied first.
 #[derive(Serialize, Deserialize)]
@@ -154,7 +196,8 @@ pub(crate) struct Ping {
     pub echoes: BTreeMap<MemberId, Stamp>,
     /// In the order of their groups.
     pub replicas: Vec<ReplicaReport>,
-    pub is_stopping: bool,
+    /// Whether the node is stopping, or is cut off from the main group.
+    pub declines_leadership: bool,
     /// Whether the node's disk may have data of a user group.
     pub has_user_data: bool,
 }

@@ -1,27 +1,30 @@
 //! Opens connections to other members, and pools those that carry requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{ClusterId, MemberId, RaftGroup};
+use kalam_model::{MemberId, RaftGroup};
 use openraft::BasicNode;
-
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::connection::Connection;
-use super::messages::{FormingRequest, Hello, Purpose, Refusal, Request, Response};
+use super::links::Links;
+use super::messages::{FormingRequest, Hello, Lane, Purpose, Refusal, Request, Response};
+use super::proxy::open;
 use crate::environment::{Environment, timeout};
+use crate::state_machine::SharedState;
 use crate::types::{NodeId, generation_of, member_id};
 
-/// The time limit for opening a connection, including the TLS handshake.
-const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The cluster level from which every member accepts links. Below it, every connection is dedicated.
+const LINKS_LEVEL: u32 = 12;
 
-/// The maximum number of idle connections per member.
-const IDLE_CONNECTIONS_MAX: usize = 64;
+/// The maximum number of idle connections per member and lane. An idle channel costs much less than a dedicated connection.
+const IDLE_CHANNELS_MAX: usize = 256;
+const IDLE_DEDICATED_MAX: usize = 64;
 
 /// Another member, and the address at which it listens.
 #[derive(Clone, Debug)]
@@ -56,70 +59,73 @@ pub(crate) enum RequestError {
 
 /// This member's connections to the other replicas of one group.
 pub(crate) struct Peers<E: Environment> {
-    pub environment: Arc<E>,
+    pub links: Arc<Links<E>>,
     pub group: RaftGroup,
-    cluster: ClusterId,
-    member: MemberId,
-    states: Mutex<BTreeMap<NodeId, PeerState<E>>>,
+    shared: Arc<SharedState>,
+    idle: Mutex<IdleConnections<E>>,
+    /// The members to which the last attempt to connect failed. Only changes are logged.
+    unreachable: Mutex<BTreeSet<MemberId>>,
 }
 
-struct PeerState<E: Environment> {
-    idle: Vec<Connection<E::Stream>>,
-    /// Whether the last attempt to connect failed. Only changes are logged.
-    is_unreachable: bool,
-}
+type IdleConnections<E> = BTreeMap<(NodeId, Lane), Vec<Connection<<E as Environment>::Stream>>>;
 
-impl<E: Environment> Default for PeerState<E> {
-    fn default() -> Self {
-        Self {
-            idle: Vec::new(),
-            is_unreachable: false,
+impl RequestError {
+    /// Classifies the error of an exchange. A channel learns only then that the other node has rejected it.
+    fn of_exchange(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::ConnectionRefused {
+            Self::NotSent(error)
+        } else {
+            Self::Interrupted(error)
         }
     }
 }
 
 impl<E: Environment> Peers<E> {
-    pub fn new(
-        environment: Arc<E>,
-        cluster: ClusterId,
-        member: MemberId,
-        group: RaftGroup,
-    ) -> Self {
+    pub fn new(links: Arc<Links<E>>, group: RaftGroup, shared: Arc<SharedState>) -> Self {
         Self {
-            environment,
+            links,
             group,
-            cluster,
-            member,
-            states: Mutex::default(),
+            shared,
+            idle: Mutex::default(),
+            unreachable: Mutex::default(),
         }
     }
 
-    /// Opens a new connection.
+    /// Opens a channel in a lane, or else a dedicated connection.
     pub async fn connect(
         &self,
         peer: &Peer,
         purpose: Purpose,
+        lane: Option<Lane>,
     ) -> io::Result<Connection<E::Stream>> {
         let hello = Hello::Member {
-            cluster: self.cluster,
+            cluster: self.links.cluster,
             group: self.group,
-            from: self.member,
+            from: self.links.member,
             to: peer.member,
             purpose,
             generation: NonZero::new(generation_of(peer.id)),
         };
-        let connected = open(&*self.environment, &peer.address, &hello).await;
-        let mut states = self.states.lock();
-        let state = states.entry(peer.id).or_default();
-        let (node, address) = (peer.member.0, &peer.address);
-        match (
-            &connected,
-            std::mem::replace(&mut state.is_unreachable, connected.is_err()),
-        ) {
-            _ if !self.group.is_main() => {}
-            (Err(error), false) => tracing::warn!(node, address, %error, "cannot reach a node"),
-            (Ok(_), true) => tracing::info!(node, address, "a node is reachable again"),
-            _ => {}
+        let connected = match lane.filter(|_| self.shared.level.get() >= LINKS_LEVEL) {
+            Some(lane) => self
+                .links
+                .open_channel(peer, lane, &hello)
+                .await
+                .map(Connection::Multiplexed),
+            None => Box::pin(self.links.open_dedicated(peer, &hello)).await,
+        };
+        if self.group.is_main() {
+            let (node, address, mut unreachable) =
+                (peer.member.0, &peer.address, self.unreachable.lock());
+            match &connected {
+                Err(error) if unreachable.insert(peer.member) => {
+                    tracing::warn!(node, address, %error, "cannot reach a node")
+                }
+                Ok(_) if unreachable.remove(&peer.member) => {
+                    tracing::info!(node, address, "a node is reachable again")
+                }
+                _ => {}
+            }
         }
         connected
     }
@@ -131,17 +137,21 @@ impl<E: Environment> Peers<E> {
         request: &Request,
     ) -> Result<T, RequestError> {
         let connection = self
-            .take_connection(peer)
+            .take_connection(peer, request)
             .await
             .map_err(RequestError::NotSent)?;
         self.request_on(connection, peer, request).await
     }
 
-    /// Returns an idle connection for requests, or opens one.
-    pub async fn take_connection(&self, peer: &Peer) -> io::Result<Connection<E::Stream>> {
-        match self.take_idle(peer) {
+    /// Returns an idle connection that suits a request, or opens one.
+    pub async fn take_connection(
+        &self,
+        peer: &Peer,
+        request: &Request,
+    ) -> io::Result<Connection<E::Stream>> {
+        match request.lane().and_then(|lane| self.take_idle(peer, lane)) {
             Some(connection) => Ok(connection),
-            None => self.connect(peer, Purpose::Requests).await,
+            None => self.connect(peer, Purpose::Requests, request.lane()).await,
         }
     }
 
@@ -155,20 +165,27 @@ impl<E: Environment> Peers<E> {
         connection
             .send(request)
             .await
-            .map_err(RequestError::Interrupted)?;
+            .map_err(RequestError::of_exchange)?;
         let response = connection
             .receive::<Response<T>>()
             .await
-            .map_err(RequestError::Interrupted)?;
-        self.put_back(peer, connection);
+            .map_err(RequestError::of_exchange)?;
+        if let Some(lane) = request.lane() {
+            self.put_back(peer, lane, connection);
+        }
         response.map_err(RequestError::Refused)
     }
 
     /// Pools a connection whose last exchange is complete.
-    pub fn put_back(&self, peer: &Peer, connection: Connection<E::Stream>) {
-        let mut states = self.states.lock();
-        let idle = &mut states.entry(peer.id).or_default().idle;
-        if idle.len() < IDLE_CONNECTIONS_MAX {
+    pub fn put_back(&self, peer: &Peer, lane: Lane, connection: Connection<E::Stream>) {
+        let idle_max = match connection {
+            Connection::Dedicated(_) if self.shared.level.get() >= LINKS_LEVEL => 0,
+            Connection::Dedicated(_) => IDLE_DEDICATED_MAX,
+            Connection::Multiplexed(_) => IDLE_CHANNELS_MAX,
+        };
+        let mut idle = self.idle.lock();
+        let idle = idle.entry((peer.id, lane)).or_default();
+        if idle.len() < idle_max {
             idle.push(connection);
         }
     }
@@ -176,16 +193,14 @@ impl<E: Environment> Peers<E> {
     /// Closes the idle connections to a member that has stopped responding. After a network failure they can look open
     /// although the other side has forgotten them.
     pub fn close_idle(&self, peer: &Peer) {
-        if let Some(state) = self.states.lock().get_mut(&peer.id) {
-            state.idle.clear();
-        }
+        self.idle.lock().retain(|(id, _), _| *id != peer.id);
     }
 
-    fn take_idle(&self, peer: &Peer) -> Option<Connection<E::Stream>> {
-        let mut states = self.states.lock();
-        let idle = &mut states.get_mut(&peer.id)?.idle;
+    fn take_idle(&self, peer: &Peer, lane: Lane) -> Option<Connection<E::Stream>> {
+        let mut idle = self.idle.lock();
+        let idle = idle.get_mut(&(peer.id, lane))?;
         std::iter::from_fn(|| idle.pop())
-            .find_map(|mut connection| connection.is_open().then_some(connection))
+            .find_map(|mut connection| connection.is_reusable().then_some(connection))
     }
 
     /// Sends a request to a node that need not be a member, and waits up to `wait_max` for the response.
@@ -195,30 +210,11 @@ impl<E: Environment> Peers<E> {
         request: &FormingRequest,
         wait_max: Duration,
     ) -> io::Result<T> {
-        let mut connection = open(environment, address, &Hello::Forming).await?;
+        let mut connection = open(environment, &[], address, &Hello::Forming).await?;
         connection.send(request).await?;
         let response = timeout::<E, _>(wait_max, connection.receive::<Response<T>>()).await;
         response
             .ok_or(io::ErrorKind::TimedOut)??
             .map_err(io::Error::other)
     }
-}
-
-async fn open<E: Environment>(
-    environment: &E,
-    address: &str,
-    hello: &Hello,
-) -> io::Result<Connection<E::Stream>> {
-    let opening = async {
-        let mut connection = Connection::new(environment.connect(address).await?);
-        connection.send(hello).await?;
-        connection
-            .receive::<Response<()>>()
-            .await?
-            .map_err(io::Error::other)?;
-        Ok(connection)
-    };
-    timeout::<E, _>(CONNECT_WAIT_MAX, opening)
-        .await
-        .ok_or(io::ErrorKind::TimedOut)?
 }

@@ -18,7 +18,9 @@ use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 
 use super::connection::Connection;
-use super::messages::{AppendRequest, AppendResponse, Candidacy, Purpose, Request, VoteReply};
+use super::messages::{
+    AppendRequest, AppendResponse, Candidacy, Lane, Purpose, Request, VoteReply,
+};
 use super::peers::{Peer, Peers};
 use super::send_snapshot::SnapshotTransfers;
 use crate::environment::{Environment, timeout};
@@ -47,7 +49,15 @@ impl<E: Environment> RaftNetworkFactory<E::Types> for RaftNetwork<E> {
             peers: Arc::clone(&self.peers),
             transfers: Arc::clone(&self.transfers),
             peer: Peer::new(target, node),
+            lane: Lane::Data,
             appends: None,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &BasicNode) -> Client<E> {
+        Client {
+            lane: Lane::Control,
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -57,6 +67,8 @@ pub(crate) struct Client<E: Environment> {
     peers: Arc<Peers<E>>,
     transfers: Arc<SnapshotTransfers>,
     peer: Peer,
+    /// The lane of the append requests.
+    lane: Lane,
     /// The connection of the last append stream, if that stream ended with all its requests accepted.
     appends: Option<Connection<E::Stream>>,
 }
@@ -154,12 +166,12 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
             let connection = match self
                 .appends
                 .take()
-                .and_then(|mut kept| kept.is_open().then_some(kept))
+                .and_then(|mut kept| kept.is_reusable().then_some(kept))
             {
                 Some(connection) => connection,
                 None => self
                     .peers
-                    .connect(&self.peer, Purpose::Append)
+                    .connect(&self.peer, Purpose::Append, Some(self.lane))
                     .await
                     .map_err(|error| Unreachable::new(&error))?,
             };
@@ -208,6 +220,10 @@ impl<E: Environment, S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + U
                 let result = response.into_raft::<E>();
                 let pipeline = result.is_ok().then_some(self);
                 Some((Ok(result), pipeline))
+            }
+            // openraft backs off after this type of error.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                Some((Err(Unreachable::new(&error).into()), None))
             }
             Err(error) => {
                 self.client.peers.close_idle(&self.client.peer);

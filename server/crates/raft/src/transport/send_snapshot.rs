@@ -63,7 +63,7 @@ impl SnapshotTransfers {
         let index = state.last.map_or(0, |last| last.index);
         self.sending.lock().push(index);
         let _sending = Sending(self, index);
-        let mut connection = peers.connect(peer, Purpose::Snapshot).await?;
+        let mut connection = peers.connect(peer, Purpose::Snapshot, None).await?;
         tracing::info!(
             node = peer.member.0,
             group = group.0,
@@ -77,10 +77,10 @@ impl SnapshotTransfers {
             })
             .await?;
         let find_keys = move || Parts::new(snapshot, group).map_err(io::Error::other);
-        let (mut parts, mut count) = (peers.environment.run_blocking(find_keys).await?, 0);
+        let (mut parts, mut count) = (peers.links.environment.run_blocking(find_keys).await?, 0);
         loop {
             let read = move || Ok((parts.next().transpose().map_err(io::Error::other)?, parts));
-            let (part, rest) = peers.environment.run_blocking(read).await?;
+            let (part, rest) = peers.links.environment.run_blocking(read).await?;
             let part = part.map(Bytes::from);
             timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.send(&part))
                 .await

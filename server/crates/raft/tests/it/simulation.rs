@@ -15,6 +15,7 @@ mod environment;
 mod faults;
 mod flush;
 mod history;
+mod liveness;
 mod network;
 mod random;
 mod report;
@@ -41,15 +42,18 @@ const SEEDS: Range<u64> = 0..24;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// The events that a range of at least as many seeds as [`SEEDS`] must contain, or its checks would prove little.
-const REQUIRED_EVENTS: [&str; 17] = [
+const REQUIRED_EVENTS: [&str; 20] = [
     "acknowledged write",
     "commit lost in a power cut",
     "crash during a snapshot installation",
     "group moved to a node",
+    "lasting fault with a majority",
+    "lasting loss of a group",
     "leadership transfer",
     "linearizable read",
     "member joined",
     "member left",
+    "remote read",
     "replica deleted",
     "resumed subscription",
     "revocation checked",
@@ -247,4 +251,33 @@ fn i22_deleting_a_replica_that_is_still_a_voter_is_detected() {
         Bug::InApply(InjectedBug::MoveFinishedEarly),
         &[Check::Recovery, Check::Durability],
     );
+}
+
+#[test]
+fn a_cut_link_without_proxies_is_detected() {
+    assert_detected(Bug::InApply(InjectedBug::NoProxies), &[Check::Liveness]);
+}
+
+/// Without proxies, one cut link separates a node from the leader of the main group, but not from its other replicas.
+#[test]
+fn a_node_that_is_cut_off_from_the_leader_hands_over_its_user_groups() {
+    let simulator = Simulator::new();
+    let reports = (0..SEEDS_PER_BUG).map(|seed| {
+        simulator.run(
+            seed,
+            Some(Bug::InApply(InjectedBug::NoProxies)),
+            &[Check::Liveness],
+        )
+    });
+    let mut reports = reports.filter(|report| {
+        report
+            .events
+            .contains_key("node that is cut off from the leader")
+    });
+    for _ in 0..2 {
+        assert_eq!(
+            reports.next().unwrap().violations.get(&Check::Handover),
+            None
+        );
+    }
 }

@@ -4,17 +4,19 @@
 
 use std::fmt::Write as _;
 
-use kalam_engine::cluster::{RaftRole, ReplicaStatus};
+use kalam_engine::cluster::{Availability, Cluster, RaftRole};
 
 /// Appends the metrics in the Prometheus text format.
-pub(super) fn render(status: &ReplicaStatus, text: &mut String) {
+pub(super) fn render(cluster: &dyn Cluster, text: &mut String) {
+    let (status, groups) = (cluster.status(), cluster.availability());
+    let count = |state| groups.values().filter(|group| **group == state).count() as u64;
     let (last, committed, applied) = (
         status.last_log_index.unwrap_or_default(),
         status.committed.unwrap_or_default(),
         status.applied.unwrap_or_default(),
     );
     let is_leader = status.role == RaftRole::Leader;
-    let series: [(&str, &str, u64); 12] = [
+    let series: [(&str, &str, u64); 14] = [
         (
             "is_leader",
             "1 while this node is the leader",
@@ -66,6 +68,16 @@ pub(super) fn render(status: &ReplicaStatus, text: &mut String) {
             "snapshots_installed_total",
             "Snapshots installed on this node",
             status.snapshots_installed,
+        ),
+        (
+            "unavailable_groups",
+            "User groups without a majority",
+            count(Availability::Lost),
+        ),
+        (
+            "under_replicated_groups",
+            "Available user groups with fewer than three running voters",
+            count(Availability::UnderReplicated),
         ),
     ];
     for (name, help, value) in series {

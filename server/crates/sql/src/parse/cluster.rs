@@ -1,7 +1,7 @@
 //! Parses the CLUSTER statements.
 
 use kalam_model::member::normalize_address;
-use kalam_model::{GroupLayout, MemberId};
+use kalam_model::{GroupLayout, MemberId, RaftGroup};
 
 use super::topic::number;
 use crate::error::Error;
@@ -35,6 +35,7 @@ pub enum ClusterStatement {
     TriggerElection,
     Rebalance,
     Split(GroupLayout),
+    RecoverGroup(RaftGroup),
 }
 
 /// Parses a CLUSTER statement. Returns `None` for any other statement.
@@ -70,9 +71,17 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ClusterSta
         ClusterStatement::Rebalance
     } else if input.eat("SPLIT") {
         ClusterStatement::Split(layout(input)?)
+    } else if input.eat("RECOVER") {
+        input.expect("GROUP")?;
+        let group = number(
+            input,
+            "the number of a user group",
+            1..=GroupLayout::USER_GROUPS_MAX,
+        )?;
+        ClusterStatement::RecoverGroup(RaftGroup(group))
     } else {
         return Err(input.expected(
-            "STATUS, LIST, JOIN, LEAVE, SNAPSHOT, CHECK, TRANSFER LEADER, STEPDOWN, TRIGGER ELECTION, REBALANCE or SPLIT",
+            "STATUS, LIST, JOIN, LEAVE, SNAPSHOT, CHECK, TRANSFER LEADER, STEPDOWN, TRIGGER ELECTION, REBALANCE, SPLIT or RECOVER GROUP",
         ));
     }))
 }

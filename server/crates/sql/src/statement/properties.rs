@@ -262,7 +262,7 @@ fn of_cluster(statement: &ClusterStatement) -> Properties<'_> {
         | S::Stepdown
         | S::TriggerElection
         | S::Rebalance => ResultColumns::GroupActions,
-        S::Split(_) => ResultColumns::None,
+        S::Split(_) | S::RecoverGroup(_) => ResultColumns::None,
     })
 }
 

@@ -79,6 +79,25 @@ impl Applier {
         self.publish_indexes(batch, table)
     }
 
+    pub(super) fn refill_index(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+        index: IndexNumber,
+    ) -> Result<ApplyResult, ApplyError> {
+        let ready = system_records::INDEXES
+            .get(batch, &(table, index))?
+            .filter(|def| def.state == IndexState::Ready);
+        let def = IndexDef {
+            state: IndexState::Rebuilding,
+            ..ready.ok_or(Rejection::Stale)?
+        };
+        batch.use_format_14()?;
+        system_records::INDEXES.put(batch, &(table, index), &def);
+        self.effects.has_index_work = true;
+        self.publish_indexes(batch, table)
+    }
+
     pub(super) fn drop_index(
         &mut self,
         batch: &mut Batch,

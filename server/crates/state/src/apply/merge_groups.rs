@@ -63,16 +63,23 @@ impl Applier {
                 None => Command::DropTable { table },
             });
         }
-        USERS.visit(batch, &EmptyKey, |account| {
-            commands.extend(
-                account
-                    .purged_at
-                    .map(|_| Command::PurgeUser { user: account.id }),
-            );
-            ControlFlow::Continue(())
-        })?;
+        commands.extend(purges_of_accounts(batch)?);
         commands
             .into_iter()
             .try_for_each(|command| self.apply(batch, command).map(drop))
     }
+}
+
+/// Returns the commands that remove the data of all purged accounts.
+pub(super) fn purges_of_accounts(batch: &Batch) -> Result<Vec<Command>, Error> {
+    let mut commands = Vec::new();
+    USERS.visit(batch, &EmptyKey, |account| {
+        commands.extend(
+            account
+                .purged_at
+                .map(|_| Command::PurgeUser { user: account.id }),
+        );
+        ControlFlow::Continue(())
+    })?;
+    Ok(commands)
 }

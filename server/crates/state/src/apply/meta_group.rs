@@ -38,6 +38,7 @@ impl Applier {
                 index,
                 version,
             } => self.rebuild_index(batch, table, index, version),
+            M::RefillIndex { table, index } => self.refill_index(batch, table, index),
             M::DropIndex { table, index } => self.drop_index(batch, table, index),
             M::PutView { view, replace } => self.put_view(batch, view, replace),
             M::DropView { id } => self.drop_view(batch, &id),

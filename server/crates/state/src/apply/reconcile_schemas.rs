@@ -8,6 +8,7 @@ use kalam_model::{ApplyResult, Command, MetaCommand, Namespace, TableNumber, Tim
 use kalam_store::{Store, Sync};
 
 use super::Applier;
+use crate::catalog::Catalog;
 use crate::error::Error;
 
 /// Applies the missing commands. On the first start, this also creates the default namespace.
@@ -36,7 +37,17 @@ fn missing_commands(applier: &Applier) -> Vec<Command> {
             at: Timestamp::now(),
         }));
     }
-    for table in applier.catalog.tables() {
+    commands.extend(missing_definitions(&applier.catalog, applier));
+    commands
+}
+
+/// Returns the commands that make a data group's copies of the definitions equal to those of the catalog.
+pub(super) fn missing_definitions(catalog: &Catalog, applier: &Applier) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for table in catalog
+        .tables()
+        .filter(|table| applier.group.is_main() || !table.def.has_one_scope())
+    {
         let known = applier
             .schemas
             .get(&table.def.number)
@@ -60,8 +71,7 @@ fn missing_commands(applier: &Applier) -> Vec<Command> {
             });
         }
     }
-    let wanted = applier
-        .catalog
+    let wanted = catalog
         .tables()
         .map(|table| table.def.number)
         .collect::<BTreeSet<TableNumber>>();
@@ -70,12 +80,15 @@ fn missing_commands(applier: &Applier) -> Vec<Command> {
         .keys()
         .filter(|number| !wanted.contains(number));
     commands.extend(gone.map(|number| Command::DropTable { table: *number }));
-    commands.extend(missing_topic_commands(applier));
+    commands.extend(missing_topic_commands(catalog, applier));
     commands
 }
 
-fn missing_topic_commands(applier: &Applier) -> impl Iterator<Item = Command> {
-    let (wanted, copies) = (applier.catalog.topics(), &applier.topic_sources);
+fn missing_topic_commands<'a>(
+    catalog: &'a Catalog,
+    applier: &'a Applier,
+) -> impl Iterator<Item = Command> + 'a {
+    let (wanted, copies) = (catalog.topics(), &applier.topic_sources);
     let changed = wanted
         .all()
         .filter(|def| copies.topic(def.number) != Some(*def))

@@ -63,3 +63,13 @@ pub struct FollowerProgress {
     /// The time since the replica last responded, or `None` if it has not responded to this leader.
     pub silence_ms: Option<u64>,
 }
+
+/// The state of a user group's replicas, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    Replicated,
+    /// Fewer than three voters are running.
+    UnderReplicated,
+    /// The group has had no majority for seconds, so nothing waits for it.
+    Lost,
+}

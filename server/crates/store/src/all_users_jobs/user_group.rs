@@ -15,14 +15,8 @@ const EXCLUDED: Space<(String, UserId), ()> = Space::new(135, "excluded user");
 
 /// Copies the progress of the unfinished jobs to the new user groups.
 pub fn split(batch: &mut Batch, layout: GroupLayout) -> Result<(), Error> {
-    for job in JOBS
-        .all(batch)?
-        .into_iter()
-        .filter(|job| job.progress.finished_at.is_none())
-    {
-        for group in layout.user_groups() {
-            set_position(batch, group, &job.id, job.progress.last_user.clone())?;
-        }
+    for group in layout.user_groups() {
+        copy_unfinished(batch, group)?;
     }
     for step in STEPS.all(batch)? {
         claim(
@@ -33,6 +27,20 @@ pub fn split(batch: &mut Batch, layout: GroupLayout) -> Result<(), Error> {
         )?;
     }
     Ok(())
+}
+
+/// Gives a user group the positions of exactly the unfinished jobs.
+pub fn copy_unfinished(batch: &mut Batch, group: RaftGroup) -> Result<(), Error> {
+    let mut unfinished = JOBS.all(batch)?;
+    unfinished.retain(|job| job.progress.finished_at.is_none());
+    for (id, _) in POSITIONS.in_group(group).all(batch)? {
+        if unfinished.iter().all(|job| job.id != id) {
+            finish(batch, group, &id)?;
+        }
+    }
+    unfinished
+        .into_iter()
+        .try_for_each(|job| set_position(batch, group, &job.id, job.progress.last_user))
 }
 
 /// Returns whether the job may change the rows of `user`, and makes sure that it may not do so again.

@@ -63,6 +63,11 @@ impl Store {
         self.visibility_mut().remote = Some(Arc::new(remote));
     }
 
+    /// Returns the access to the other nodes, for a reader that must not block.
+    pub fn remote_source(&self) -> Option<Arc<dyn RemoteSource>> {
+        Some(Arc::clone(&self.visibility()?.remote.as_ref()?.source))
+    }
+
     /// Decides whether later cluster snapshots read a user group from another node.
     pub fn set_remote(&self, layout: GroupLayout, group: RaftGroup, is_remote: bool) {
         if let Some(remote) = self.visibility_mut().remote.as_mut().map(Arc::make_mut) {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use kalam_model::{GroupLayout, RaftGroup};
+use kalam_model::{GroupLayout, RaftGroup, versioned_msgpack};
 
 use super::{Page, RemoteRead};
 use crate::Snapshot;
@@ -48,6 +48,10 @@ impl PinnedGroup {
                 is_reverse,
                 bytes_max,
             } => return self.scan(family, &range, is_reverse, bytes_max),
+            RemoteRead::Usage(request) => {
+                let usage = versioned_msgpack::encode(&request.measure(&self.snapshot)?);
+                page.entries.push((Bytes::new(), usage.into()));
+            }
             RemoteRead::NextPart => {
                 let parts = match &mut self.parts {
                     Some(parts) => parts,

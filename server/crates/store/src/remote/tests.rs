@@ -1,3 +1,5 @@
+use std::cell::Cell;
+use std::future::ready;
 use std::sync::Mutex;
 
 use kalam_model::{GroupId, GroupLayout, Scope, SeqId, TableNumber};
@@ -15,16 +17,19 @@ fn layout() -> GroupLayout {
     GroupLayout::split_into(4).unwrap()
 }
 
+thread_local!(static ROUND_TRIPS: Cell<usize> = const { Cell::new(0) });
+
 /// Another node, which has every group and is ahead in the main group's outbox.
 struct OtherNode(Store);
 
 impl RemoteSource for OtherNode {
-    fn pin(&self, group: RaftGroup, definitions: u64) -> Result<(RemoteSnapshot, u64), String> {
+    fn pin(&self, group: RaftGroup, definitions: u64) -> RemoteResponse<(RemoteSnapshot, u64)> {
         let pinned = Mutex::new(PinnedGroup::new(self.0.snapshot(), layout(), group));
-        Ok((
-            Box::new(move |request| Ok(pinned.lock().unwrap().read(request).unwrap())),
-            definitions + 1,
-        ))
+        let read: RemoteSnapshot = Box::new(move |request| {
+            ROUND_TRIPS.set(ROUND_TRIPS.get() + 1);
+            Box::pin(ready(Ok(pinned.lock().unwrap().read(request).unwrap())))
+        });
+        Box::pin(ready(Ok((read, definitions + 1))))
     }
 }
 
@@ -144,6 +149,28 @@ fn i22_a_cluster_snapshot_reads_like_one_database() {
             .run(&scans, check)
             .unwrap();
     }
+}
+
+#[test]
+fn lookups_in_one_table_share_round_trips() {
+    let ((local, other), slice) = (
+        stores(&[1, 2, 3, 4]),
+        Slice::new(TableNumber(7), &user("ann")),
+    );
+    commit(&other, |batch| {
+        (0..500).for_each(|seq| batch.put(Family::Rows, slice.seq_key(SeqId(seq * 2)), vec![1; 50]))
+    });
+    let snapshot = local.cluster_snapshot();
+    for seq in 0..1_000 {
+        assert_eq!(
+            snapshot
+                .get(Family::Rows, &slice.seq_key(SeqId(seq)))
+                .unwrap()
+                .is_some(),
+            seq % 2 == 0
+        );
+    }
+    assert!(ROUND_TRIPS.get() < 20, "{} round trips", ROUND_TRIPS.get());
 }
 
 #[test]

@@ -1,15 +1,19 @@
-//! The remote groups of one snapshot. Each is pinned at its first read, and stays pinned as long as the snapshot.
+//! The remote groups of one snapshot. Each is pinned at its first read or in advance, and stays pinned as long as the snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use kalam_model::{
     GroupId, GroupLayout, IndexDef, RaftGroup, Scope, Slot, TableDef, TableNumber, slot_of,
 };
+use kalam_segment::block_in_place_on;
 use serde::de::DeserializeOwned;
 
+use super::read_cache::{ReadCache, read_ahead, short_range_of};
 use super::{Page, RemoteRead, RemoteSnapshot, RemoteSource};
 use crate::db::Family;
 use crate::error::Error;
@@ -29,7 +33,8 @@ pub(crate) struct RemoteGroups {
 pub(crate) struct RemoteView {
     pub remote: Arc<RemoteGroups>,
     local: Snapshot,
-    pins: Mutex<BTreeMap<RaftGroup, Arc<Pin>>>,
+    /// A failure is kept too, because a later attempt would pin a later state.
+    pins: Mutex<BTreeMap<RaftGroup, Result<Arc<Pin>, String>>>,
 }
 
 /// One group's snapshot on another node.
@@ -38,6 +43,35 @@ struct Pin {
     /// The numbers of the tables and indexes that were altered or dropped between the local snapshot and this one. The
     /// reader's catalog does not describe their keys.
     changed: BTreeSet<u32>,
+    cache: Mutex<ReadCache>,
+    /// The number of short reads so far.
+    short_reads: AtomicUsize,
+}
+
+/// The number of short reads after which a snapshot reads ahead. Most statements need no more.
+const SHORT_READS_BEFORE_READ_AHEAD: usize = 8;
+
+impl Pin {
+    fn read(&self, request: RemoteRead) -> Result<Page, String> {
+        let Some((family, range)) = short_range_of(&request).filter(|_| {
+            self.short_reads.fetch_add(1, Ordering::Relaxed) >= SHORT_READS_BEFORE_READ_AHEAD
+        }) else {
+            return block_in_place_on((self.read)(request));
+        };
+        if let Some(page) = lock(&self.cache).get(family, &range) {
+            return Ok(page);
+        }
+        let (scan, scanned) = read_ahead(family, &range);
+        let page = block_in_place_on((self.read)(scan))?;
+        let mut cache = lock(&self.cache);
+        cache.insert(family, scanned, page);
+        // Only an empty range stays unknown.
+        Ok(cache.get(family, &range).unwrap_or_default())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RemoteView {
@@ -112,14 +146,14 @@ impl RemoteView {
         let is_outdated = match &request {
             RemoteRead::Get { family, keys } => keys.iter().any(|key| has_changed(*family, key)),
             RemoteRead::Scan { family, range, .. } => has_changed(*family, &range.start),
-            RemoteRead::NextPart => false,
+            RemoteRead::NextPart | RemoteRead::Usage(_) => false,
         };
         if is_outdated {
             return Err(Error::Remote(
                 "their table was altered concurrently".to_owned(),
             ));
         }
-        (pin.read)(request).map_err(Error::Remote)
+        pin.read(request).map_err(Error::Remote)
     }
 
     pub fn next_part(&self, group: RaftGroup) -> Result<Option<Bytes>, Error> {
@@ -130,39 +164,53 @@ impl RemoteView {
             .map(|(_, part)| part))
     }
 
-    pub fn pin_all(&self) -> Result<(), Error> {
-        self.remote
+    /// Pins those of the groups that are remote, concurrently. Returns the first failure.
+    pub fn pin_all(&self, is_wanted: impl Fn(RaftGroup) -> bool) -> Result<(), Error> {
+        let groups = self
+            .remote
             .groups
             .iter()
-            .try_for_each(|group| self.pin(*group).map(drop))
+            .copied()
+            .filter(|group| is_wanted(*group));
+        let pins = join_all(groups.map(|group| self.fetch_pin(group)));
+        block_in_place_on(pins)
+            .into_iter()
+            .try_for_each(|pin| pin.map(drop))
     }
 
     fn pin(&self, group: RaftGroup) -> Result<Arc<Pin>, Error> {
-        let pins = || self.pins.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pin) = pins().get(&group) {
-            return Ok(Arc::clone(pin));
-        }
+        let known = lock(&self.pins).get(&group).cloned();
+        known.map_or_else(
+            || block_in_place_on(self.fetch_pin(group)),
+            |pin| pin.map_err(Error::Remote),
+        )
+    }
+
+    async fn fetch_pin(&self, group: RaftGroup) -> Result<Arc<Pin>, Error> {
         let known = Outbox::read(&self.local, RaftGroup::MAIN)?.end();
-        let (read, received) = self
-            .remote
-            .source
-            .pin(group, known)
-            .map_err(Error::Remote)?;
-        let changed = if received > known {
-            self.changed_relations(group, &read)?
-        } else {
-            BTreeSet::new()
+        let pin = match self.remote.source.pin(group, known).await {
+            Err(reason) => Err(reason),
+            Ok((read, received)) => Ok(Arc::new(Pin {
+                changed: if received > known {
+                    self.changed_relations(group, &read).await?
+                } else {
+                    BTreeSet::new()
+                },
+                read,
+                cache: Mutex::default(),
+                short_reads: AtomicUsize::new(0),
+            })),
         };
         // If several threads have pinned the group, all use the first snapshot.
-        Ok(Arc::clone(
-            pins()
-                .entry(group)
-                .or_insert_with(|| Arc::new(Pin { read, changed })),
-        ))
+        lock(&self.pins)
+            .entry(group)
+            .or_insert(pin)
+            .clone()
+            .map_err(Error::Remote)
     }
 
     /// Compares a group's copies of the definitions with those in the local snapshot.
-    fn changed_relations(
+    async fn changed_relations(
         &self,
         group: RaftGroup,
         read: &RemoteSnapshot,
@@ -175,8 +223,8 @@ impl RemoteView {
         known.retain(|def| !def.has_one_scope());
         let known = versions(known, INDEX_COPIES.under(&self.local, &GroupId::LOCAL)?);
         let current = versions(
-            records(read, &SCHEMAS.key(&group.data()))?,
-            records(read, &INDEX_COPIES.key(&group.data()))?,
+            records(read, &SCHEMAS.key(&group.data())).await?,
+            records(read, &INDEX_COPIES.key(&group.data())).await?,
         );
         Ok(known
             .into_iter()
@@ -199,7 +247,10 @@ impl RemoteView {
 }
 
 /// Returns the system records whose keys have a prefix.
-fn records<T: DeserializeOwned>(read: &RemoteSnapshot, prefix: &[u8]) -> Result<Vec<T>, Error> {
+async fn records<T: DeserializeOwned>(
+    read: &RemoteSnapshot,
+    prefix: &[u8],
+) -> Result<Vec<T>, Error> {
     let Range { start, end } = key_encoding::prefix_range(prefix);
     let scan = RemoteRead::Scan {
         family: Family::Meta,
@@ -207,7 +258,7 @@ fn records<T: DeserializeOwned>(read: &RemoteSnapshot, prefix: &[u8]) -> Result<
         is_reverse: false,
         bytes_max: usize::MAX,
     };
-    let page = read(scan).map_err(Error::Remote)?;
+    let page = read(scan).await.map_err(Error::Remote)?;
     page.entries
         .iter()
         .map(|(_, value)| system_records::decode("definition", value))

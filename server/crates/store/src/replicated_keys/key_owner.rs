@@ -131,6 +131,14 @@ pub(crate) fn of_range(
 
 /// Returns the number of the table or index in the key of a slice.
 pub(crate) fn relation_of(family: Family, key: &[u8]) -> Option<u32> {
+    relation_prefix(family, key)?
+        .last_chunk()
+        .copied()
+        .map(u32::from_be_bytes)
+}
+
+/// Returns the key of a slice up to the end of that number.
+pub(crate) fn relation_prefix(family: Family, key: &[u8]) -> Option<&[u8]> {
     let OwnedBy::SlotAt {
         offset,
         scope_offset: Some(_),
@@ -138,10 +146,7 @@ pub(crate) fn relation_of(family: Family, key: &[u8]) -> Option<u32> {
     else {
         return None;
     };
-    key.get(offset + SLOT_BYTES..)?
-        .first_chunk()
-        .copied()
-        .map(u32::from_be_bytes)
+    key.get(..offset + TABLE_BYTES)
 }
 
 /// Returns a greater key to which a search for a user group's keys can skip, if `key` is outside the group's slots or in a

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kalam_model::RaftGroup;
+use kalam_model::{RaftGroup, UserId};
 
 use super::{BorrowedValue, Snapshot};
 use crate::db::Family;
@@ -34,9 +34,18 @@ impl Snapshot {
             .flat_map(|view| view.remote.groups.iter().copied())
     }
 
-    /// Pins all remote groups now, instead of at their first reads. Blocks.
-    pub fn pin_remote_groups(&self) -> Result<(), Error> {
-        self.remote.as_ref().map_or(Ok(()), |view| view.pin_all())
+    /// Pins remote groups now, instead of at their first reads. Reads of a group that could not be pinned fail. Blocks.
+    pub fn pin_remote_groups(&self, is_wanted: impl Fn(RaftGroup) -> bool) -> Result<(), Error> {
+        self.remote
+            .as_ref()
+            .map_or(Ok(()), |view| view.pin_all(is_wanted))
+    }
+
+    /// Returns the remote view and the user's group, if that group has all the rows that this snapshot shows of the user.
+    pub(crate) fn remote_owner_of(&self, user: &UserId) -> Option<(&RemoteView, RaftGroup)> {
+        let view = self.remote.as_deref().filter(|_| self.pending.is_none())?;
+        let group = view.remote.layout.group_of_user(user);
+        view.remote.groups.contains(&group).then_some((view, group))
     }
 
     /// Returns the next of a remote group's [`Parts`](crate::replicated_keys::Parts), or `None` after the last. Blocks.

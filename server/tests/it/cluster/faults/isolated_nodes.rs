@@ -12,7 +12,7 @@ use futures::future::join_all;
 use serde_json::json;
 
 use super::workload::Workload;
-use super::{DEFAULT_HEARTBEAT, pause_leader, print_outages};
+use super::{pause_leader, print_outages};
 use crate::harness::{ClusterProcess, TestCluster, client, eventually};
 
 const NODES: usize = 3;
@@ -156,7 +156,7 @@ async fn inject_faults() {
     for (index, address) in peers.iter().enumerate() {
         cluster
             .nodes
-            .push(ClusterProcess::new(address, &peers, DEFAULT_HEARTBEAT));
+            .push(ClusterProcess::new(address, &peers, &[]));
         cluster[index].http_address = format!("{}:8080", ip_address(index));
     }
     let disk = SmallDisk::mount(cluster[0].data());

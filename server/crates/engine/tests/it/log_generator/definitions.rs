@@ -82,6 +82,9 @@ impl LogGenerator {
         Some(match self.random.below(8) {
             0 => Command::Meta(MetaCommand::DropIndex { table, index }),
             1 => Command::Meta(MetaCommand::FinishIndex { table, index }),
+            2 if self.random.below(2) == 0 => {
+                Command::Meta(MetaCommand::RefillIndex { table, index })
+            }
             2 => Command::Meta(MetaCommand::RebuildIndex {
                 table,
                 index,

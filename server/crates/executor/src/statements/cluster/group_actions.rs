@@ -148,7 +148,7 @@ pub(super) async fn hand_over(
 }
 
 /// Returns the leader once a majority has confirmed that there is one.
-pub(super) async fn confirmed_leader(cluster: &dyn Cluster) -> Result<MemberId, Error> {
+pub(crate) async fn confirmed_leader(cluster: &dyn Cluster) -> Result<MemberId, Error> {
     cluster.catch_up(Duration::ZERO).await?;
     let leader = cluster.leader().ok_or(kalam_engine::Error::NoLeader)?;
     Ok(leader.member)

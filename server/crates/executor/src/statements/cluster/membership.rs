@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
-use kalam_model::{ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCommand, Rejection};
+use kalam_model::{
+    ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCommand, RaftGroup, Rejection,
+};
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::overview::{ClusterOverview, NodeStatus};
@@ -116,6 +118,22 @@ pub(super) async fn propose(
     Ok(env.state.engine.propose(GroupId::Meta, command).await?)
 }
 
+/// Waits until a user group has a leader. The change that precedes the election is committed, so a timeout does not undo it.
+pub(super) async fn wait_for_leader(env: &StatementEnv<'_>, group: RaftGroup) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    while engine
+        .cluster()
+        .is_some_and(|cluster| cluster.leader_of(group).is_none())
+        || engine.lost_groups().contains(&group)
+    {
+        if Instant::now() >= env.deadline {
+            return Err(kalam_engine::Error::OutcomeUnknown.into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
 fn unexpected(result: ApplyResult) -> Error {
     kalam_engine::Error::UnexpectedResult(Box::new(result)).into()
 }
@@ -179,12 +197,17 @@ fn leave_progress(overview: &ClusterOverview, id: MemberId, joined: &[MemberId])
         return Progress::Done;
     };
     let voters = overview.nodes.iter().filter(|node| node.is_voter).count();
-    let groups = overview
+    let mut placements = overview
         .placements
         .iter()
-        .filter(|placement| placement.replicas.contains_key(&id))
-        .count();
-    if !node.is_voter && groups > 0 {
+        .filter(|placement| placement.replicas.contains_key(&id));
+    let groups = placements.clone().count();
+    if let Some(lost) = placements.find(|placement| !overview.has_majority(placement)) {
+        Progress::Blocked(format!(
+            "group {} has no majority: start its nodes, or run CLUSTER RECOVER GROUP",
+            lost.group.0
+        ))
+    } else if !node.is_voter && groups > 0 {
         Progress::Pending(format!(
             "node {id} still has {groups} user group(s), which are moving to other nodes"
         ))

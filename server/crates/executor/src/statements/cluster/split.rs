@@ -1,14 +1,11 @@
 //! CLUSTER SPLIT, which hands the users' rows to new Raft groups. Repeating it with the same number has no effect.
 
-use std::time::Duration;
-
-use kalam_engine::cluster::UserRows;
 use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_store::system_records::STORAGES;
 
-use super::membership::propose;
+use super::membership::{propose, wait_for_leader};
 use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(
@@ -29,8 +26,9 @@ pub(super) async fn run(
     if splitting.await? != ApplyResult::Done && engine.layout() != layout {
         return Err(explain_rejection(env)?);
     }
-    let elected = engine.catch_up_with(UserRows::All, Duration::ZERO).await;
-    elected.map_err(|_| kalam_engine::Error::OutcomeUnknown)?;
+    for group in layout.user_groups() {
+        wait_for_leader(env, group).await?;
+    }
     Ok(env.message(format!("The cluster is split into {count} user group(s)")))
 }
 

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
 use kalam_store::{ReadLog, ReadTracking, Snapshot};
+
+use crate::request::statement_env::StatementEnv;
 
 /// The state of the database that the statements of a transaction share.
 pub(super) struct KeptView {
@@ -25,6 +28,16 @@ impl KeptView {
             snapshot,
             log,
         }
+    }
+
+    /// Pins the user groups on other nodes that later statements can read, so that those see no later writes.
+    pub fn pin_remote_rows(&self, env: &StatementEnv<'_>) {
+        let (caller, layout) = (env.caller, env.state.engine.layout());
+        let reaches_all = caller.actor.is_some() || UserRows::reachable_by(caller) == UserRows::All;
+        // Only a statement that reads an unavailable group gets its error.
+        let _ = self
+            .snapshot
+            .pin_remote_groups(|group| reaches_all || group == layout.group_of_user(&caller.user));
     }
 
     /// Makes the rest of the transaction serializable.

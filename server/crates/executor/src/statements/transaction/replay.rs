@@ -3,7 +3,7 @@
 //! A replay succeeds only if every statement has the outcome that the client saw, including every SELECT. Otherwise
 //! `UPDATE … SET n = n + 1; SELECT n` could hand out one number twice.
 
-use kalam_engine::{ConstraintChecks, InjectedBug};
+use kalam_engine::InjectedBug;
 use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
 use kalam_planner::Error;
@@ -41,7 +41,7 @@ pub(crate) async fn replay(
     cache: &StatementCache,
 ) -> Result<Transaction, Error> {
     let entries = journal.entries().ok_or(Error::Conflict)?;
-    let mut transaction = Transaction::new(journal.modes, ConstraintChecks::Immediate);
+    let mut transaction = Transaction::interactive(journal.modes);
     for entry in entries {
         env.check_time()?;
         // Key lookups never wait, so a long journal would occupy the thread.

@@ -150,3 +150,17 @@ fn clocks_more_than_a_second_apart_cause_a_warning() {
         ["the clock of node 2 is 1200 ms ahead of the clock of node 3"]
     );
 }
+
+#[test]
+fn a_full_disk_degrades_the_cluster() {
+    let mut reports = healthy();
+    reports.get_mut(&MemberId(3)).unwrap().0.is_disk_full = true;
+    let overview = overview(&reports);
+    assert_eq!(
+        (overview.health(), overview.warnings()),
+        (
+            "degraded",
+            vec!["writes are rejected, because a disk is full".to_owned()]
+        )
+    );
+}

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::{
-    ApplyResult, Command, GroupId, MemberCommand, MetaCommand, Mutation, Namespace, RefreshFamily,
-    Rejection, TableDef, TableKind, TableNumber,
+    ApplyResult, Command, GroupId, MemberCommand, MetaCommand, Mutation, Namespace, RaftGroup,
+    RefreshFamily, Rejection, Scope, TableDef, TableKind, TableNumber, UserId,
 };
 use kalam_state::Error;
 use kalam_state::cluster::{PERMISSIONS_AGE_MAX, UserRows};
-use kalam_store::Snapshot;
+use kalam_store::remote::RemoteRead;
 use kalam_store::system_records::REFRESH_FAMILIES;
+use kalam_store::{Family, Outbox, Reader as _, Slice, Snapshot};
 
 use super::history::Outcome;
 use super::report::{self, check};
@@ -25,7 +26,8 @@ pub struct Client {
 
 impl Client {
     pub async fn send_random_request(self) {
-        match random::below(20) {
+        let other_user = random::pick(&tables::USER_PER_GROUP).unwrap();
+        match random::below(23) {
             0..=5 => drop(self.append_to_journal().await),
             6..=9 => drop(self.change_note().await),
             10..=14 => drop(self.read().await),
@@ -35,6 +37,8 @@ impl Client {
                 let row = tables::row(random::below(1 << 40) as i64);
                 drop(self.write(tables::ARCHIVE, Mutation::Insert { row }).await);
             }
+            20 => drop(self.insert_for(&other_user).await),
+            21 | 22 => drop(self.read_of(&other_user).await),
             19 if random::one_in(2) => drop(self.create_and_drop_table().await),
             _ => {
                 let change_of_catalog = MetaCommand::SetNamespaceDescription {
@@ -75,13 +79,78 @@ impl Client {
         }
     }
 
+    pub async fn insert_for(&self, user: &UserId) -> Result<(), Error> {
+        let insert = Mutation::Insert {
+            row: tables::row(random::below(1 << 40) as i64),
+        };
+        let write = tables::write(user, tables::NOTES, insert);
+        let ApplyResult::Written(outcome) =
+            self.node.proposer.propose(GroupId::LOCAL, write).await?
+        else {
+            return Err(Error::NoLeader);
+        };
+        let mut history = self.world.history.lock();
+        let last = history.last_rows.entry(user.clone()).or_default();
+        *last = outcome.last_seq.max(*last);
+        Ok(())
+    }
+
+    /// Reads the user's last acknowledged row, from another node if this one has no replica.
+    pub async fn read_of(&self, user: &UserId) -> Result<(), Error> {
+        let Some(seq) = self.world.history.lock().last_rows.get(user).copied() else {
+            return Ok(());
+        };
+        self.node
+            .cluster()
+            .catch_up_with(UserRows::of(user), Duration::ZERO)
+            .await?;
+        let (store, key) = (
+            &self.node.store,
+            [
+                Slice::new(tables::NOTES, &Scope::User(user.clone())).prefix(),
+                &seq.0.to_be_bytes(),
+            ]
+            .concat(),
+        );
+        let is_found = match store.remote_group_of(user) {
+            None => store.snapshot().get(Family::Rows, &key)?.is_some(),
+            Some(group) => {
+                let failed = |reason| Error::CallFailed { reason };
+                let definitions = Outbox::read(&store.snapshot(), RaftGroup::MAIN)?.end();
+                let (read, _) = store
+                    .remote_source()
+                    .unwrap()
+                    .pin(group, definitions)
+                    .await
+                    .map_err(failed)?;
+                let page = read(RemoteRead::Get {
+                    family: Family::Rows,
+                    keys: vec![key.into()],
+                })
+                .await
+                .map_err(failed)?;
+                report::count("remote read");
+                !page.entries.is_empty()
+            }
+        };
+        check!(
+            FreshReads,
+            is_found,
+            "host{} missed the row {seq} of {user}",
+            self.node.process.host
+        );
+        Ok(())
+    }
+
+    /// Creates a table, which every user group must learn.
+    pub async fn change_schema(&self) -> Result<ApplyResult, Error> {
+        let table = tables::definition(&format!("t{}", random::next()), TableKind::User);
+        self.propose_meta(MetaCommand::CreateTable { table }).await
+    }
+
     /// Sends definitions through the main group's outbox. The new table must accept a write immediately.
     async fn create_and_drop_table(&self) -> Result<ApplyResult, Error> {
-        let table = tables::definition(&format!("t{}", random::next()), TableKind::User);
-        let ApplyResult::Table(TableDef { id, number, .. }) = self
-            .propose_meta(MetaCommand::CreateTable { table })
-            .await?
-        else {
+        let ApplyResult::Table(TableDef { id, number, .. }) = self.change_schema().await? else {
             panic!("the table was not created")
         };
         let result = self
@@ -127,7 +196,10 @@ impl Client {
         let result = self
             .node
             .proposer
-            .propose(GroupId::LOCAL, tables::write(table, mutation))
+            .propose(
+                GroupId::LOCAL,
+                tables::write(&tables::user(), table, mutation),
+            )
             .await?;
         if let ApplyResult::Written(outcome) = &result {
             report::count("acknowledged write");

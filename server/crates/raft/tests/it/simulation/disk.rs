@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use kalam_model::RaftGroup;
+use kalam_model::{RaftGroup, UserId};
 use kalam_store::raft_records::RaftKey;
 use kalam_store::{Family, RawWrite, Store, Sync, replicated_keys};
 use parking_lot::Mutex;
@@ -15,7 +15,8 @@ use super::{random, report, tables};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Group(RaftGroup),
-    GroupOfSlices,
+    /// The slices that belong to this group after a split.
+    SlicesOf(RaftGroup),
 }
 
 /// The key of the record that a split cluster has.
@@ -33,7 +34,18 @@ fn owner(family: Family, key: &[u8]) -> Option<Owner> {
         (Family::Meta, [space, ..]) if ![17, 18, 19, 22, 27].contains(space) => {
             Some(Owner::Group(RaftGroup::MAIN))
         }
-        _ => Some(Owner::GroupOfSlices),
+        _ => {
+            let is_named = |user: &&UserId| {
+                key.windows(user.as_str().len())
+                    .any(|part| part == user.as_str().as_bytes())
+            };
+            let user = tables::USER_PER_GROUP
+                .iter()
+                .find(is_named)
+                .cloned()
+                .unwrap_or_else(tables::user);
+            Some(Owner::SlicesOf(tables::layout().group_of_user(&user)))
+        }
     }
 }
 
@@ -132,17 +144,12 @@ impl Disk {
         let is_split = state
             .contents
             .contains_key(&(Family::Meta, LAYOUT_KEY.to_vec()));
-        let has_slices = !is_split || group == tables::layout().group_of(&tables::scope());
-        let checksum = |owner| state.checksums.get(&owner).copied().unwrap_or_default();
-        Some((
-            index,
-            checksum(Owner::Group(group))
-                ^ if has_slices {
-                    checksum(Owner::GroupOfSlices)
-                } else {
-                    0
-                },
-        ))
+        let slices = tables::layout()
+            .user_groups()
+            .filter(|other| !is_split || *other == group);
+        let owners = slices.map(Owner::SlicesOf).chain([Owner::Group(group)]);
+        let checksums = owners.filter_map(|owner| state.checksums.get(&owner));
+        Some((index, checksums.fold(0, |all, checksum| all ^ checksum)))
     }
 }
 

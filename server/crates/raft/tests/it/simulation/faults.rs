@@ -21,6 +21,9 @@ pub enum Fault {
     Partition,
     /// A partition during which the other nodes purge their logs, so that it ends with a snapshot.
     PartitionWithPurge,
+    /// A broken link between two hosts, which lasts long enough for them to use a proxy.
+    CutLink,
+    Delay,
     ConnectionReset,
     ClockJump,
     SlowDisk,
@@ -39,6 +42,8 @@ impl Fault {
             (Self::Pause, 2),
             (Self::Partition, 3),
             (Self::PartitionWithPurge, 2),
+            (Self::CutLink, 1),
+            (Self::Delay, 1),
             (Self::ConnectionReset, 1),
             (Self::ClockJump, 1),
             (Self::SlowDisk, 1),
@@ -52,7 +57,7 @@ impl Fault {
 
 /// Every clock is ahead by up to this much. A rare jump of a day makes the log exceed its maximum age.
 const SKEW_MS_MAX: u64 = 20_000;
-const DAY_MS: u64 = 86_400_000;
+pub const DAY_MS: u64 = 86_400_000;
 
 /// The cause of a crash.
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +100,15 @@ impl World {
                     world.purge_logs();
                 });
             }
+            Fault::CutLink => {
+                let (other, end) = (
+                    random::below(HOSTS as u64) as usize,
+                    self.fault_end_within(8_000),
+                );
+                tracing::info!("cutting the link from host{host} to host{other} until {end:?}");
+                self.network.block((host, other), end);
+            }
+            Fault::Delay => self.network.delay(random::duration(150), self.fault_end()),
             Fault::ConnectionReset => {
                 tracing::info!("resetting the connections of host{host}");
                 self.network.reset_connections(host);
@@ -119,7 +133,11 @@ impl World {
 
     /// Chooses the time at which a new fault ends. A few faults outlast the time limits of commands.
     fn fault_end(&self) -> Duration {
-        let end = now() + random::duration(if random::one_in(60) { 12_000 } else { 1_200 });
+        self.fault_end_within(if random::one_in(60) { 12_000 } else { 1_200 })
+    }
+
+    fn fault_end_within(&self, ms_max: u64) -> Duration {
+        let end = now() + random::duration(ms_max);
         if let Some(faults_end) = &mut *self.faults_end.lock() {
             *faults_end = end.max(*faults_end);
         }
@@ -129,19 +147,24 @@ impl World {
     fn crash(self: &Arc<Self>, host: usize, cause: Crash) {
         let (disk, end) = (&self.hosts[host].disk, self.fault_end());
         tracing::info!("{cause:?} on host{host} until {end:?}");
-        self.kill(host);
-        if let Crash::PowerCut = cause {
-            disk.lose_power();
-            self.network.reset_connections(host);
-            for other in 0..HOSTS {
-                self.network.block((host, other), end);
-                self.network.block((other, host), end);
-            }
+        match cause {
+            Crash::Kill => self.kill(host),
+            Crash::PowerCut => self.cut_power(host, end),
         }
         if disk.has(RaftKey::Installing) {
             report::count("crash during a snapshot installation");
         }
         self.start_at(host, end);
+    }
+
+    pub fn cut_power(&self, host: usize, until: Duration) {
+        self.kill(host);
+        self.hosts[host].disk.lose_power();
+        self.network.reset_connections(host);
+        for other in 0..HOSTS {
+            self.network.block((host, other), until);
+            self.network.block((other, host), until);
+        }
     }
 
     /// Makes the host crash right after it has completed `count` more commits and one further commit.

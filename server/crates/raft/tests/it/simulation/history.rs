@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kalam_model::{MemberId, RaftGroup, SeqId};
+use kalam_model::{MemberId, RaftGroup, SeqId, UserId};
 use kalam_store::Store;
 
 use super::report::{self, check};
@@ -15,6 +15,8 @@ pub struct History {
     pub journal: Vec<Outcome>,
     /// The highest seq that any client has written or read.
     pub last_seen: SeqId,
+    /// The highest acknowledged seq of each of [`tables::USER_PER_GROUP`].
+    pub last_rows: BTreeMap<UserId, SeqId>,
     /// The sessions whose revocation was acknowledged, oldest first.
     pub revoked_sessions: Vec<String>,
     /// The name of each segment file, with each member that has stored it.

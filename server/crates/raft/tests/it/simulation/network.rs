@@ -38,6 +38,8 @@ struct State {
     connections: u64,
     /// The time until which each link delivers nothing.
     blocked_until: BTreeMap<Link, Duration>,
+    /// The additional delay of all links, and the time until which it lasts.
+    delay: (Duration, Duration),
     listeners: BTreeMap<usize, Listener>,
 }
 
@@ -81,6 +83,26 @@ impl Network {
         *blocked_until = until.max(*blocked_until);
     }
 
+    pub fn delay(&self, one_way: Duration, until: Duration) {
+        self.state.lock().delay = (one_way, until);
+    }
+
+    /// Ends all blocks and delays.
+    pub fn heal(&self) {
+        let mut state = self.state.lock();
+        (state.blocked_until, state.delay) = Default::default();
+        state
+            .pipes
+            .values_mut()
+            .filter_map(|pipe| pipe.receiver.take())
+            .for_each(Waker::wake);
+    }
+
+    fn latency(&self) -> Duration {
+        let (delay, until) = self.state.lock().delay;
+        random::latency(self.latency_ms) + if now() < until { delay } else { Duration::ZERO }
+    }
+
     /// Breaks the connections of a host, and discards their bytes in flight. An end that is behind a blocked link finds
     /// out only when the block ends.
     pub fn reset_connections(&self, host: usize) {
@@ -95,7 +117,8 @@ impl Network {
     }
 
     pub async fn connect(&self, from: usize, to: usize) -> io::Result<Stream> {
-        sleep(random::latency(self.latency_ms * 2)).await;
+        // TCP and TLS take a round trip each.
+        sleep(self.latency() * 4).await;
         while self.is_blocked((from, to)) || self.is_blocked((to, from)) {
             sleep(CONNECT_RETRY).await;
         }
@@ -146,9 +169,9 @@ impl Pipe {
 
 impl Stream {
     fn send(&self, bytes: Bytes) {
-        let mut state = self.network.state.lock();
-        if let Some(pipe) = state.pipes.get_mut(&(self.pipe ^ 1)) {
-            pipe.push(now() + random::latency(self.network.latency_ms), bytes);
+        let arrival = now() + self.network.latency();
+        if let Some(pipe) = self.network.state.lock().pipes.get_mut(&(self.pipe ^ 1)) {
+            pipe.push(arrival, bytes);
         }
     }
 }
@@ -172,6 +195,7 @@ impl AsyncRead for Stream {
             .get(&pipe.link)
             .map_or(*arrival, |until| (*arrival).max(*until));
         if due > now() {
+            pipe.receiver = (due > *arrival).then(|| context.waker().clone());
             ready!(Pin::new(stream.timer.insert(sleep(due - now()))).poll(context));
         }
         if pipe.is_reset {

@@ -20,6 +20,10 @@ pub enum Check {
     Subscribers,
     /// The cluster serves writes soon after the faults have ended, and all members recover.
     Recovery,
+    /// While a lasting fault leaves a connected majority, its nodes serve its users.
+    Liveness,
+    /// A node that cannot reach the main group's leader leads no user group.
+    Handover,
     /// No task panics, and no member stops with an error.
     NoFailure,
 }

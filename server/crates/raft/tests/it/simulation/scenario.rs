@@ -1,4 +1,4 @@
-//! One run: the cluster forms, serves clients under faults, recovers, and is checked.
+//! One run: the cluster forms, serves clients under short faults and then under a lasting one, recovers, and is checked.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +17,7 @@ use super::history::Outcome;
 use super::report::{self, Check, Report, check};
 use super::runtime::{self, now, sleep};
 use super::world::{Duty, HOSTS, Node, Split, World};
-use super::{Bug, random, subscriber, tables};
+use super::{Bug, liveness, random, subscriber, tables};
 
 /// How long new faults start.
 const FAULTS_DURATION: Duration = Duration::from_secs(5);
@@ -115,7 +115,12 @@ async fn simulate(world: &Arc<World>) {
     let faults_end = world.faults_end.lock().take().unwrap();
     sleep(faults_end.saturating_sub(now())).await;
     tracing::info!("the faults have ended");
-    if let Err(problem) = recover(world).await {
+    let recovered = async {
+        recover(world).await?;
+        liveness::check_under_lasting_fault(world).await;
+        recover(world).await
+    };
+    if let Err(problem) = recovered.await {
         let to_status = |node: &Node| {
             (
                 node.process.host,

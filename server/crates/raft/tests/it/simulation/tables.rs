@@ -1,6 +1,7 @@
 //! The tables of the simulated database, and the commands and reads that use them.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use futures::FutureExt as _;
 use kalam_model::topic::{Author, Operation, Payload, TopicDef, TopicNumber, TopicSource};
@@ -34,6 +35,17 @@ pub type Notes = BTreeMap<i64, SeqId>;
 pub fn user() -> UserId {
     UserId::new("alice").unwrap()
 }
+
+/// One further user of each user group. They only insert into [`NOTES`].
+pub static USER_PER_GROUP: LazyLock<Vec<UserId>> = LazyLock::new(|| {
+    let users = || (0..).map(|number| UserId::new(format!("user{number:02}")).unwrap());
+    let user_in = |group| {
+        users()
+            .find(|user| layout().group_of_user(user) == group)
+            .unwrap()
+    };
+    layout().user_groups().map(user_in).collect()
+});
 
 pub fn scope() -> Scope {
     Scope::User(user())
@@ -104,13 +116,13 @@ pub fn row(id: i64) -> Row {
     Row(vec![Value::BigInt(id)])
 }
 
-pub fn write(table: TableNumber, mutation: Mutation) -> Command {
+pub fn write(user: &UserId, table: TableNumber, mutation: Mutation) -> Command {
     let write = TableWrite {
         table,
         schema_version: 1,
-        scope: scope(),
+        scope: Scope::User(user.clone()),
         omits_old_rows: false,
-        authors: Author::only(Some(user())),
+        authors: Author::only(Some(user.clone())),
         mutations: vec![mutation],
     };
     Command::Write(WriteCommand {

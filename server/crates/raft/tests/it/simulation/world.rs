@@ -50,7 +50,9 @@ impl Split {
         let is_required = matches!(
             bug,
             Some(Bug::InApply(
-                InjectedBug::RelayNumbersIgnored | InjectedBug::MoveFinishedEarly
+                InjectedBug::RelayNumbersIgnored
+                    | InjectedBug::MoveFinishedEarly
+                    | InjectedBug::NoProxies
             ))
         ) || std::env::var_os("KALAMDB_SIMULATION_SPLIT").is_some();
         match random::below(if is_required { 2 } else { 4 }) {
@@ -126,7 +128,7 @@ impl Node {
         self.proposer.cluster().unwrap()
     }
 
-    /// Returns whether the node reads the user's rows from its own replica. Remote reads block, so they are not simulated.
+    /// Returns whether the node reads the user's rows from its own replica.
     pub fn serves_user(&self) -> bool {
         self.store.remote_group_of(&tables::user()).is_none()
     }

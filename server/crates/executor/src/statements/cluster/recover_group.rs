@@ -1,0 +1,79 @@
+//! CLUSTER RECOVER GROUP, which rebuilds a user group from its last replica. Repeating it has no effect.
+
+use kalam_model::{ApplyResult, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup};
+use kalam_planner::Error;
+use kalam_planner::cluster::overview::ClusterOverview;
+use kalam_planner::output::result::StatementResult;
+
+use super::membership::{propose, wait_for_leader};
+use super::overview;
+use crate::request::statement_env::StatementEnv;
+
+pub(super) async fn run(
+    env: &StatementEnv<'_>,
+    group: RaftGroup,
+) -> Result<StatementResult, Error> {
+    let (engine, number) = (&env.state.engine, group.0);
+    engine.cluster().ok_or(Error::SingleNode)?;
+    engine.require_level(PlacementChange::RECOVER_LEVEL, "CLUSTER RECOVER GROUP")?;
+    let overview = overview(env).await?;
+    let placement = overview
+        .placements
+        .iter()
+        .find(|placement| placement.group == group);
+    let placement = placement.ok_or_else(|| Error::not_found("user group", number))?;
+    if overview.has_majority(placement) {
+        return Ok(env.message(format!(
+            "Group {number} has a majority, so nothing was changed"
+        )));
+    }
+    let survivor = survivor(&overview, placement).map_err(|reason| Error::CannotRecover {
+        group: number,
+        reason,
+    })?;
+    let recover = MemberCommand::Place {
+        group,
+        revision: placement.revision,
+        change: PlacementChange::Recover { survivor },
+    };
+    let target = format!("group {number} from node {survivor}");
+    if env
+        .audited("CLUSTER_RECOVER_GROUP", &target, propose(env, recover))
+        .await?
+        != ApplyResult::Done
+    {
+        return Err(Error::Conflict);
+    }
+    wait_for_leader(env, group).await?;
+    Ok(env.message(format!(
+        "Group {number} was recovered from the replica on node {survivor}"
+    )))
+}
+
+/// Returns the node with the longest log. A silent node must have left the cluster, because it may have later writes.
+fn survivor(overview: &ClusterOverview, placement: &Placement) -> Result<MemberId, String> {
+    let mut logs = Vec::new();
+    for node in overview
+        .nodes
+        .iter()
+        .filter(|node| placement.replicas.contains_key(&node.id))
+    {
+        match node.replica_in(placement.group) {
+            Some(replica) => {
+                logs.extend(replica.applied.map(|_| (replica.last_log_index, node.id)))
+            }
+            None if node.is_leaving
+                || (node.report.is_some() && !placement.voters.contains(&node.id)) => {}
+            None => {
+                return Err(format!(
+                    "node {0} has a replica and does not respond: start it, or run CLUSTER LEAVE {0}",
+                    node.id
+                ));
+            }
+        }
+    }
+    let longest = logs.into_iter().max();
+    longest
+        .map(|(_, node)| node)
+        .ok_or_else(|| "no running node has its data: restore a backup".to_owned())
+}

@@ -1,0 +1,208 @@
+//! A user group that loses two of its three disks is reported, affects no other user, and is rebuilt from its last replica.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::cold_tier::run;
+use crate::harness::{ClusterProcess, Session, TestCluster, TestResponse, client, eventually};
+use crate::ws::test_client::Client;
+
+const SCHEMA: &str = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT);
+    CREATE NAMESPACE old; CREATE TABLE old.a (id INT PRIMARY KEY); CREATE TABLE old.b (id INT PRIMARY KEY);
+    CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";
+
+async fn get(node: &ClusterProcess, path: &str) -> TestResponse {
+    let Session { client, url, token } = node.session();
+    TestResponse::of(client.get(format!("{url}{path}")).bearer_auth(token)).await
+}
+
+async fn rows_as(node: &ClusterProcess, token: &str, sql: &str) -> Value {
+    eventually(sql, async || {
+        let mut response = node.sql_as(token, sql).await;
+        (response["status"] == "success").then(|| response["results"][0]["rows"].take())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_replica() {
+    let mut cluster = TestCluster::start(5, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]).await;
+    let (users, groups) = (
+        cluster.create_user_per_group(4).await,
+        cluster[0].wait_until_balanced().await,
+    );
+    // Group 1 is on the first three nodes. The second and third will be lost.
+    cluster
+        .nodes
+        .sort_by_key(|node| !groups[&1].contains(&node.id().unwrap()));
+    let gone = BTreeSet::from([1, 2].map(|index| cluster[index].id().unwrap()));
+    let lost = Vec::from_iter(
+        groups
+            .iter()
+            .filter(|(_, nodes)| nodes.is_superset(&gone))
+            .map(|(group, _)| *group),
+    );
+    let (_, victim) = &users[0];
+    let (name, bystander) =
+        &users[(1..=4).find(|group| !lost.contains(group)).unwrap() as usize - 1];
+    let insert = |id| format!("EXECUTE FOR ALL USERS (INSERT INTO notes VALUES ({id}, 'text'))");
+    run(
+        &cluster[3],
+        &[SCHEMA, &insert(1), "STORAGE FLUSH ALL", &insert(2)],
+    )
+    .await;
+    rows_as(&cluster[0], victim, "SELECT * FROM notes").await;
+    eventually("the survivor's copy of the files", async || {
+        super::cold_tier::files(&cluster[0].data())
+            .keys()
+            .any(|path| {
+                path.iter().any(|part| part == &*users[0].0)
+                    && path.extension().is_some_and(|end| end == "parquet")
+            })
+            .then_some(())
+    })
+    .await;
+
+    cluster[0].stop().await;
+    run(
+        &cluster[3],
+        &[
+            &insert(3),
+            "CREATE INDEX ON notes (body)",
+            "CREATE TABLE later (id INT PRIMARY KEY)",
+        ],
+    )
+    .await;
+    let mut subscriber = Client::connect(&cluster[3].url(), "", Some(victim)).await;
+    subscriber.subscribe("s", "SELECT id FROM notes").await;
+    cluster.nodes[1..3]
+        .iter_mut()
+        .for_each(ClusterProcess::kill);
+    cluster[0].start().await;
+
+    for node in [0, 3, 4].map(|index| &cluster[index]) {
+        let metric = format!("kalamdb_raft_unavailable_groups {}\n", lost.len());
+        eventually("the metric", async || {
+            get(node, "/metrics")
+                .await
+                .text()
+                .contains(&metric)
+                .then_some(())
+        })
+        .await;
+        let ready = get(node, "/readyz").await;
+        assert_eq!(
+            (ready.status, ready.json()),
+            (200, json!({"status": "group_unavailable"}))
+        );
+        assert_eq!(get(node, "/health").await.json()["status"], "degraded");
+        assert_eq!(
+            node.sql_as(victim, "SELECT * FROM notes").await["error"]["code"],
+            "LEADER_NOT_AVAILABLE"
+        );
+        assert_eq!(
+            rows_as(node, bystander, "SELECT id FROM notes ORDER BY id").await,
+            json!([[1], [2], [3]])
+        );
+    }
+    check_other_users_are_served(&cluster[3], name).await;
+
+    let rejected = cluster[3].sql("CLUSTER RECOVER GROUP 1").await;
+    assert!(
+        rejected
+            .to_string()
+            .contains("does not respond: start it, or run CLUSTER LEAVE"),
+        "{rejected}"
+    );
+    for id in &gone {
+        assert_eq!(
+            cluster[3].rows(&format!("CLUSTER LEAVE {id}")).await[0][2],
+            "waiting"
+        );
+    }
+    for group in 1..=4 {
+        let response = cluster[4]
+            .sql_ok(&format!("CLUSTER RECOVER GROUP {group}"))
+            .await;
+        assert_eq!(
+            response.to_string().contains("was recovered"),
+            lost.contains(&group),
+            "{response}"
+        );
+    }
+    // The subscriber has seen a row that is lost, so it must not continue.
+    subscriber.read_until_closed().await;
+    rows_as(
+        &cluster[3],
+        victim,
+        "INSERT INTO notes VALUES (4, 'text'); INSERT INTO later VALUES (1)",
+    )
+    .await;
+    eventually("a healthy cluster", async || {
+        cluster[3]
+            .sql("CLUSTER STATUS")
+            .await
+            .to_string()
+            .contains("is healthy")
+            .then_some(())
+    })
+    .await;
+    eventually("the index", async || {
+        (cluster[3]
+            .rows("SELECT count(*)::INT FROM system.indexes WHERE status <> 'ready'")
+            .await
+            == json!([[0]]))
+        .then_some(())
+    })
+    .await;
+    for node in [0, 3, 4].map(|index| &cluster[index]) {
+        let query = "SELECT id FROM notes WHERE body = 'text' ORDER BY id";
+        assert_eq!(rows_as(node, victim, query).await, json!([[1], [2], [4]]));
+        assert_eq!(
+            rows_as(node, bystander, query).await,
+            json!([[1], [2], [3]])
+        );
+    }
+    let messages = cluster[3]
+        .sql_ok("CONSUME FROM inserts FROM EARLIEST LIMIT 100")
+        .await;
+    let accounts = cluster[3]
+        .rows("SELECT count(DISTINCT _user)::INT FROM all_users('notes')")
+        .await[0][0]
+        .as_u64()
+        .unwrap();
+    assert_eq!(messages["results"][0]["row_count"], accounts * 3 + 1);
+    cluster[3].assert_replicas_agree(3).await;
+}
+
+/// Runs the statements that involve every group, or the slot of a user, although their effects do not need the lost group.
+async fn check_other_users_are_served(node: &ClusterProcess, user: &str) {
+    for sql in [
+        "ALTER TABLE notes ADD COLUMN extra INT",
+        &format!("ALTER USER '{user}' SET EMAIL 'user@example.com'"),
+        "INSERT INTO rooms VALUES (0, 'lobby'); CREATE INDEX ON rooms (name)",
+        "DROP NAMESPACE old CASCADE",
+    ] {
+        node.sql_ok(sql).await;
+    }
+    // The former slot of a request id depends on the table.
+    for number in 0..8 {
+        node.sql_ok(&format!(
+            "CREATE SHARED TABLE s{number} (id INT PRIMARY KEY)"
+        ))
+        .await;
+        let body = json!({"sql": format!("INSERT INTO s{number} VALUES (1)"), "request_id": format!("r{number}")});
+        let request = client()
+            .post(format!("{}/v1/api/sql", node.url()))
+            .bearer_auth(node.session().token);
+        let response = TestResponse::of(request.json(&body)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+    }
+    let token =
+        crate::harness::login(&client(), &node.url(), user, crate::harness::USER_PASSWORD).await;
+    let logout = client()
+        .post(format!("{}/v1/api/auth/logout", node.url()))
+        .bearer_auth(token);
+    assert!(logout.send().await.unwrap().status().is_success());
+}
