@@ -10,7 +10,7 @@ use super::{Cluster as _, NODES};
 use crate::Failure;
 use crate::compare_peers::{TURNS, with_peer_ratios};
 use crate::create_accounts::Accounts;
-use crate::http_client::body;
+use crate::http_client::{Client, body};
 use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
 use crate::report::Measurement;
 use crate::run_plan::RunPlan;
@@ -44,120 +44,133 @@ fn writer_count(plan: &RunPlan) -> usize {
     plan.unless_trial(256, 8)
 }
 
-/// The cost of one write.
-struct WriteCost {
+/// The users of one cluster, and the cost of their writes so far.
+struct WriteLoad<'a> {
+    cluster: &'a KalamCluster,
+    /// The token of each user, and the port to which it writes.
+    users: Vec<(String, u16)>,
     results: LoadResult,
-    cpu_per_node_us: f64,
-    written_bytes_per_node: f64,
-    log_entries: f64,
-    tcp_segments: f64,
+    /// The growth of each of [`counters`].
+    growth: [f64; 3],
 }
 
-/// The node to which a user sends its writes.
-#[derive(Clone, Copy)]
-enum Routing {
-    /// Any node, as behind a load balancer.
-    AnyNode,
-    /// The node that the server's hint names, as an SDK with the URLs of all nodes does.
-    Leader,
-}
-
+/// Measures the clusters in turns, so that a change in the machine's speed affects all of them.
 async fn compare_sizes(plan: &RunPlan) -> Result<(), Failure> {
-    let describe = |name: String, cost: &WriteCost| {
-        let measurement = cost.results.measurement(
-            "C6",
-            &format!("INSERT, {} users, {name}", writer_count(plan)),
-        );
-        measurement
-            .metric("CPU per node [µs]", cost.cpu_per_node_us)
-            .metric("written per node [B]", cost.written_bytes_per_node)
-            .metric("writes per log entry", 1.0 / cost.log_entries)
-            .metric("TCP segments", cost.tcp_segments)
-    };
-    let [whole] = write_costs(plan, NODES, 0, [Routing::AnyNode]).await?;
-    plan.record(describe("three nodes, not split".to_owned(), &whole).into_reference());
-    let routings = [Routing::Leader, Routing::AnyNode];
-    let (three, six) = (
-        write_costs(plan, NODES, group_count(plan), routings).await?,
-        write_costs(plan, 2 * NODES, group_count(plan), routings).await?,
+    let whole = KalamCluster::start(plan).await?;
+    let three = KalamCluster::with_groups(plan, NODES, group_count(plan)).await?;
+    let six = KalamCluster::with_groups(plan, 2 * NODES, group_count(plan)).await?;
+    let ([whole, _], [three, three_hinted], [six, six_hinted]) = (
+        WriteLoad::prepare(plan, &whole).await?,
+        WriteLoad::prepare(plan, &three).await?,
+        WriteLoad::prepare(plan, &six).await?,
     );
-    for (name, (three, six)) in ["to leaders", "to any node"]
-        .into_iter()
-        .zip(three.iter().zip(&six))
+    let mut loads = [whole, three_hinted, six_hinted, three, six];
+    for (turn, index) in (0..plan.unless_trial(TURNS, 1))
+        .flat_map(|_| 0..5)
+        .enumerate()
     {
-        plan.record(describe(format!("three nodes, {name}"), three).metric(
+        loads[index].run(plan, (turn as u64) << 40).await?;
+    }
+    let [whole, split @ ..] = &loads;
+    plan.record(whole.measurement("three nodes, not split").into_reference());
+    for (name, [three, six]) in ["to leaders", "to any node"]
+        .into_iter()
+        .zip(split.as_chunks().0)
+    {
+        plan.record(three.measurement(&format!("three nodes, {name}")).metric(
             "CPU / not split",
-            three.cpu_per_node_us / whole.cpu_per_node_us,
+            three.cpu_per_node() / whole.cpu_per_node(),
         ));
         plan.record(
-            describe(format!("six nodes, {name}"), six)
+            six.measurement(&format!("six nodes, {name}"))
                 .metric(
                     "CPU / three nodes",
-                    six.cpu_per_node_us / three.cpu_per_node_us,
+                    six.cpu_per_node() / three.cpu_per_node(),
                 )
                 .metric(
                     "disk / three nodes",
-                    six.written_bytes_per_node / three.written_bytes_per_node,
+                    six.written_per_node() / three.written_per_node(),
                 ),
         );
     }
     Ok(())
 }
 
-async fn write_costs<const N: usize>(
-    plan: &RunPlan,
-    nodes: usize,
-    groups: u16,
-    routings: [Routing; N],
-) -> Result<[WriteCost; N], Failure> {
-    const LOG_ENTRIES: &str =
-        "SELECT sum(last_log_index)::DOUBLE FROM system.cluster_groups WHERE state = 'leader'";
-    let cluster = KalamCluster::with_groups(plan, nodes, groups).await?;
-    let (mut root, mut costs) = (cluster.client(0).await?, Vec::new());
-    let users = Accounts::from_root(&cluster.root)?
-        .create(&mut root, writer_count(plan))
-        .await?;
-    let mut counters = async || -> Result<[f64; 3], Failure> {
-        let written = cluster
-            .servers
-            .iter()
-            .map(|server| server.process.written_bytes())
-            .sum::<Result<u64, Failure>>()?;
-        let entries = root.sql(LOG_ENTRIES, json!([])).await?["results"][0]["rows"][0][0]
-            .as_f64()
-            .ok_or("a group has no leader")?;
-        Ok([written as f64, entries, sent_tcp_segments()?])
-    };
-    for routing in routings {
-        let mut writers = Vec::new();
-        for (authorization, node) in users.iter().zip((0..nodes).cycle()) {
-            let mut client = cluster.client(node).await?;
-            client.authorize(authorization);
+impl<'a> WriteLoad<'a> {
+    /// Creates the users. Returns a load that spreads them as a load balancer would, and one that follows the leader hints.
+    async fn prepare(plan: &RunPlan, cluster: &'a KalamCluster) -> Result<[Self; 2], Failure> {
+        let accounts = Accounts::from_root(&cluster.root)?
+            .create(&mut cluster.client(0).await?, writer_count(plan))
+            .await?;
+        let (mut spread, mut hinted) = (Vec::new(), Vec::new());
+        for (authorization, server) in accounts.into_iter().zip(cluster.servers.iter().cycle()) {
+            let mut client = Client::connect(server.port).await?;
+            client.authorize(&authorization);
             client.sql("SELECT 1", json!([])).await?;
-            let hint = client
-                .leader_port
-                .filter(|_| matches!(routing, Routing::Leader));
-            writers.extend(
-                insert_clients(hint.unwrap_or(cluster.servers[node].port), &client, 1).await?,
-            );
+            hinted.push((
+                authorization.clone(),
+                client.leader_port.unwrap_or(server.port),
+            ));
+            spread.push((authorization, server.port));
         }
-        let before = counters().await?;
-        let results =
-            generate_load(plan, writers, (costs.len() as u64) << 40, &|| cluster.cpu()).await?;
-        let after = counters().await?;
-        let [written, log_entries, tcp_segments] =
-            [0, 1, 2].map(|index| (after[index] - before[index]) / results.operations() as f64);
-        costs.push(WriteCost {
-            cpu_per_node_us: results.cpu_per_operation() / nodes as f64,
-            written_bytes_per_node: written / nodes as f64,
-            log_entries,
-            tcp_segments,
-            results,
-        });
+        let load = |users| {
+            LoadResult::new().map(|results| Self {
+                cluster,
+                users,
+                results,
+                growth: [0.0; 3],
+            })
+        };
+        Ok([load(spread)?, load(hinted)?])
     }
-    costs
-        .try_into()
-        .map_err(|_| "a routing has no result".into())
+
+    async fn run(&mut self, plan: &RunPlan, first: u64) -> Result<(), Failure> {
+        let (cluster, mut writers) = (self.cluster, Vec::new());
+        let mut client = cluster.client(0).await?;
+        for (authorization, port) in &self.users {
+            client.authorize(authorization);
+            writers.extend(insert_clients(*port, &client, 1).await?);
+        }
+        let before = counters(cluster).await?;
+        self.results
+            .add(&generate_load(plan, writers, first, &|| cluster.cpu()).await?)?;
+        let after = counters(cluster).await?;
+        self.growth = [0, 1, 2].map(|index| self.growth[index] + after[index] - before[index]);
+        Ok(())
+    }
+
+    fn cpu_per_node(&self) -> f64 {
+        self.results.cpu_per_operation() / self.cluster.servers.len() as f64
+    }
+
+    fn written_per_node(&self) -> f64 {
+        self.growth[0] / self.results.operations() as f64 / self.cluster.servers.len() as f64
+    }
+
+    fn measurement(&self, name: &str) -> Measurement {
+        let (writes, [_, entries, segments]) = (self.results.operations() as f64, self.growth);
+        self.results
+            .measurement("C6", &format!("INSERT, {} users, {name}", self.users.len()))
+            .metric("CPU per node [µs]", self.cpu_per_node())
+            .metric("written per node [B]", self.written_per_node())
+            .metric("writes per log entry", writes / entries)
+            .metric("TCP segments", segments / writes)
+    }
+}
+
+/// Returns the numbers of written bytes, log entries and TCP segments.
+async fn counters(cluster: &KalamCluster) -> Result<[f64; 3], Failure> {
+    const ENTRIES: &str = "SELECT sum(n)::DOUBLE FROM (SELECT max(last_log_index) AS n FROM system.cluster_groups GROUP BY group_id)";
+    let written = cluster
+        .servers
+        .iter()
+        .map(|server| server.process.written_bytes())
+        .sum::<Result<u64, Failure>>()?;
+    let response = cluster.client(0).await?.sql(ENTRIES, json!([])).await?;
+    let entries = response["results"][0]["rows"][0][0]
+        .as_f64()
+        .ok_or("no node has reported its log")?;
+    Ok([written as f64, entries, sent_tcp_segments()?])
 }
 
 /// Returns the number of segments that the machine has sent, including those of the clients.

@@ -27,9 +27,6 @@ const COMMAND_BYTES_MIN: usize = 4 << 10;
 /// node queues its commands in bursts, which share a proposal. An idle node resumes the caller immediately.
 const BATCHING_YIELDS: usize = 3;
 
-/// How long a user group's leader holds a proposal back. Over a slower network, the rounds of replication overlap.
-const BATCHING_WAIT_MAX: Duration = Duration::from_millis(25);
-
 /// How often the commands' time limits are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -164,14 +161,6 @@ impl<E: Environment> ReplicaState<E> {
                 _ = self.leading_term.wait_until(Option::is_some) => {}
                 () = self.leader_changed(leader) => {}
             }
-        }
-        // A user group has few writers per node, so the proposals that arrive during one round of replication share the next.
-        if let Some(last) = self
-            .log
-            .last_index()
-            .filter(|_| !self.group.is_main() && self.is_leader())
-        {
-            timeout::<E, _>(BATCHING_WAIT_MAX, self.wait_until_applied(last)).await;
         }
         self.renew_lease().await;
         let proposal = Proposal {

@@ -91,8 +91,10 @@ impl Bug {
     fn first_seed(self) -> u64 {
         match self {
             Self::SegmentWithOneCopy => 3,
-            Self::InstallMarkerNotWritten | Self::InApply(InjectedBug::MoveFinishedEarly) => 9,
-            Self::InApply(InjectedBug::RelayNumbersIgnored) => 10,
+            Self::PositionInSeparateCommit => 11,
+            Self::InApply(InjectedBug::RelayNumbersIgnored) => 22,
+            Self::InstallMarkerNotWritten => 27,
+            Self::InApply(InjectedBug::MoveFinishedEarly) => 32,
             _ => 0,
         }
     }

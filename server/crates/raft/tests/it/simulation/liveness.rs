@@ -216,7 +216,7 @@ impl LastingFault {
                 .network
                 .delay(Duration::from_millis([50, 25, 10][links.min(2)]), FOREVER);
         }
-        if random::one_in(4) {
+        if !is_single_link && random::one_in(4) {
             world.hosts[likely_leader()].state.lock().clock_offset_ms = DAY_MS;
         }
         fault

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::RaftGroup;
+use kalam_raft::InjectedBug;
 use kalam_store::replicated_keys::Parts;
 use kalam_store::{Store, StoreOptions};
 use openraft_rt::AsyncRuntime as _;
@@ -116,8 +117,11 @@ async fn simulate(world: &Arc<World>) {
     sleep(faults_end.saturating_sub(now())).await;
     tracing::info!("the faults have ended");
     let recovered = async {
-        recover(world).await?;
-        liveness::check_under_lasting_fault(world).await;
+        // The other bugs do not concern liveness, and their searches take many runs.
+        if matches!(world.bug, None | Some(Bug::InApply(InjectedBug::NoProxies))) {
+            recover(world).await?;
+            liveness::check_under_lasting_fault(world).await;
+        }
         recover(world).await
     };
     if let Err(problem) = recovered.await {
