@@ -57,7 +57,7 @@ impl<E: Environment> ReplicaState<E> {
                     let count = placement.voters.iter().filter(is_running).count();
                     let lacks_majority = count <= placement.voters.len() / 2
                         && !is_isolated
-                        && self.leader_of(placement.group).is_none();
+                        && !self.has_working_leader(placement.group);
                     *rounds = if lacks_majority {
                         rounds.saturating_add(1)
                     } else {
@@ -90,6 +90,20 @@ impl<E: Environment> ReplicaState<E> {
             }
         }
         self.user_groups.availability.set(availability);
+    }
+
+    /// Returns whether a node leads a group, and hears from its majority.
+    fn has_working_leader(&self, group: RaftGroup) -> bool {
+        let other = self
+            .contacts
+            .leader(group, self.uptime(), self.options.leader_lease());
+        other.is_some()
+            || self
+                .user_groups
+                .replicas
+                .read()
+                .get(&group)
+                .is_some_and(|replica| replica.has_active_leader())
     }
 
     pub(super) fn is_lost(&self, group: RaftGroup) -> bool {

@@ -175,7 +175,9 @@ impl<E: Environment> ReplicaState<E> {
         ready.retain(|member| !self.contacts.declines_leadership(*member));
         let is_ready = |id: &NodeId| ready.contains(&member_id(*id));
         let mut successors = Vec::from_iter(voters.iter().copied().filter(is_ready).map(member_id));
-        successors.retain(|member| !self.clocks.is_wrong(*member));
+        successors.sort_by_key(|member| self.clocks.is_wrong(*member));
+        // A leader that is not a voter must hand over to finish the move, whatever the clocks.
+        successors.retain(|member| !self.clocks.is_wrong(*member) || !voters.contains(&self.id));
         let preferred = placement
             .preferred_leader
             .filter(|leader| successors.contains(leader));

@@ -131,7 +131,7 @@ impl<E: Environment> ReplicaState<E> {
             return Ok(current);
         }
         let status = self.status();
-        let mut candidates = status.voters;
+        let (is_voter, mut candidates) = (status.voters.contains(&self.member), status.voters);
         candidates.retain(|voter| *voter != self.member && to.is_none_or(|to| to == *voter));
         if candidates.is_empty() {
             return Err(failed(to.map_or_else(
@@ -139,7 +139,7 @@ impl<E: Environment> ReplicaState<E> {
                 |to| format!("node {to} is not a voter"),
             )));
         }
-        candidates.retain(|voter| !self.clocks.is_wrong(*voter));
+        candidates.retain(|voter| !self.clocks.is_wrong(*voter) || !is_voter);
         if candidates.is_empty() {
             return Err(failed(
                 "a node whose clock disagrees with the majority cannot lead".to_owned(),
