@@ -1,11 +1,15 @@
 //! A user group that loses two of its three disks is reported, affects no other user, and is rebuilt from its last replica.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
+use kalam_model::{GroupLayout, UserId};
 use serde_json::{Value, json};
 
-use super::cold_tier::run;
-use crate::harness::{ClusterProcess, Session, TestCluster, TestResponse, client, eventually};
+use super::cold_tier::{files, run};
+use crate::harness::{
+    ClusterProcess, Session, TestCluster, TestResponse, USER_PASSWORD, client, eventually, login,
+};
 use crate::ws::test_client::Client;
 
 const SCHEMA: &str = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT);
@@ -15,6 +19,13 @@ const SCHEMA: &str = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE
 async fn get(node: &ClusterProcess, path: &str) -> TestResponse {
     let Session { client, url, token } = node.session();
     TestResponse::of(client.get(format!("{url}{path}")).bearer_auth(token)).await
+}
+
+fn has_segment_of(node: &ClusterProcess, user: &str) -> bool {
+    let is_segment = |path: &PathBuf| {
+        path.iter().any(|part| part == user) && path.extension().is_some_and(|end| end == "parquet")
+    };
+    files(&node.data().join("storage")).keys().any(is_segment)
 }
 
 async fn rows_as(node: &ClusterProcess, token: &str, sql: &str) -> Value {
@@ -27,7 +38,14 @@ async fn rows_as(node: &ClusterProcess, token: &str, sql: &str) -> Value {
 
 #[tokio::test]
 async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_replica() {
-    let mut cluster = TestCluster::start(5, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]).await;
+    let mut cluster = TestCluster::start(
+        5,
+        &[
+            ("KALAMDB_CLUSTER_INITIAL_GROUPS", "4"),
+            ("KALAMDB_RETENTION_USER_DAYS", "0"),
+        ],
+    )
+    .await;
     let (users, groups) = (
         cluster.create_user_per_group(4).await,
         cluster[0].wait_until_balanced().await,
@@ -46,6 +64,22 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
     let (_, victim) = &users[0];
     let (name, bystander) =
         &users[(1..=4).find(|group| !lost.contains(group)).unwrap() as usize - 1];
+    let is_in_group_1 = |name: &String| {
+        GroupLayout::split_into(4)
+            .unwrap()
+            .group_of_user(&UserId::new(name).unwrap())
+            .0
+            == 1
+    };
+    let erased = (0..)
+        .map(|number| format!("erased{number}"))
+        .find(is_in_group_1)
+        .unwrap();
+    cluster[3]
+        .sql_ok(&format!(
+            "CREATE USER '{erased}' WITH PASSWORD '{USER_PASSWORD}'"
+        ))
+        .await;
     let insert = |id| format!("EXECUTE FOR ALL USERS (INSERT INTO notes VALUES ({id}, 'text'))");
     run(
         &cluster[3],
@@ -53,16 +87,12 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
     )
     .await;
     rows_as(&cluster[0], victim, "SELECT * FROM notes").await;
-    eventually("the survivor's copy of the files", async || {
-        super::cold_tier::files(&cluster[0].data())
-            .keys()
-            .any(|path| {
-                path.iter().any(|part| part == &*users[0].0)
-                    && path.extension().is_some_and(|end| end == "parquet")
-            })
-            .then_some(())
-    })
-    .await;
+    for user in [&users[0].0, &erased] {
+        eventually("the survivor's copy of the files", async || {
+            has_segment_of(&cluster[0], user).then_some(())
+        })
+        .await;
+    }
 
     cluster[0].stop().await;
     run(
@@ -73,6 +103,16 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
             "CREATE TABLE later (id INT PRIMARY KEY)",
         ],
     )
+    .await;
+    // A new leader purges the dropped users immediately.
+    run(
+        &cluster[3],
+        &[&format!("DROP USER '{erased}'"), "CLUSTER STEPDOWN"],
+    )
+    .await;
+    eventually("the erasure", async || {
+        (!has_segment_of(&cluster[1], &erased)).then_some(())
+    })
     .await;
     let mut subscriber = Client::connect(&cluster[3].url(), "", Some(victim)).await;
     subscriber.subscribe("s", "SELECT id FROM notes").await;
@@ -174,6 +214,13 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
         .unwrap();
     assert_eq!(messages["results"][0]["row_count"], accounts * 3 + 1);
     cluster[3].assert_replicas_agree(3).await;
+    eventually("the erasure on the survivors", async || {
+        [0, 3, 4]
+            .iter()
+            .all(|index| !has_segment_of(&cluster[*index], &erased))
+            .then_some(())
+    })
+    .await;
 }
 
 /// Runs the statements that involve every group, or the slot of a user, although their effects do not need the lost group.
@@ -199,8 +246,7 @@ async fn check_other_users_are_served(node: &ClusterProcess, user: &str) {
         let response = TestResponse::of(request.json(&body)).await;
         assert_eq!(response.status, 200, "{}", response.text());
     }
-    let token =
-        crate::harness::login(&client(), &node.url(), user, crate::harness::USER_PASSWORD).await;
+    let token = login(&client(), &node.url(), user, USER_PASSWORD).await;
     let logout = client()
         .post(format!("{}/v1/api/auth/logout", node.url()))
         .bearer_auth(token);
