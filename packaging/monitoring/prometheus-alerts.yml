@@ -159,14 +159,6 @@ groups:
 
   - name: kalamdb-cluster
     rules:
-      - alert: KalamDBNoLeader
-        expr: kalamdb_raft_has_leader == 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} knows no leader."
-          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-node.md
       - alert: KalamDBGroupUnavailable
         expr: max by (job) (kalamdb_raft_unavailable_groups) > 0
         for: 1m
@@ -182,6 +174,14 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} user group(s) of {{ $labels.job }} will not survive another failure."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-node.md
+      - alert: KalamDBNoLeader
+        expr: kalamdb_raft_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/operations/runbooks/lost-node.md
       - alert: KalamDBNodeSilent
         expr: kalamdb_raft_follower_silence_seconds > 30

@@ -47,8 +47,19 @@ fn plan(placements: &mut [Placement], nodes: &Nodes) -> bool {
 
 /// Finishes all moves, and returns the number of replicas that were copied.
 fn settle(placements: &mut [Placement], nodes: &Nodes) -> usize {
+    // A node that has left keeps running until its groups have moved.
+    let voters = BTreeSet::from_iter(
+        placements
+            .iter()
+            .flat_map(|placement| placement.voters.clone()),
+    );
+    let running = Nodes {
+        ready: &nodes.ready | &voters,
+        joined: nodes.joined.clone(),
+        main_voters: nodes.main_voters.clone(),
+    };
     let mut copies = 0;
-    while plan(placements, nodes) {
+    while plan(placements, &running) {
         let receivers = Vec::from_iter(placements.iter().flat_map(Placement::receivers));
         assert_eq!(
             BTreeSet::from_iter(&receivers).len(),
@@ -142,4 +153,28 @@ fn a_move_is_reverted_if_its_receiver_leaves() {
     assert!(plan(&mut placements, &nodes(1..=4)));
     assert_eq!(settle(&mut placements, &nodes(1..=3)), 0);
     assert_even(&placements, &nodes(1..=3));
+}
+
+#[test]
+fn a_group_without_a_majority_does_not_block_the_repair_of_others() {
+    let (mut placements, survivors) = (split(4, &nodes(1..=5)), nodes(3..=5));
+    let has_majority =
+        |placement: &Placement| placement.voters.intersection(&survivors.joined).count() > 1;
+    assert!(!placements.iter().all(has_majority));
+    while plan(&mut placements, &survivors) {
+        for placement in placements
+            .iter_mut()
+            .filter(|placement| has_majority(placement))
+        {
+            *placement = placement
+                .clone()
+                .changed_by(placement.revision, PlacementChange::FinishMove)
+                .unwrap();
+        }
+    }
+    assert!(
+        placements
+            .iter()
+            .all(|placement| !has_majority(placement) || placement.voters == survivors.joined)
+    );
 }
