@@ -91,10 +91,11 @@ impl Bug {
     fn first_seed(self) -> u64 {
         match self {
             Self::SegmentWithOneCopy => 3,
+            Self::InApply(InjectedBug::ProposalNumbersIgnored) => 6,
             Self::PositionInSeparateCommit => 11,
-            Self::InApply(InjectedBug::RelayNumbersIgnored) => 22,
+            Self::InApply(InjectedBug::RelayNumbersIgnored) => 29,
             Self::InstallMarkerNotWritten => 27,
-            Self::InApply(InjectedBug::MoveFinishedEarly) => 32,
+            Self::InApply(InjectedBug::MoveFinishedEarly) => 35,
             _ => 0,
         }
     }
