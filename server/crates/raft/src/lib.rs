@@ -19,7 +19,7 @@
 //! | `recover_single` | Turns a member's database into a single node's. |
 //! | `endpoint` | Forms or joins a cluster, and accepts the connections of other nodes. |
 //! | `replica` | A running member: its Raft groups, proposals, linearizable reads, calls, membership changes and log retention. |
-//! | `transport` | Connections to other nodes, the messages on them, and openraft's network traits. |
+//! | `transport` | Links and connections to other nodes, the messages on them, and openraft's network traits. |
 //! | `state_machine` | Applies committed entries, and takes and installs snapshots. |
 //! | `log` | The Raft log and the vote, in RocksDB. |
 //! | `send_queue` | This node's commands, from their submission until they are applied. |

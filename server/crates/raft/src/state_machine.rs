@@ -194,7 +194,7 @@ impl<E: Environment> StateMachine<E> {
             state,
             outputs,
             marks: Vec::new(),
-            has_new_placements: group.is_main(),
+            has_member_changes: group.is_main(),
             expected: None,
             drafter: Drafter::default(),
         };

@@ -5,7 +5,7 @@
 //! takes no round trip, so openraft's short timeouts never interrupt a TLS handshake.
 //!
 //! ```text
-//! Peers (per group) ─> Links (per node) ─> Link (per node pair and lane) ─> TLS, directly or through proxies
+//! Peers (per group) ─> Links (per node) ─> Link (per peer and traffic class) ─> TLS, directly or through proxies
 //! ```
 //!
 //! Snapshots and tunnels have TLS connections of their own, because they need TCP's flow control.

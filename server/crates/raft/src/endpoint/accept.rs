@@ -76,13 +76,16 @@ impl<E: Environment> Endpoint<E> {
                 cluster,
                 from,
                 to,
-                lane,
+                class,
                 route,
             } => {
                 let main = self.main_replica(cluster, to);
                 connection.send(&main.as_ref().map(drop)).await?;
                 if let Ok(main) = main {
-                    main.peers.links.accept(from, lane, route, connection).await;
+                    main.peers
+                        .links
+                        .accept(from, class, route, connection)
+                        .await;
                 }
                 Ok(())
             }

@@ -15,7 +15,7 @@ use crate::environment::{Environment, sleep};
 use crate::send_queue::LEADER_WAIT_MAX;
 use crate::transport::Connection;
 use crate::transport::Peer;
-use crate::transport::messages::{GroupRequest, Lane, Refusal, Request, Response};
+use crate::transport::messages::{GroupRequest, Refusal, Request, Response, TrafficClass};
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) fn leader_of(&self, group: RaftGroup) -> Option<MemberId> {
@@ -44,7 +44,7 @@ impl<E: Environment> ReplicaState<E> {
         request: GroupRequest,
     ) -> Result<T, Error> {
         let (response, peer, connection) = self.open_exchange(group, request).await?;
-        self.peers.put_back(&peer, Lane::Data, connection);
+        self.peers.put_back(&peer, TrafficClass::Data, connection);
         Ok(response)
     }
 

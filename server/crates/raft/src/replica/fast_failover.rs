@@ -10,7 +10,7 @@ use kalam_state::cluster::Leader;
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep};
-use crate::transport::messages::{Lane, Purpose};
+use crate::transport::messages::{Purpose, TrafficClass};
 
 /// The number of early elections, after which openraft's own timeout is due anyway.
 const ATTEMPTS_MAX: u32 = 8;
@@ -56,7 +56,7 @@ impl<E: Environment> ReplicaState<E> {
         };
         let connected = self
             .peers
-            .connect(&peer, Purpose::Requests, Some(Lane::Control))
+            .connect(&peer, Purpose::Requests, Some(TrafficClass::Control))
             .await;
         connected.is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
     }

@@ -15,7 +15,7 @@ use super::idle_groups::PreviousRound;
 use crate::environment::{Environment, sleep, timeout};
 use crate::transport::Connection;
 use crate::transport::Peer;
-use crate::transport::messages::{Lane, Ping, Purpose, Stamp};
+use crate::transport::messages::{Ping, Purpose, Stamp, TrafficClass};
 use crate::watched::Watched;
 
 /// The number of heartbeat intervals without an echo after which a connection is replaced. TCP can take much longer to recover.
@@ -102,7 +102,7 @@ impl<E: Environment> ReplicaState<E> {
     async fn send_pings(&self, peer: &Peer, latest: &Watched<Arc<Ping>>) -> io::Result<()> {
         let mut connection = self
             .peers
-            .connect(peer, Purpose::Ping, Some(Lane::Control))
+            .connect(peer, Purpose::Ping, Some(TrafficClass::Control))
             .await?;
         let (connected_at, mut sent) = (self.uptime(), Stamp::default());
         loop {

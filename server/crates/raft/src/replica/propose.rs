@@ -14,7 +14,7 @@ use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
 use crate::proposal::{Commands, Proposal, ProposalId, Sender};
 use crate::send_queue::CommandOutcome;
-use crate::transport::messages::{DraftRequest, ForwardedProposal, Lane, Purpose, Request};
+use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, Request, TrafficClass};
 use crate::types::LeaderId;
 
 /// The maximum total size of the commands that have no result yet. Further callers wait.
@@ -199,7 +199,7 @@ impl<E: Environment> ReplicaState<E> {
             let peer = self.peer(leader.member).ok_or(io::ErrorKind::NotFound)?;
             connection = Some(
                 self.peers
-                    .connect(&peer, Purpose::Propose, Some(Lane::Data))
+                    .connect(&peer, Purpose::Propose, Some(TrafficClass::Data))
                     .await?,
             );
         }

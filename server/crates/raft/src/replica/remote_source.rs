@@ -13,7 +13,7 @@ use kalam_store::{Store, raft_groups};
 use super::ReplicaState;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::transport::messages::{GroupRequest, Lane};
+use crate::transport::messages::{GroupRequest, TrafficClass};
 
 const DISCONNECTED: &str = "the connection to that node has closed";
 
@@ -91,7 +91,7 @@ impl<E: Environment> ReplicaState<E> {
             let _ = reply.send(page.map_err(|refusal| refusal.to_string()));
         }
         connection.send(&None::<RemoteRead>).await?;
-        self.peers.put_back(&peer, Lane::Data, connection);
+        self.peers.put_back(&peer, TrafficClass::Data, connection);
         Ok(())
     }
 }

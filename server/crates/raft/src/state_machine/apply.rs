@@ -28,7 +28,7 @@ pub(super) struct Worker<E> {
     /// The token and log index of each `MemberCommand::Mark` in the current commit.
     pub marks: Vec<(u64, u64)>,
     /// Whether the level or the placements may have changed since they were published.
-    pub has_new_placements: bool,
+    pub has_member_changes: bool,
     /// The write whose draft `drafter` has.
     pub expected: Option<ExpectedWrite>,
     pub drafter: Drafter,
@@ -70,7 +70,7 @@ impl<E: Environment> Worker<E> {
 
     /// Tells the replica how far the group has come. The entry comes last, so its waiters see the rest.
     pub fn publish_position(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.has_new_placements) {
+        if std::mem::take(&mut self.has_member_changes) {
             let snapshot = self.store.latest_snapshot();
             let cluster = CLUSTER
                 .get(&snapshot, &EmptyKey)
@@ -221,7 +221,7 @@ impl<E: Environment> Worker<E> {
         let (mut results, was_split) = (Vec::new(), self.applier.layout().is_split());
         for mut command in proposal.commands.decode()? {
             command.set_write_time(time);
-            self.has_new_placements |= matches!(
+            self.has_member_changes |= matches!(
                 command.without_audit(),
                 Command::Meta(MetaCommand::Member(_))
             );

@@ -238,7 +238,7 @@ impl<E: Environment> Worker<E> {
         self.store.unfreeze();
         self.outputs.live.snapshot_installed(layout, group);
         self.state = staged.state;
-        self.has_new_placements = true;
+        self.has_member_changes = true;
         self.publish_position()?;
         if let Some(last) = self.state.proposals.get(&self.outputs.member) {
             self.outputs.send_queue.skip_up_to(*last);

@@ -113,11 +113,10 @@ impl Link {
     /// Opens a channel without waiting for the other end. A rejection arrives in place of the first message.
     pub fn open(self: &Arc<Self>, greeting: &[u8]) -> Channel {
         let mut state = self.state.lock();
-        let number =
-            std::iter::successors(Some(state.last_number), |last| Some(last.wrapping_add(2)))
-                .skip(1)
-                .find(|number| !state.channels.contains_key(number))
-                .expect("the sequence has no end");
+        let mut number = state.last_number.wrapping_add(2);
+        while state.channels.contains_key(&number) {
+            number = number.wrapping_add(2);
+        }
         let channel = ChannelState {
             closed: state.is_closed.then(Bytes::new),
             ..ChannelState::default()

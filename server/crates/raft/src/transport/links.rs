@@ -1,4 +1,4 @@
-//! [`Links`], which keeps one link per lane to each other member, and finds a route around a broken network link.
+//! [`Links`], which keeps one link per traffic class to each other member, and finds a route around a broken network link.
 //!
 //! Either member dials when it needs a link, in a task that no caller can cancel. If the other member does not respond, the
 //! dialer asks its neighbours for their routes, and uses them as proxies. Two members that have several links agree on the best one.
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::connection::Connection;
 use super::link::{Channel, Link};
-use super::messages::{Hello, Lane, Refusal, Route};
+use super::messages::{Hello, Refusal, Route, TrafficClass};
 use super::peers::Peer;
 use super::proxy::open;
 use crate::environment::{Environment, InjectedBug, Instant, instant, sleep, timeout};
@@ -48,15 +48,15 @@ pub(crate) struct Links<E: Environment> {
     pub cluster: ClusterId,
     pub member: MemberId,
     address: String,
-    lanes: Mutex<BTreeMap<(MemberId, Lane), LaneState<E>>>,
+    by_peer: Mutex<BTreeMap<(MemberId, TrafficClass), PeerLinks<E>>>,
     handler: OnceLock<ChannelHandler>,
 }
 
-/// The links to one member in one lane.
-struct LaneState<E: Environment> {
+/// The links to one member in one traffic class.
+struct PeerLinks<E: Environment> {
     /// The best link is first.
     links: Vec<Arc<RoutedLink>>,
-    /// The signal of the dial in progress, which is set when the lane has a link or the dial has failed.
+    /// The signal of the dial in progress, which is set when there is a link or the dial has failed.
     dial: Option<Arc<Watched<bool>>>,
     failure: Option<DialFailure<E>>,
 }
@@ -77,7 +77,7 @@ struct RoutedLink {
     route: Route,
 }
 
-impl<E: Environment> Default for LaneState<E> {
+impl<E: Environment> Default for PeerLinks<E> {
     fn default() -> Self {
         Self {
             links: Vec::new(),
@@ -87,7 +87,7 @@ impl<E: Environment> Default for LaneState<E> {
     }
 }
 
-impl<E: Environment> LaneState<E> {
+impl<E: Environment> PeerLinks<E> {
     fn finish_dial(&mut self) {
         if let Some(dial) = self.dial.take() {
             dial.set(true);
@@ -112,7 +112,7 @@ impl<E: Environment> Links<E> {
             cluster,
             member,
             address,
-            lanes: Mutex::default(),
+            by_peer: Mutex::default(),
             handler: OnceLock::new(),
         }
     }
@@ -125,14 +125,14 @@ impl<E: Environment> Links<E> {
     pub(super) async fn open_channel(
         self: &Arc<Self>,
         peer: &Peer,
-        lane: Lane,
+        class: TrafficClass,
         hello: &Hello,
     ) -> io::Result<Channel> {
         let mut has_dialed = false;
         loop {
             let dial = {
-                let mut lanes = self.lanes.lock();
-                let state = lanes.entry((peer.member, lane)).or_default();
+                let mut by_peer = self.by_peer.lock();
+                let state = by_peer.entry((peer.member, class)).or_default();
                 match (state.links.first(), &state.failure) {
                     (Some(best), _) => return Ok(best.link.open(&records::encode(hello))),
                     (None, Some(failure))
@@ -143,7 +143,7 @@ impl<E: Environment> Links<E> {
                     (None, None) if has_dialed => return Err(io::ErrorKind::ConnectionReset.into()),
                     (None, _) => Arc::clone(state.dial.get_or_insert_with(|| {
                         self.environment
-                            .spawn(Arc::clone(self).dial(peer.clone(), lane));
+                            .spawn(Arc::clone(self).dial(peer.clone(), class));
                         Arc::default()
                     })),
                 }
@@ -166,7 +166,7 @@ impl<E: Environment> Links<E> {
     pub async fn accept(
         &self,
         (dialer, address): (MemberId, String),
-        lane: Lane,
+        class: TrafficClass,
         mut route: Route,
         connection: Connection<E::Stream>,
     ) {
@@ -179,8 +179,8 @@ impl<E: Environment> Links<E> {
         };
         self.run(
             dialer,
-            lane,
-            &self.add(dialer, lane, link),
+            class,
+            &self.add(dialer, class, link),
             connection,
             std::future::pending(),
         )
@@ -188,29 +188,31 @@ impl<E: Environment> Links<E> {
     }
 
     fn route_to(&self, member: MemberId) -> Option<Route> {
-        Some(self.best_link(member, Lane::Control)?.route.clone())
+        Some(self.best_link(member, TrafficClass::Control)?.route.clone())
     }
 
-    fn best_link(&self, member: MemberId, lane: Lane) -> Option<Arc<RoutedLink>> {
-        self.lanes
+    fn best_link(&self, member: MemberId, class: TrafficClass) -> Option<Arc<RoutedLink>> {
+        self.by_peer
             .lock()
-            .get(&(member, lane))?
+            .get(&(member, class))?
             .links
             .first()
             .cloned()
     }
 
-    async fn dial(self: Arc<Self>, peer: Peer, lane: Lane) {
+    async fn dial(self: Arc<Self>, peer: Peer, class: TrafficClass) {
         let opened = match self.route_to(peer.member) {
-            Some(route) => self.open_link(&peer, lane, route).await,
-            None => self.open_by_any_route(&peer, lane).await,
+            Some(route) => self.open_link(&peer, class, route).await,
+            None => self.open_by_any_route(&peer, class).await,
         };
         let error = match opened {
-            Ok((route, connection)) => return self.run_dialed(peer, lane, route, connection).await,
+            Ok((route, connection)) => {
+                return self.run_dialed(peer, class, route, connection).await;
+            }
             Err(error) => error,
         };
-        let mut lanes = self.lanes.lock();
-        let state = lanes.entry((peer.member, lane)).or_default();
+        let mut by_peer = self.by_peer.lock();
+        let state = by_peer.entry((peer.member, class)).or_default();
         let backoff = state
             .failure
             .as_ref()
@@ -228,11 +230,11 @@ impl<E: Environment> Links<E> {
     async fn open_by_any_route(
         &self,
         peer: &Peer,
-        lane: Lane,
+        class: TrafficClass,
     ) -> io::Result<(Route, Connection<E::Stream>)> {
-        let direct = pin!(self.open_link(peer, lane, Route::new()));
+        let direct = pin!(self.open_link(peer, class, Route::new()));
         let proxied = pin!(async {
-            self.open_link(peer, lane, self.find_route(peer.member).await?)
+            self.open_link(peer, class, self.find_route(peer.member).await?)
                 .await
                 .ok()
         });
@@ -251,14 +253,14 @@ impl<E: Environment> Links<E> {
     async fn open_link(
         &self,
         peer: &Peer,
-        lane: Lane,
+        class: TrafficClass,
         route: Route,
     ) -> io::Result<(Route, Connection<E::Stream>)> {
         let hello = Hello::Link {
             cluster: self.cluster,
             from: (self.member, self.address.clone()),
             to: peer.member,
-            lane,
+            class,
             route: route.clone(),
         };
         let connection = open(&*self.environment, &route, &peer.address, &hello).await?;
@@ -291,10 +293,12 @@ impl<E: Environment> Links<E> {
         routes.into_iter().min_by_key(Vec::len)
     }
 
-    /// Returns the direct links of the control lane.
+    /// Returns the direct links for control traffic.
     fn neighbours(&self) -> Vec<Arc<RoutedLink>> {
-        let lanes = self.lanes.lock();
-        let control = lanes.iter().filter(|((_, lane), _)| *lane == Lane::Control);
+        let by_peer = self.by_peer.lock();
+        let control = by_peer
+            .iter()
+            .filter(|((_, class), _)| *class == TrafficClass::Control);
         control
             .filter_map(|(_, state)| {
                 state
@@ -310,11 +314,11 @@ impl<E: Environment> Links<E> {
     async fn run_dialed(
         self: Arc<Self>,
         peer: Peer,
-        lane: Lane,
+        class: TrafficClass,
         route: Route,
         connection: Connection<E::Stream>,
     ) {
-        if lane == Lane::Control && !route.is_empty() {
+        if class == TrafficClass::Control && !route.is_empty() {
             tracing::warn!(
                 node = peer.member.0,
                 ?route,
@@ -327,48 +331,51 @@ impl<E: Environment> Links<E> {
             address: peer.address.clone(),
             route,
         };
-        let link = self.add(peer.member, lane, link);
+        let link = self.add(peer.member, class, link);
         let reviewing = async {
             let mut retired_reviews = 0;
             while retired_reviews < RETIRED_REVIEWS_MAX {
                 sleep::<E>(REVIEW_INTERVAL).await;
                 let is_best = self
-                    .best_link(peer.member, lane)
+                    .best_link(peer.member, class)
                     .is_some_and(|best| Arc::ptr_eq(&best, &link));
                 retired_reviews = if is_best { 0 } else { retired_reviews + 1 };
                 if is_best
                     && !link.route.is_empty()
-                    && let Ok((route, connection)) = self.open_link(&peer, lane, Route::new()).await
+                    && let Ok((route, connection)) =
+                        self.open_link(&peer, class, Route::new()).await
                 {
-                    self.spawn_dialed(peer.clone(), lane, route, connection);
+                    self.spawn_dialed(peer.clone(), class, route, connection);
                 }
             }
         };
-        self.run(peer.member, lane, &link, connection, reviewing)
+        self.run(peer.member, class, &link, connection, reviewing)
             .await;
     }
 
     fn spawn_dialed(
         self: &Arc<Self>,
         peer: Peer,
-        lane: Lane,
+        class: TrafficClass,
         route: Route,
         connection: Connection<E::Stream>,
     ) {
-        if lane == Lane::Control {
+        if class == TrafficClass::Control {
             tracing::info!(node = peer.member.0, "a node is directly reachable again");
         }
         self.environment
-            .spawn(Arc::clone(self).run_dialed(peer, lane, route, connection));
+            .spawn(Arc::clone(self).run_dialed(peer, class, route, connection));
     }
 
-    /// Registers a link. It also ends the backoff of the other lane, because the member is evidently running.
-    fn add(&self, member: MemberId, lane: Lane, link: RoutedLink) -> Arc<RoutedLink> {
-        let (mut lanes, link) = (self.lanes.lock(), Arc::new(link));
-        for (_, state) in lanes.range_mut((member, Lane::Control)..=(member, Lane::Data)) {
+    /// Registers a link. It also ends the backoff of the other traffic class, because the member is evidently running.
+    fn add(&self, member: MemberId, class: TrafficClass, link: RoutedLink) -> Arc<RoutedLink> {
+        let (mut by_peer, link) = (self.by_peer.lock(), Arc::new(link));
+        for (_, state) in
+            by_peer.range_mut((member, TrafficClass::Control)..=(member, TrafficClass::Data))
+        {
             state.failure = None;
         }
-        let state = lanes.entry((member, lane)).or_default();
+        let state = by_peer.entry((member, class)).or_default();
         state.links.insert(0, Arc::clone(&link));
         state.rank_links();
         state.finish_dial();
@@ -379,7 +386,7 @@ impl<E: Environment> Links<E> {
     async fn run(
         &self,
         member: MemberId,
-        lane: Lane,
+        class: TrafficClass,
         link: &Arc<RoutedLink>,
         connection: Connection<E::Stream>,
         until: impl Future<Output = ()>,
@@ -393,8 +400,8 @@ impl<E: Environment> Links<E> {
             outcome = running => outcome,
             () = until => Ok(()),
         };
-        tracing::debug!(node = member.0, ?lane, ?outcome, "a link has closed");
-        if let Some(state) = self.lanes.lock().get_mut(&(member, lane)) {
+        tracing::debug!(node = member.0, ?class, ?outcome, "a link has closed");
+        if let Some(state) = self.by_peer.lock().get_mut(&(member, class)) {
             state.links.retain(|other| !Arc::ptr_eq(other, link));
             state.rank_links();
         }

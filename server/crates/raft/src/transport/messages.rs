@@ -41,7 +41,7 @@ pub(crate) enum Hello {
         cluster: ClusterId,
         from: (MemberId, String),
         to: MemberId,
-        lane: Lane,
+        class: TrafficClass,
         route: Route,
     },
     /// A stream that the receiver connects to another node. The next message is for that node.
@@ -55,7 +55,7 @@ pub(crate) type Route = Vec<String>;
 
 /// The class of a link's traffic. Each has its own TCP connection, so that no heartbeat waits behind data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Lane {
+pub(crate) enum TrafficClass {
     /// Small messages with short time limits.
     Control,
     Data,
@@ -156,17 +156,17 @@ impl Request {
     /// The call that reads a member's clocks. An older release rejects an unknown call, but could not decode a new request.
     pub const READ_CLOCK: &str = "read_clock";
 
-    /// Returns the lane of the request, or `None` if it needs a dedicated connection.
-    pub fn lane(&self) -> Option<Lane> {
+    /// Returns the traffic class of the request, or `None` if it needs a dedicated connection.
+    pub fn class(&self) -> Option<TrafficClass> {
         match self {
             Self::Group(_, GroupRequest::Tunnel { .. }) => None,
-            Self::Call { name, .. } if name == Self::READ_CLOCK => Some(Lane::Control),
-            Self::Call { .. } | Self::Draft(_) | Self::Group(..) => Some(Lane::Data),
+            Self::Call { name, .. } if name == Self::READ_CLOCK => Some(TrafficClass::Control),
+            Self::Call { .. } | Self::Draft(_) | Self::Group(..) => Some(TrafficClass::Data),
             Self::Vote(_)
             | Self::PreVote(_)
             | Self::TransferLeader { .. }
             | Self::ReadIndex
-            | Self::WaitUntilApplied { .. } => Some(Lane::Control),
+            | Self::WaitUntilApplied { .. } => Some(TrafficClass::Control),
         }
     }
 }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::connection::Connection;
 use super::links::Links;
-use super::messages::{FormingRequest, Hello, Lane, Purpose, Refusal, Request, Response};
+use super::messages::{FormingRequest, Hello, Purpose, Refusal, Request, Response, TrafficClass};
 use super::proxy::open;
 use crate::environment::{Environment, timeout};
 use crate::state_machine::SharedState;
@@ -22,7 +22,7 @@ use crate::types::{NodeId, generation_of, member_id};
 /// The cluster level from which every member accepts links. Below it, every connection is dedicated.
 const LINKS_LEVEL: u32 = 12;
 
-/// The maximum number of idle connections per member and lane. An idle channel costs much less than a dedicated connection.
+/// The maximum number of idle connections per member and traffic class. An idle channel costs much less than a dedicated connection.
 const IDLE_CHANNELS_MAX: usize = 256;
 const IDLE_DEDICATED_MAX: usize = 64;
 
@@ -67,7 +67,8 @@ pub(crate) struct Peers<E: Environment> {
     unreachable: Mutex<BTreeSet<MemberId>>,
 }
 
-type IdleConnections<E> = BTreeMap<(NodeId, Lane), Vec<Connection<<E as Environment>::Stream>>>;
+type IdleConnections<E> =
+    BTreeMap<(NodeId, TrafficClass), Vec<Connection<<E as Environment>::Stream>>>;
 
 impl RequestError {
     /// Classifies the error of an exchange. A channel learns only then that the other node has rejected it.
@@ -91,12 +92,12 @@ impl<E: Environment> Peers<E> {
         }
     }
 
-    /// Opens a channel in a lane, or else a dedicated connection.
+    /// Opens a channel on the link of a traffic class. Without a class, opens a dedicated connection.
     pub async fn connect(
         &self,
         peer: &Peer,
         purpose: Purpose,
-        lane: Option<Lane>,
+        class: Option<TrafficClass>,
     ) -> io::Result<Connection<E::Stream>> {
         let hello = Hello::Member {
             cluster: self.links.cluster,
@@ -106,10 +107,10 @@ impl<E: Environment> Peers<E> {
             purpose,
             generation: NonZero::new(generation_of(peer.id)),
         };
-        let connected = match lane.filter(|_| self.shared.level.get() >= LINKS_LEVEL) {
-            Some(lane) => self
+        let connected = match class.filter(|_| self.shared.level.get() >= LINKS_LEVEL) {
+            Some(class) => self
                 .links
-                .open_channel(peer, lane, &hello)
+                .open_channel(peer, class, &hello)
                 .await
                 .map(Connection::Multiplexed),
             None => Box::pin(self.links.open_dedicated(peer, &hello)).await,
@@ -149,9 +150,12 @@ impl<E: Environment> Peers<E> {
         peer: &Peer,
         request: &Request,
     ) -> io::Result<Connection<E::Stream>> {
-        match request.lane().and_then(|lane| self.take_idle(peer, lane)) {
+        match request
+            .class()
+            .and_then(|class| self.take_idle(peer, class))
+        {
             Some(connection) => Ok(connection),
-            None => self.connect(peer, Purpose::Requests, request.lane()).await,
+            None => self.connect(peer, Purpose::Requests, request.class()).await,
         }
     }
 
@@ -170,21 +174,21 @@ impl<E: Environment> Peers<E> {
             .receive::<Response<T>>()
             .await
             .map_err(RequestError::of_exchange)?;
-        if let Some(lane) = request.lane() {
-            self.put_back(peer, lane, connection);
+        if let Some(class) = request.class() {
+            self.put_back(peer, class, connection);
         }
         response.map_err(RequestError::Refused)
     }
 
     /// Pools a connection whose last exchange is complete.
-    pub fn put_back(&self, peer: &Peer, lane: Lane, connection: Connection<E::Stream>) {
+    pub fn put_back(&self, peer: &Peer, class: TrafficClass, connection: Connection<E::Stream>) {
         let idle_max = match connection {
             Connection::Dedicated(_) if self.shared.level.get() >= LINKS_LEVEL => 0,
             Connection::Dedicated(_) => IDLE_DEDICATED_MAX,
             Connection::Multiplexed(_) => IDLE_CHANNELS_MAX,
         };
         let mut idle = self.idle.lock();
-        let idle = idle.entry((peer.id, lane)).or_default();
+        let idle = idle.entry((peer.id, class)).or_default();
         if idle.len() < idle_max {
             idle.push(connection);
         }
@@ -196,9 +200,9 @@ impl<E: Environment> Peers<E> {
         self.idle.lock().retain(|(id, _), _| *id != peer.id);
     }
 
-    fn take_idle(&self, peer: &Peer, lane: Lane) -> Option<Connection<E::Stream>> {
+    fn take_idle(&self, peer: &Peer, class: TrafficClass) -> Option<Connection<E::Stream>> {
         let mut idle = self.idle.lock();
-        let idle = idle.get_mut(&(peer.id, lane))?;
+        let idle = idle.get_mut(&(peer.id, class))?;
         std::iter::from_fn(|| idle.pop())
             .find_map(|mut connection| connection.is_reusable().then_some(connection))
     }

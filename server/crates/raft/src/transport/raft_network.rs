@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::connection::Connection;
 use super::messages::{
-    AppendRequest, AppendResponse, Candidacy, Lane, Purpose, Request, VoteReply,
+    AppendRequest, AppendResponse, Candidacy, Purpose, Request, TrafficClass, VoteReply,
 };
 use super::peers::{Peer, Peers};
 use super::send_snapshot::SnapshotTransfers;
@@ -49,14 +49,14 @@ impl<E: Environment> RaftNetworkFactory<E::Types> for RaftNetwork<E> {
             peers: Arc::clone(&self.peers),
             transfers: Arc::clone(&self.transfers),
             peer: Peer::new(target, node),
-            lane: Lane::Data,
+            class: TrafficClass::Data,
             appends: None,
         }
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &BasicNode) -> Client<E> {
         Client {
-            lane: Lane::Control,
+            class: TrafficClass::Control,
             ..self.new_client(target, node).await
         }
     }
@@ -67,8 +67,8 @@ pub(crate) struct Client<E: Environment> {
     peers: Arc<Peers<E>>,
     transfers: Arc<SnapshotTransfers>,
     peer: Peer,
-    /// The lane of the append requests.
-    lane: Lane,
+    /// The traffic class of the append requests.
+    class: TrafficClass,
     /// The connection of the last append stream, if that stream ended with all its requests accepted.
     appends: Option<Connection<E::Stream>>,
 }
@@ -171,7 +171,7 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
                 Some(connection) => connection,
                 None => self
                     .peers
-                    .connect(&self.peer, Purpose::Append, Some(self.lane))
+                    .connect(&self.peer, Purpose::Append, Some(self.class))
                     .await
                     .map_err(|error| Unreachable::new(&error))?,
             };

@@ -63,7 +63,7 @@ impl Store {
         self.visibility_mut().remote = Some(Arc::new(remote));
     }
 
-    /// Returns the access to the other nodes, for a reader that must not block.
+    /// Returns the access to the other nodes, for the simulation, whose only thread must not block.
     pub fn remote_source(&self) -> Option<Arc<dyn RemoteSource>> {
         Some(Arc::clone(&self.visibility()?.remote.as_ref()?.source))
     }
