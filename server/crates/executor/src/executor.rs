@@ -1,6 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 pub(crate) mod describe;
+mod dispatch;
 pub(crate) mod file_access;
 mod route_request;
 mod run_connectors;
@@ -20,7 +21,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
 use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
-use kalam_engine::cluster::{BoxFuture, UserRows};
+use kalam_engine::cluster::UserRows;
 use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::Field;
 use kalam_link_core::http::SqlRequest;
@@ -34,29 +35,25 @@ use kalam_planner::resources::ResourceUsage;
 use kalam_planner::resources::fair_budget::RequestReservation;
 use kalam_planner::resources::request_memory::RequestMemory;
 use kalam_planner::{Error, Limits, Planner, QueryStream};
+use kalam_query::prepared::statement_cache::{Script, StatementCache};
+use kalam_query::read;
+use kalam_query::request::arrow_input::ArrowInput;
+use kalam_query::request::impersonation_audit::RecentImpersonations;
+use kalam_query::request::input_rows::InputRows;
+use kalam_query::request::long_polls;
+use kalam_query::request::statement_env::{
+    ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
+};
+use kalam_query::request::transaction_counters::{TransactionCounters, TransactionUsage};
+use kalam_query::request::write_batch::NewWriters;
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
-use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
+use kalam_sql::statement::Statement;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
-use crate::read;
-use crate::request::arrow_input::ArrowInput;
-use crate::request::idempotency::RequestKey;
-use crate::request::impersonation_audit::RecentImpersonations;
-use crate::request::input_rows::InputRows;
-use crate::request::long_polls;
-use crate::request::statement_env::{
-    ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
-};
-use crate::request::transaction_counters::{TransactionCounters, TransactionUsage};
-use crate::request::write_batch::NewWriters;
 use crate::session::{Autocommit, OpenTransactions, Session};
-use crate::statements::{
-    all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
-    live_queries, read_barrier, routing, saved_queries, topics, user_data, users,
-};
+use crate::statements::{all_users, read_barrier, users};
 use slow_query_log::{SlowQueryLog, StatementTimer};
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -117,14 +114,14 @@ impl Executor {
                 job_tasks: TaskTracker::new(),
                 unsent,
                 transactions: TransactionCounters::default(),
-                impersonations: RecentImpersonations::new(),
+                impersonations: RecentImpersonations::default(),
             }),
             cache: Arc::new(cache),
         };
         executor.serve_forwarded();
         executor.serve_routed();
         executor.serve_routed_writes();
-        crate::derived::serve(&executor.state);
+        kalam_query::derived::serve(&executor.state);
         executor
     }
 
@@ -442,168 +439,5 @@ impl Executor {
             fields,
             batches: Box::pin(batches),
         })
-    }
-}
-
-impl StatementEnv<'_> {
-    /// Runs one statement that is not USE and not part of a transaction.
-    #[inline]
-    async fn run(
-        &self,
-        prepared: &Prepared,
-        key: Option<&RequestKey>,
-    ) -> Result<StatementResult, Error> {
-        self.result_budget.check(0, 0)?;
-        let statement = &prepared.parsed.statement;
-        if let Statement::ExecuteAs { user, statement } = statement {
-            return Box::pin(self.run_as(user, prepared, statement, key)).await;
-        }
-        self.run_plain(prepared, statement, key).await
-    }
-
-    async fn run_as(
-        &self,
-        user: &ImpersonatedUser,
-        prepared: &Prepared,
-        statement: &Statement,
-        key: Option<&RequestKey>,
-    ) -> Result<StatementResult, Error> {
-        let (impersonated, pending_audit) = users::impersonate(self, user, statement).await?;
-        if statement.as_write().is_none() {
-            pending_audit.write(self.state).await?;
-        }
-        let env = StatementEnv {
-            caller: &impersonated,
-            pending_audit: Some(&pending_audit),
-            ..self.clone()
-        };
-        let result = env.run_plain(prepared, statement, key).await;
-        pending_audit.write(self.state).await?;
-        result
-    }
-
-    /// Runs a statement other than EXECUTE AS USER. Every path except reads is boxed, which keeps the future small for
-    /// primary key lookups.
-    #[inline]
-    async fn run_plain(
-        &self,
-        prepared: &Prepared,
-        statement: &Statement,
-        key: Option<&RequestKey>,
-    ) -> Result<StatementResult, Error> {
-        match (statement.kind(), statement) {
-            (StatementKind::Query(_), _) => {
-                prepared.check_params(self.params)?;
-                read::run(self, prepared, statement).await
-            }
-            (StatementKind::Write(_), _) => {
-                prepared.check_params(self.params)?;
-                let write = Box::pin(dml::run_one(self, prepared, statement, key));
-                long_polls::write(self.input_bytes(), write).await
-            }
-            (_, Statement::ExecuteForAllUsers(write)) => {
-                let running: BoxFuture<'_, _> =
-                    Box::pin(all_users::execute(self, prepared, write, key));
-                running.await
-            }
-            (_, Statement::Subscribe(select)) => {
-                prepared.check_params(self.params)?;
-                Box::pin(live_queries::subscribe(self, select)).await
-            }
-            (_, other) => {
-                if !self.params.is_empty() {
-                    prepared.check_params(self.params)?;
-                }
-                match routing::target(self, other)? {
-                    Some(target) => Box::pin(forwarding::utility(self, target)).await,
-                    None => self.run_utility_boxed(other).await,
-                }
-            }
-        }
-    }
-
-    /// Erases the type of the deepest future of this crate, so that other crates need no higher recursion limit.
-    fn run_utility_boxed<'s>(
-        &'s self,
-        statement: &'s Statement,
-    ) -> BoxFuture<'s, Result<StatementResult, Error>> {
-        Box::pin(self.run_utility(statement))
-    }
-
-    /// Runs DDL and administrative statements.
-    #[deny(clippy::wildcard_enum_match_arm)]
-    async fn run_utility(&self, statement: &Statement) -> Result<StatementResult, Error> {
-        match statement {
-            Statement::CreateNamespace { name, if_exists } => {
-                ddl::namespaces::create(self, name, *if_exists).await
-            }
-            Statement::AlterNamespace { name, description } => {
-                ddl::namespaces::alter(self, name, description.as_deref()).await
-            }
-            Statement::DropNamespace {
-                name,
-                if_exists,
-                cascade,
-            } => ddl::namespaces::remove(self, name, *if_exists, *cascade).await,
-            Statement::ShowNamespaces => Ok(ddl::namespaces::show(self)),
-            Statement::CreateTable(create) => ddl::tables::create(self, create).await,
-            Statement::AlterTable { table, change } => {
-                ddl::alter_table::run(self, table, change).await
-            }
-            Statement::CreateTableFrom(create) => {
-                Box::pin(ddl::create_table_from::run(self, create)).await
-            }
-            Statement::DropTable { tables, kind } => {
-                ddl::drop_relations::tables(self, tables, *kind).await
-            }
-            Statement::CreateView(create) => ddl::views::create(self, create).await,
-            Statement::DropView(views) => ddl::drop_relations::views(self, views).await,
-            Statement::ShowTables { namespace } => {
-                ddl::show_tables::tables(self, namespace.as_deref())
-            }
-            Statement::Describe { table, history } => {
-                ddl::show_tables::describe(self, table, *history).await
-            }
-            Statement::ShowCreate(statement) => ddl::show_create::run(self, statement).await,
-            Statement::ShowStats { table } => ddl::show_tables::stats(self, table).await,
-            Statement::Index(statement) => ddl::indexes::run(self, statement).await,
-            Statement::Policy(statement) => ddl::policies::run(self, statement).await,
-            Statement::Storage(statement) => cold_tier::run(self, statement).await,
-            Statement::Cluster(statement) => Box::pin(cluster::run(self, statement)).await,
-            Statement::Backup(statement) => Box::pin(backups::run(self, statement)).await,
-            Statement::CreateUser(create) => users::create(self, create).await,
-            Statement::AlterUser { user, change } => users::alter(self, user, change).await,
-            Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
-            Statement::RestoreUser { user } => users::restore(self, user).await,
-            Statement::ApiKey(statement) => api_keys::run(self, statement).await,
-            Statement::UserData(statement) => Box::pin(user_data::run(self, statement)).await,
-            Statement::KillLiveQuery { id } => live_queries::kill(self, id).await,
-            Statement::KillQuery { id } => kill_query::kill(self, id).await,
-            Statement::KillSession { id } => live_queries::kill_session(self, id).await,
-            Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
-            Statement::Topic(statement) => topics::run(self, statement).await,
-            Statement::Connector(statement) => Box::pin(connectors::run(self, statement)).await,
-            Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
-            Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),
-            Statement::UseNamespace { .. } => Err(Error::unsupported("USE inside EXECUTE AS USER")),
-            Statement::TransactionControl(control) => Err(Error::NoTransaction {
-                word: control.keywords(),
-            }),
-            Statement::Begin(_) => Err(Error::unsupported("BEGIN inside EXECUTE AS USER")),
-            Statement::ExecuteAs { .. } => {
-                Err(Error::unsupported("EXECUTE AS USER inside EXECUTE AS USER"))
-            }
-            Statement::Select(_)
-            | Statement::Explain { .. }
-            | Statement::Insert(_)
-            | Statement::Update(_)
-            | Statement::Delete(_)
-            | Statement::CteWrites(_)
-            | Statement::Truncate { .. }
-            | Statement::ExecuteForAllUsers(_)
-            | Statement::Subscribe(_) => Err(Error::internal(
-                "a query or write was dispatched as a utility statement",
-            )),
-        }
     }
 }

@@ -1,8 +1,7 @@
 //! Executes SQL: takes the text and parameters of a request, checks the caller's permissions and returns encoded
 //! results.
 //!
-//! Reads and writes by primary key go straight to the engine, and so do simple queries that read few rows.
-//! `kalam-planner` runs every other query.
+//! `kalam-query` runs the queries, including those that other statements contain.
 //!
 //! The modules are layers, listed from top to bottom. A module may import only the modules below it.
 //!
@@ -11,23 +10,13 @@
 //! | `executor` | Runs the statements of a request. |
 //! | `session` | Keeps a transaction open between requests, within time and memory limits. |
 //! | `statements` | Executes DDL, INSERT, UPDATE, DELETE, transactions and administrative statements. |
-//! | `derived` | Executes the live queries that are re-executed after a change, such as joins and aggregates. |
-//! | `read` | Executes SELECT and EXPLAIN: by primary key, directly, or through the planner. |
-//! | `prepared` | Caches parsed statements and the forms compiled from them. |
-//! | `write_set` | Collects the pending writes of a statement or transaction. |
-//! | `request` | Holds the environment of a statement, the idempotency key and the audit record. |
 
 // Proving that a statement's future is `Send` descends through every layer, down to the requests to a bucket.
 #![recursion_limit = "256"]
 
-mod derived;
 mod executor;
-mod prepared;
-mod read;
-mod request;
 mod session;
 mod statements;
-mod write_set;
 
 pub use executor::describe::VisibleSchema;
 pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
@@ -46,12 +35,14 @@ pub use kalam_planner::resources::fair_budget::RequestReservation;
 pub use kalam_planner::resources::request_memory::RequestMemory;
 pub use kalam_planner::resources::spill_directory::clear_spill_directory;
 pub use kalam_planner::{Error, Limits};
+pub use kalam_query::request::input_rows::{InputRows, InputSize};
+pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};
+pub use kalam_query::request::statement_env::{Freshness, RequestMeta, WsOrigin};
+pub use kalam_query::request::transaction_counters::TransactionUsage;
+pub use kalam_query::request::write_batch::{
+    BatchOutcome, NumberedWrite, WriteBatch, WriteStatus, Writer,
+};
 pub use kalam_sql::RoundedParams;
 pub use kalam_sql::parse::transaction::IsolationLevel;
-pub use request::input_rows::{InputRows, InputSize};
-pub use request::rounded_parameters::{rounded_params, write_out_rounded};
-pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
-pub use request::transaction_counters::TransactionUsage;
-pub use request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus, Writer};
 pub use session::{Autocommit, Session, TransactionStatus};
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

@@ -13,11 +13,11 @@ use kalam_model::Caller;
 use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionControl, TransactionModes};
 use kalam_sql::statement::{Statement, StatementKind};
 
-use crate::prepared::statement_cache::{Prepared, StatementCache};
-use crate::request::statement_env::StatementEnv;
 use interactive::InteractiveTransaction;
 pub(crate) use open_transactions::OpenTransactions;
 use open_transactions::Slot;

@@ -9,12 +9,12 @@ use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, DataType, Namespace, NamespaceDef, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::ParameterType;
 use kalam_sql::statement::ResultColumns;
 use serde_json::Value as Json;
 
-use super::Executor;
-use crate::request::statement_env::{RequestMeta, StatementEnv};
+use super::{Executor, dispatch};
 use crate::statements::ddl::namespaces;
 use crate::statements::describe::{self, ParameterTypes};
 use crate::statements::users;
@@ -79,7 +79,10 @@ impl Executor {
             let prepared = script.statements.first().ok_or(kalam_sql::Error::Empty)?;
             let statement = prepared.parsed.statement.without_execute_as();
             if statement.properties().columns == ResultColumns::Listing {
-                return Ok(env.run_utility_boxed(statement).await?.schema.to_vec());
+                return Ok(dispatch::run_utility_boxed(&env, statement)
+                    .await?
+                    .schema
+                    .to_vec());
             }
             describe::columns(&env, statement).await
         })

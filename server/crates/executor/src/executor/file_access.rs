@@ -10,13 +10,13 @@ use kalam_model::{Caller, Namespace, Policy, PolicyCommand, Scope, TableDef, Upl
 use kalam_planner::Error;
 use kalam_planner::error::file::FileError;
 use kalam_planner::names::table_lookup;
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_store::{Lookup, uploads};
 use serde_json::Value as Json;
 
 use super::Executor;
-use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::users;
 
 /// A request to a route under `/v1/files`.

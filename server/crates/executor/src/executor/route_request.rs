@@ -13,15 +13,15 @@ use kalam_model::{Caller, RaftGroup, ServerError, TableId, UserId};
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result;
 use kalam_planner::{Error, system};
+use kalam_query::prepared::statement_cache::{Prepared, Script};
+use kalam_query::request::forwarded_call::ForwardedResponse;
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::RoundedParams;
 use kalam_sql::statement::{Statement, Write};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::{Executor, Outcome};
-use crate::prepared::statement_cache::{Prepared, Script};
-use crate::request::forwarded_call::ForwardedResponse;
-use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::users;
 
 /// A request that its first node has authenticated.

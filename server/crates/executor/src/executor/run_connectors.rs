@@ -7,10 +7,10 @@ use std::sync::Arc;
 use kalam_connectors::{RowWrite, SourceBatch, Supervisor, WriteBatch};
 use kalam_model::{ErrorCode, ServerError, TableDef};
 use kalam_planner::Error;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 
 use super::Executor;
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
 

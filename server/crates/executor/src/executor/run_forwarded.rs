@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use kalam_engine::cluster::UserRows;
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::forwarded_call::{
+    ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
+};
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::PublicSchema;
 use tokio::runtime::Handle;
 
 use super::Executor;
-use crate::request::forwarded_call::{
-    ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
-};
-use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::ddl::indexes;
 use crate::statements::dml::Step;
@@ -64,7 +64,9 @@ impl Executor {
         };
         let (unit, key) = match &call.action {
             ForwardedAction::Utility => {
-                return Ok(vec![first.env.run_utility_boxed(first.statement).await?]);
+                return Ok(vec![
+                    super::dispatch::run_utility_boxed(&first.env, first.statement).await?,
+                ]);
             }
             ForwardedAction::WaitForIndex { table, index } => {
                 indexes::wait_until_built(&first.env, table, index).await?;

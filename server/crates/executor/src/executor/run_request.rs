@@ -4,14 +4,14 @@ use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::long_polls;
+use kalam_query::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
 use kalam_sql::statement::Statement;
 
 use super::slow_query_log::StatementTimer;
-use super::{Executor, Outcome};
-use crate::prepared::statement_cache::Prepared;
-use crate::request::idempotency::RequestKey;
-use crate::request::long_polls;
-use crate::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
+use super::{Executor, Outcome, dispatch};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
 use crate::statements::{all_users, ddl, read_barrier};
@@ -159,7 +159,7 @@ async fn run_unit(
             env.namespace = namespace;
             results.push(result);
         }
-        _ => results.push(env.run(prepared, key).await?),
+        _ => results.push(dispatch::run(env, prepared, key).await?),
     }
     Ok(index + 1)
 }

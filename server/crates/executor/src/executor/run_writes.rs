@@ -10,11 +10,11 @@ use kalam_engine::cluster::UserRows;
 use kalam_model::writer_record::{WriterKey, WriterStep};
 use kalam_model::{Caller, ServerError, UserId};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::RequestMeta;
+use kalam_query::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus};
 use kalam_sql::statement::{Statement, StatementKind};
 
 use super::Executor;
-use crate::request::statement_env::RequestMeta;
-use crate::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus};
 use crate::statements::users;
 use records::Records;
 

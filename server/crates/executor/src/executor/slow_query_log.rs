@@ -12,11 +12,10 @@ use arrow::record_batch::RecordBatch;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ServerError, UserId};
+use kalam_query::prepared::statement_cache::{Prepared, Script};
+use kalam_query::request::statement_env::FallbackNote;
 use kalam_sql::redact_literals;
 use kalam_sql::statement::{Statement, StatementKind};
-
-use crate::prepared::statement_cache::{Prepared, Script};
-use crate::request::statement_env::FallbackNote;
 
 /// The length at which a logged statement is truncated.
 const SQL_BYTES_MAX: usize = 2_048;

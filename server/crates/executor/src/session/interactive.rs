@@ -7,13 +7,13 @@ use kalam_link_core::{Role, UserId};
 use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
+use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
 
 use super::open_transactions::Registration;
-use crate::prepared::statement_cache::{Prepared, StatementCache};
-use crate::request::journal::{Journal, StatementOutcome};
-use crate::request::statement_env::StatementEnv;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
 use crate::statements::transaction::{Transaction, check_kind, replay, schema_changes};

@@ -12,12 +12,12 @@ use kalam_engine::supervise;
 use kalam_link_core::UserId;
 use kalam_planner::Limits;
 use kalam_planner::error::transaction::TransactionError;
+use kalam_query::request::transaction_counters::TransactionUsage;
 use kalam_store::worker::Workers;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::interactive::InteractiveTransaction;
-use crate::request::transaction_counters::TransactionUsage;
 
 /// The memory that is counted for every transaction, which also limits their number.
 const TRANSACTION_BYTES: u64 = 4 << 10;

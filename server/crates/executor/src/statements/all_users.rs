@@ -16,6 +16,10 @@ use kalam_model::{
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{WriteBudget, WriteSet};
 use kalam_sql::ast;
 use kalam_sql::statement::{Cell, InsertSource, Statement, Write};
 use kalam_store::all_users_jobs::{self, JOBS};
@@ -24,10 +28,6 @@ use twox_hash::XxHash64;
 
 use super::dml::{self, Step};
 use super::users;
-use crate::prepared::statement_cache::Prepared;
-use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{WriteBudget, WriteSet};
 use stored_statement::StoredStatement;
 
 /// The number of tokens of a statement that `system.jobs` shows.

@@ -9,10 +9,10 @@ use kalam_model::Timestamp;
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::api_keys;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::api_key::ApiKeyStatement;
 
 use super::users::{manageable_account, require_admin, require_rank};
-use crate::request::statement_env::StatementEnv;
 
 pub(super) const CREATED: &[(&str, DataType)] = &[
     ("name", DataType::Text),

@@ -9,10 +9,10 @@ use kalam_model::{BackupLocation, BackupSource};
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::unsigned;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::backup::BackupStatement;
 
 use super::users;
-use crate::request::statement_env::StatementEnv;
 
 /// The columns of BACKUP DATABASE. RESTORE DATABASE has the first four.
 pub(super) const JOB_COLUMNS: [(&str, DataType); 6] = [

@@ -13,11 +13,11 @@ use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::cluster::{COLUMNS, node_row};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cluster::ClusterStatement;
 use kalam_store::cluster_records::MEMBERS;
 
 use super::users::require_admin;
-use crate::request::statement_env::StatementEnv;
 
 /// The columns of `system.cluster` that CLUSTER STATUS returns. They fit into a terminal.
 const STATUS_COLUMNS: [&str; 6] = [

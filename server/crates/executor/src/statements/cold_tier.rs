@@ -13,13 +13,13 @@ use kalam_planner::Error;
 use kalam_planner::output::json_encoding;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::{manifest, unsigned};
+use kalam_query::read;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use serde_json::json;
 
 use super::ddl::{namespaces, storages, tables};
 use super::{all_users, users};
-use crate::read;
-use crate::request::statement_env::StatementEnv;
 
 pub(super) const JOB_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),

@@ -30,12 +30,12 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::idempotency::{RequestKey, WriteResult};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{KeyDependency, OldRows};
 use kalam_store::{LastSeqs, Slice};
 
 use super::forwarding;
-use crate::request::idempotency::{RequestKey, WriteResult};
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{KeyDependency, OldRows};
 use locks::Locks;
 pub(crate) use rejections::check_retryable;
 pub(crate) use unit::{Attempt, CommitUnit};

@@ -10,6 +10,7 @@ use kalam_model::{Role, TableId, TableKind, UserId};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::connector::{
     AlterConnector, ConnectorAction, ConnectorOptions, ConnectorStatement, NewConnector,
 };
@@ -19,7 +20,6 @@ use kalam_store::connectors::CONNECTORS;
 use super::ddl::tables;
 use super::topics;
 use super::users::{require_admin, require_rank, user_id};
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,

@@ -20,8 +20,7 @@ pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};
 use kalam_planner::Error;
-
-use crate::request::statement_env::StatementEnv;
+use kalam_query::request::statement_env::StatementEnv;
 
 fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Error> {
     if env.caller.may(action) {

@@ -8,10 +8,10 @@ use kalam_model::DataType;
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::result;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, topics, user_data};
-use crate::request::statement_env::StatementEnv;
 pub(crate) use parameter_types::ParameterTypes;
 use write_probe::WriteProbe;
 
@@ -101,7 +101,7 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
     use ResultColumns as C;
     match statement.properties().columns {
         C::None | C::Selected | C::Listing => &[],
-        C::Plan => crate::read::explain::COLUMNS,
+        C::Plan => kalam_query::read::explain::COLUMNS,
         C::Subscription => live_queries::COLUMNS,
         C::Messages => topics::MESSAGE_COLUMNS,
         C::NewApiKey => api_keys::CREATED,

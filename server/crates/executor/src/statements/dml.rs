@@ -22,15 +22,15 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{WriteBudget, WriteSet, constraint_checks};
 use kalam_sql::statement::{Statement, TableRef, Write};
 use kalam_sql::{Expr, RowValues};
 
 use super::commit::{self, CommitUnit};
-use crate::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
-use crate::prepared::statement_cache::Prepared;
-use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{WriteBudget, WriteSet, constraint_checks};
 pub(crate) use pending_result::PendingResult;
 
 /// One statement of an atomic write, with its environment.

@@ -9,14 +9,14 @@ use kalam_engine::cluster::{Cluster, Target, UserRows};
 use kalam_model::{ErrorCode, IndexDef, RaftGroup, TableId};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::forwarded_call::{
+    ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
+};
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::statement_env::StatementEnv;
 
 use super::cluster::group_actions::confirmed_leader;
 use super::commit::CommitUnit;
-use crate::request::forwarded_call::{
-    ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
-};
-use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::StatementEnv;
 
 /// How long a response may take after the statement's deadline. The receiver awaits an accepted write even then.
 const RESPONSE_GRACE: Duration = Duration::from_secs(15);

@@ -2,8 +2,7 @@
 
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
-
-use crate::request::statement_env::StatementEnv;
+use kalam_query::request::statement_env::StatementEnv;
 
 /// Cancels a query. A query that the caller cannot see is reported as not found.
 pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {

@@ -14,10 +14,9 @@ use kalam_planner::cluster::node_ids::public_id;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::{Error, system};
+use kalam_query::derived;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::{IdSource as _, LiveSelect, Subscription};
-
-use crate::derived;
-use crate::request::statement_env::StatementEnv;
 
 /// The path of the WebSocket endpoint.
 const PATH: &str = "/v1/ws";

@@ -12,6 +12,8 @@ use kalam_model::{Caller, Namespace, UserId};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::system::SYSTEM;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::{Freshness, StatementEnv};
 use kalam_sql::ast;
 use kalam_sql::statement::{
     Cell, Insert, InsertSource, ReadBarrier, ResultColumns, Statement, StatementKind, TableRef,
@@ -19,8 +21,6 @@ use kalam_sql::statement::{
 };
 
 use super::users;
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::{Freshness, StatementEnv};
 
 /// How long a diagnostic request waits for the leader before it runs with the state that this node has.
 pub const DIAGNOSTIC_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -5,10 +5,9 @@ use kalam_engine::cluster::Target;
 use kalam_model::AllUsersJob;
 use kalam_planner::Error;
 use kalam_planner::cluster::node_ids::node_of;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{RequiredNode, Statement};
 use kalam_store::cluster_records::MEMBERS;
-
-use crate::request::statement_env::StatementEnv;
 
 /// Returns the node to which a statement must be forwarded, or `None` if it runs here. A statement for a node that is
 /// not a member runs here too, and so reports that its object does not exist.

@@ -3,9 +3,8 @@
 use kalam_model::{QueryList, SavedQuery};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::saved_query::SavedQueryStatement;
-
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,

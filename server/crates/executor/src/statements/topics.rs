@@ -10,12 +10,12 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::{topics, unsigned};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::topic::{AlterTopic, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::ddl::tables;
 use super::users::require_admin;
-use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of attempts when the topic is altered concurrently.
 const ATTEMPTS_MAX: u32 = 8;

@@ -15,6 +15,9 @@ use kalam_model::{OnDelete, Policy, TableWrite};
 use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::read;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{FoldedWrites, WriteBudget, WriteSet};
 use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
@@ -24,9 +27,6 @@ use kalam_store::LastSeqs;
 use super::commit::{self, Attempt};
 use super::ddl;
 use super::dml::{self, PendingResult, Step};
-use crate::read;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{FoldedWrites, WriteBudget, WriteSet};
 use kept_view::KeptView;
 
 /// The memory that a savepoint can pin in the overlay.

@@ -9,10 +9,10 @@ use kalam_model::{BackupSource, UserId, UserRecord};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::unsigned;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::user_data::UserDataStatement;
 
 use super::users;
-use crate::request::statement_env::StatementEnv;
 
 pub(super) const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),

@@ -10,13 +10,13 @@ use kalam_model::{Action, Caller, Role, UserId, UserRecord};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::impersonation_audit::PendingAudit;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{
     AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement, Write,
 };
 
 use super::ddl::storages;
-use crate::request::impersonation_audit::PendingAudit;
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn create(
     env: &StatementEnv<'_>,

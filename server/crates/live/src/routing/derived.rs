@@ -7,7 +7,7 @@
 //!                         └────────── what was read ─────────┘    └─ result ─> mailbox of each subscriber ─> Conn
 //! ```
 //!
-//! Each feed has a task, which waits without a timer while nothing changes. `kalam-executor` supplies the queries.
+//! Each feed has a task, which waits without a timer while nothing changes. `kalam-query` supplies the queries.
 
 mod dependencies;
 mod encode;

@@ -8,7 +8,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 12] = [
+const LAYERED_CRATES: [&str; 13] = [
     "backup",
     "connectors",
     "dialect",
@@ -18,6 +18,7 @@ const LAYERED_CRATES: [&str; 12] = [
     "live",
     "planner",
     "postgres",
+    "query",
     "raft",
     "serving",
     "state",

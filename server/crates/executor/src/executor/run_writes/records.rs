@@ -11,13 +11,13 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
+use kalam_query::request::idempotency::{RequestKey, WriteResult};
+use kalam_query::request::statement_env::ExecutorState;
+use kalam_query::request::write_batch::WriteStatus;
 use kalam_store::Snapshot;
 use kalam_store::idempotent_requests::{self, writer_records};
 
 use super::WriteShape;
-use crate::request::idempotency::{RequestKey, WriteResult};
-use crate::request::statement_env::ExecutorState;
-use crate::request::write_batch::WriteStatus;
 use crate::statements::commit;
 use crate::statements::transaction::one_request::{COMMITTED, STARTED};
 

@@ -7,13 +7,13 @@ use kalam_link_core::BytesEncoding;
 use kalam_model::{Caller, RaftGroup, ServerError};
 use kalam_planner::Error;
 use kalam_planner::output::result;
+use kalam_query::request::forwarded_call::ForwardedResponse;
+use kalam_query::request::statement_env::RequestMeta;
+use kalam_query::request::write_batch::{BatchOutcome, WriteBatch};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::Executor;
-use crate::request::forwarded_call::ForwardedResponse;
-use crate::request::statement_env::RequestMeta;
-use crate::request::write_batch::{BatchOutcome, WriteBatch};
 
 /// A batch that its first node has authenticated.
 #[derive(Serialize, Deserialize)]

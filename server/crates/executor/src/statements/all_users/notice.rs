@@ -12,6 +12,8 @@ use kalam_model::{Namespace, Scope, TableId, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{
     Cell, ColumnSource, InsertSource, Statement, TableRef, Write, WriteSources,
 };
@@ -19,9 +21,6 @@ use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader};
-
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::StatementEnv;
 
 /// Adds the notice to the results that need it. There is one result for each statement.
 pub(crate) fn add(

@@ -13,14 +13,14 @@ use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
 use kalam_planner::Error;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::long_polls;
+use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use kalam_sql::statement::Statement;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 
 use super::propose;
 use super::stored_statement::StoredStatement;
-use crate::prepared::statement_cache::Prepared;
-use crate::request::long_polls;
-use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
 

@@ -2,11 +2,10 @@
 
 use kalam_model::{Namespace, Role, TableNumber, Timestamp, versioned_msgpack};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::RoundedParams;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-
-use crate::request::statement_env::StatementEnv;
 
 /// The maximum size of the text and the parameters together.
 const BYTES_MAX: usize = 1 << 20;

@@ -8,10 +8,10 @@ use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::{optional_text, unsigned};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::raft_groups;
 
 use super::membership::propose;
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("group_id", DataType::BigInt),

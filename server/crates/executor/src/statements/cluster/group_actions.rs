@@ -13,10 +13,10 @@ use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::node_tasks::{HandOver, PurgeLog, run_on};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::optional_text;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::raft_groups;
 
 use super::{has_left, members, node_not_found};
-use crate::request::statement_env::StatementEnv;
 
 /// How long REBALANCE waits for moves, which continue afterwards.
 const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(10);

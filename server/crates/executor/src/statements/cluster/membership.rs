@@ -13,10 +13,10 @@ use kalam_planner::cluster::node_ids::own_id;
 use kalam_planner::cluster::overview::{ClusterOverview, NodeStatus};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::optional_text;
+use kalam_query::request::statement_env::StatementEnv;
 
 use super::group_actions::{confirmed_leader, hand_over};
 use super::{members, node_not_found, overview};
-use crate::request::statement_env::StatementEnv;
 
 /// How long a statement waits for a change that is in progress.
 const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -4,10 +4,10 @@ use kalam_model::{ApplyResult, MemberCommand, MemberId, Placement, PlacementChan
 use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 
 use super::membership::{propose, wait_for_leader};
 use super::overview;
-use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(
     env: &StatementEnv<'_>,

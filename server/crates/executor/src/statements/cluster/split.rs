@@ -3,10 +3,10 @@
 use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::system_records::STORAGES;
 
 use super::membership::{propose, wait_for_leader};
-use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(
     env: &StatementEnv<'_>,

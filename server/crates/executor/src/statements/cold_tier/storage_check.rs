@@ -7,10 +7,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::{optional_text, unsigned};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cold_tier::Tables;
 
 use super::run_job;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::storages;
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[

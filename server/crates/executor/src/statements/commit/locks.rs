@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use kalam_engine::KeyGuard;
 use kalam_model::RowKey;
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::KeyDependency;
 use kalam_store::Slice;
 
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{Step, target};
-use crate::write_set::KeyDependency;
 
 /// The key locks that a statement or transaction holds.
 #[derive(Default)]

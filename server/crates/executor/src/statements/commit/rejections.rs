@@ -3,10 +3,9 @@
 use kalam_model::{ApplyResult, Rejection};
 use kalam_planner::Error;
 use kalam_planner::error::file::FileError;
-
-use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::constraint_checks::foreign_key_rejection;
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::constraint_checks::foreign_key_rejection;
 
 /// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
 pub(crate) fn check_retryable(

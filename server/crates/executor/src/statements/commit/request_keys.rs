@@ -1,11 +1,11 @@
 //! Chooses the idempotency key of a write, and the slots in which its response is stored.
 
 use kalam_planner::Error;
+use kalam_query::request::idempotency::{RequestKey, RequestSlots};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::Statement;
 
 use super::CommitUnit;
-use crate::request::idempotency::{RequestKey, RequestSlots};
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{Step, target};
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.

@@ -5,11 +5,11 @@
 
 use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
 use super::CommitUnit;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::target;
 
 /// Counts a unit that writes to several scopes, and rejects it if the cluster is split. A statement counts even if it

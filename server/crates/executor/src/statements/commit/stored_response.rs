@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
+use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{Statement, Write};
 
 use super::CommitUnit;
-use crate::request::idempotency::{RequestKey, RequestSlots, WriteResult};
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::Step;
 
 const NOTICE: &str =

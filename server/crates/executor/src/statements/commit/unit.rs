@@ -5,18 +5,18 @@ use kalam_model::connector::SourceStep;
 use kalam_model::{JobStep, Read, TableDef};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::StatementCache;
+use kalam_query::request::idempotency::WriteResult;
+use kalam_query::request::input_rows::InputRows;
+use kalam_query::request::journal::Journal;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{SealedWrites, WriteBudget, WriteSet};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
-use crate::prepared::statement_cache::StatementCache;
-use crate::request::idempotency::WriteResult;
-use crate::request::input_rows::InputRows;
-use crate::request::journal::Journal;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{self, PendingResult, Step};
 use crate::statements::transaction::{merged, one_request, replay};
-use crate::write_set::{SealedWrites, WriteBudget, WriteSet};
 
 /// The statements that commit atomically.
 #[derive(Clone, Copy)]

@@ -11,6 +11,8 @@ use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
@@ -21,8 +23,6 @@ use super::views::dependents;
 use super::{
     column_definition, constraints, rename_table, require_permission, show_tables, tables,
 };
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of attempts when the table is altered concurrently.
 pub(super) const ATTEMPTS_MAX: u32 = 8;

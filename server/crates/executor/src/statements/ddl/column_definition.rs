@@ -5,11 +5,10 @@ use kalam_link_core::diagnostics::Severity;
 use kalam_model::{ColumnDef, ColumnId, DataType, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
-
-use crate::request::statement_env::StatementEnv;
 
 /// Returns the definition of a new column, after validating its default.
 pub(crate) fn define(

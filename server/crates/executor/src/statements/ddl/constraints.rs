@@ -20,6 +20,7 @@ use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, IndexDef, IndexOrigin, IndexState, TableDef,
 };
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
 
@@ -30,7 +31,6 @@ pub(super) use self::remove::{check_unreferenced, release_tables};
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;
-use crate::request::statement_env::StatementEnv;
 
 /// The cluster level at which every node enforces constraints.
 const CLUSTER_LEVEL: u32 = 3;

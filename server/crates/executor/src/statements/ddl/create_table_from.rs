@@ -13,14 +13,14 @@ use kalam_model::{Action, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Query, SelectItem, SetExpr, TableFactor};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
 
 use super::rollback::Rollback;
 use super::{require_permission, tables};
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml;
 
 pub(crate) async fn run(
@@ -98,7 +98,7 @@ async fn derive_columns(
     let fields = match env.state.planner.fields(env.caller, query, &context).await {
         Ok(fields) => fields,
         Err(rejection) => {
-            crate::read::fallback::fields_of_rejected_query(env, query, rejection).await?
+            kalam_query::read::fallback::fields_of_rejected_query(env, query, rejection).await?
         }
     };
     if names.len() > fields.len() {

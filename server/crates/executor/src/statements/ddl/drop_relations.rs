@@ -11,11 +11,11 @@ use kalam_model::{Action, TableDef, TableId, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
 
 use super::views::dependents;
 use super::{constraints, policies, require_permission, tables};
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn tables(
     env: &StatementEnv<'_>,

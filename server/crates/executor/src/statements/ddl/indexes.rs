@@ -13,14 +13,14 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::indexes;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
 use kalam_store::index::supported_analyzer;
 
 use super::alter_table::ATTEMPTS_MAX;
 use super::{require_permission, tables};
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::forwarding;
 
 const COLUMNS_MAX: usize = 16;

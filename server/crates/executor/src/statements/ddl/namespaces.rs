@@ -8,11 +8,11 @@ use kalam_model::{Action, Caller, Namespace};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::IfExists;
 
 use super::require_permission;
 use super::views::dependents;
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn create(
     env: &StatementEnv<'_>,

@@ -11,13 +11,13 @@ use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableK
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::policies;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, UpdatePrivilege};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,

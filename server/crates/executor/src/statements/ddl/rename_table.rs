@@ -7,6 +7,7 @@ use kalam_engine::Table;
 use kalam_model::{IndexState, TableDef, TableId};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Ident, Query, VisitorMut};
 use kalam_sql::fold;
 use kalam_sql::plain_query::QueryShape;
@@ -16,7 +17,6 @@ use kalam_sql::walk;
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
 use super::views::{dependents, table_rename};
-use crate::request::statement_env::StatementEnv;
 
 pub(super) async fn run(
     env: &StatementEnv<'_>,

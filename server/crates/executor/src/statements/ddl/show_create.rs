@@ -18,12 +18,12 @@ use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDe
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::views::dependents;
 use super::{namespaces, require_permission};
-use crate::request::statement_env::StatementEnv;
 
 /// The rows of the result, and the notes for its message.
 #[derive(Default)]

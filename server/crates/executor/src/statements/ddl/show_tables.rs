@@ -7,14 +7,14 @@ use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, system};
+use kalam_query::read::source_rows::single_row;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::TableRef;
 use kalam_store::Slice;
 use kalam_store::cold_tier::ColdSummary;
 
 use super::namespaces;
 use super::views::dependents;
-use crate::read::source_rows::single_row;
-use crate::request::statement_env::StatementEnv;
 
 /// Lists the tables, views and system tables of one namespace that the caller may see.
 pub(crate) fn tables(

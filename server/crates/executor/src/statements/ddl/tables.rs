@@ -11,11 +11,11 @@ use kalam_model::{
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
 use super::{column_definition, constraints, require_permission, storages};
-use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of columns in a primary key.
 const KEY_COLUMNS_MAX: usize = 16;

@@ -12,10 +12,10 @@ use kalam_planner::Error;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::CreateView;
 
 use super::require_permission;
-use crate::request::statement_env::StatementEnv;
 
 /// Creates a view, after validating it by planning its query with the caller's permissions.
 pub(crate) async fn create(

@@ -6,11 +6,10 @@ use std::ops::ControlFlow;
 use kalam_link_core::statements::parameter_number;
 use kalam_model::DataType;
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
 use kalam_sql::{ParameterType, cast_type, metric_of_function, metric_of_operator, walk};
 use serde_json::Value as Json;
-
-use crate::request::statement_env::StatementEnv;
 
 /// The protocol has no dimension for a parameter.
 const ANY_VECTOR: DataType = DataType::Embedding(1);

@@ -9,13 +9,13 @@ use kalam_link_core::quote;
 use kalam_model::DataType;
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem};
 use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
 use kalam_sql::{Limit, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::generated_query::{numbered, quoted, select_of};
 
 /// A write with its table, and the clauses that all writes have.

@@ -8,11 +8,10 @@ use kalam_link_core::{SeqId, Value};
 use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber};
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::constraint_checks::check_row;
+use kalam_query::write_set::{SliceId, WriteBudget, WriteSet};
 use kalam_store::Slice;
-
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::constraint_checks::check_row;
-use crate::write_set::{SliceId, WriteBudget, WriteSet};
 
 /// The number of index lookups and child rows after which other tasks get the thread.
 const STEP_ROWS: usize = 1_024;

@@ -4,12 +4,11 @@
 use std::ops::ControlFlow;
 
 use kalam_model::TableDef;
+use kalam_query::prepared::row_projection::SEQ;
 use kalam_sql::ast::{Expr, SelectItem, Visit};
 use kalam_sql::fold;
 use kalam_sql::statement::{Cell, Update};
 use kalam_sql::walk;
-
-use crate::prepared::row_projection::SEQ;
 
 /// Returns whether any clause reads a column of `table`. An unqualified name counts even in a subquery whose own table
 /// has such a column.

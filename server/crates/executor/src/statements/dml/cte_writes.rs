@@ -14,13 +14,13 @@ use kalam_model::{Scope, TableNumber};
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
 use kalam_planner::{Error, OutputMemory};
+use kalam_query::read;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
 use super::{PendingResult, Step, cascade, evaluate_write, target};
-use crate::read;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::WriteSet;
 
 /// The number of returned rows that are converted at a time.
 const BATCH_ROWS: usize = 1_024;

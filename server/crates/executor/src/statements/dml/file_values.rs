@@ -9,10 +9,9 @@ use kalam_engine::cluster::UserRows;
 use kalam_model::{ColumnDef, DataType, Row, TableDef, UploadId, UploadState, Value, upload};
 use kalam_planner::Error;
 use kalam_planner::error::file::FileError;
+use kalam_query::prepared::dml_plan::ValueSource;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::{Slice, uploads};
-
-use crate::prepared::dml_plan::ValueSource;
-use crate::request::statement_env::StatementEnv;
 
 /// Resolves the files of the rows of an INSERT.
 pub(super) async fn resolve_rows(

@@ -8,20 +8,22 @@ use kalam_link_core::{DataType, DecimalError, Value};
 use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::coerce_computed;
+use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
+use kalam_query::prepared::on_conflict::ConflictDetector;
+use kalam_query::read::source_rows::{SourceRows, single_row};
+use kalam_query::request::input_rows::InputRows;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::constraint_checks::check_row;
+use kalam_query::write_set::policy_checks::{
+    NewRow, RequiredPolicies, UpdatePolicies, check_updatable,
+};
+use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::generated_query::{numbered, select_from};
 use super::{ComputedValues, PendingResult, apply_assignments, file_values, serials};
-use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
-use crate::prepared::on_conflict::ConflictDetector;
-use crate::read::source_rows::{SourceRows, single_row};
-use crate::request::input_rows::InputRows;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::constraint_checks::check_row;
-use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
-use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;

@@ -10,15 +10,15 @@ use kalam_dialect::{folded_name, unnamed_column};
 use kalam_link_core::Field;
 use kalam_model::{ColumnDef, ColumnId, TableDef};
 use kalam_planner::{Error, QualifiedColumn};
+use kalam_query::prepared::dml_plan;
+use kalam_query::prepared::row_projection::{RowProjection, SEQ};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
 use kalam_sql::plain_query::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
 use kalam_sql::walk;
 
 use super::generated_query::{column, quoted, select_from};
-use crate::prepared::dml_plan;
-use crate::prepared::row_projection::{RowProjection, SEQ};
-use crate::request::statement_env::StatementEnv;
 
 /// A RETURNING list whose references to joined tables have been replaced by additional columns.
 pub(super) struct JoinedReturning<'a> {

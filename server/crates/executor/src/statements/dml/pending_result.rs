@@ -4,11 +4,10 @@ use kalam_link_core::{SeqId, UserId};
 use kalam_model::{Row, is_provisional};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, ResultBudget};
-
-use crate::prepared::row_projection::{RowProjection, RowSeq};
-use crate::request::idempotency::WriteResult;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{FoldedWrites, PendingRowId, SealedWrites};
+use kalam_query::prepared::row_projection::{RowProjection, RowSeq};
+use kalam_query::request::idempotency::WriteResult;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{FoldedWrites, PendingRowId, SealedWrites};
 
 /// The result of a step, before its rows have sequence numbers.
 pub(crate) struct PendingResult {

@@ -6,10 +6,9 @@
 use kalam_link_core::Value;
 use kalam_model::{ColumnDef, Row, TableDef};
 use kalam_planner::Error;
+use kalam_query::prepared::dml_plan::{Insert, ValueSource};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::coerce;
-
-use crate::prepared::dml_plan::{Insert, ValueSource};
-use crate::request::statement_env::StatementEnv;
 
 /// Fills each serial column in the rows for which the statement has no value.
 pub(super) async fn fill(

@@ -8,16 +8,16 @@ use kalam_link_core::quote;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, TableKind};
 use kalam_planner::Error;
+use kalam_query::prepared::row_projection::{RowProjection, SEQ};
+use kalam_query::prepared::target_cache::{TargetCache, TargetKey};
+use kalam_query::read::source_rows::SourceRows;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::policy_checks::RequiredPolicies;
 use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
 
 use super::generated_query::{column, numbered, select_of};
 use super::joined_returning::JoinedReturning;
-use crate::prepared::row_projection::{RowProjection, SEQ};
-use crate::prepared::target_cache::{TargetCache, TargetKey};
-use crate::read::source_rows::SourceRows;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::policy_checks::RequiredPolicies;
 
 /// The factor by which the query's LIMIT grows when too many of its rows were excluded or repeated.
 const LIMIT_GROWTH: u64 = 8;

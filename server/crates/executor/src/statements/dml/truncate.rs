@@ -2,10 +2,10 @@
 
 use kalam_engine::Table;
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{SliceId, WriteSet};
 
 use super::PendingResult;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{SliceId, WriteSet};
 
 pub(super) fn evaluate(
     env: &StatementEnv<'_>,

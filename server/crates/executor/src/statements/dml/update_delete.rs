@@ -6,6 +6,14 @@ use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, is_provisional};
 use kalam_planner::Error;
+use kalam_query::prepared::dml_plan::{Delete, Update, ValueSource};
+use kalam_query::prepared::primary_key_filter::KeyFilter;
+use kalam_query::prepared::row_projection::RowProjection;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::policy_checks::{
+    NewRow, RequiredPolicies, UpdatePolicies, check_updatable,
+};
+use kalam_query::write_set::{FoundRow, PendingRowId, SliceId, WriteSet, key_of};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
@@ -13,12 +21,6 @@ use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{ComputedValues, PendingResult, apply_assignments, file_values};
-use crate::prepared::dml_plan::{Delete, Update, ValueSource};
-use crate::prepared::primary_key_filter::KeyFilter;
-use crate::prepared::row_projection::RowProjection;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
-use crate::write_set::{FoundRow, PendingRowId, SliceId, WriteSet, key_of};
 
 #[inline]
 pub(crate) async fn update(

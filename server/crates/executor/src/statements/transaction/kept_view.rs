@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::{ReadLog, ReadTracking, Snapshot};
-
-use crate::request::statement_env::StatementEnv;
 
 /// The state of the database that the statements of a transaction share.
 pub(super) struct KeptView {

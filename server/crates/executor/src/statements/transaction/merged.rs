@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use kalam_engine::ConstraintChecks;
 use kalam_model::{Mutation, TableWrite, is_provisional};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::TransactionModes;
 
 use super::{StepResult, Transaction};
-use crate::request::statement_env::StatementEnv;
 use crate::statements::dml::{PendingResult, Step};
 
 /// The time after which the steps stop. A slow statement runs alone, with its own deadline and its own entry in the logs.

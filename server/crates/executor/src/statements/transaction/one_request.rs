@@ -7,16 +7,16 @@ use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::SealedWrites;
 use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
 
 use super::{StepResult, Transaction, check_kind};
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::{PendingResult, Step};
 use crate::statements::{ddl, users};
-use crate::write_set::SealedWrites;
 
 /// The maximum number of statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;

@@ -8,15 +8,15 @@ use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::prepared::statement_cache::StatementCache;
+use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
+use kalam_query::write_set::SealedWrites;
 use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
 
 use super::{StepResult, Transaction};
-use crate::prepared::statement_cache::StatementCache;
-use crate::request::journal::{Journal, StatementOutcome};
-use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::statements::dml::Step;
-use crate::write_set::SealedWrites;
 
 /// Runs a statement whose result the client receives before the commit.
 pub(crate) async fn run_interactive(

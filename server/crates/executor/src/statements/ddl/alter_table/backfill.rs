@@ -9,13 +9,13 @@ use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
 use kalam_planner::Error;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
 use kalam_store::RowSearch;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::{Outcome, apply};
-use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::tables;
 use crate::statements::dml;
 

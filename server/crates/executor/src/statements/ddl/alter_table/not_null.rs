@@ -13,10 +13,10 @@ use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, ReadView, Table};
 use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_store::RowSearch;
 
 use super::{ATTEMPTS_MAX, next_version};
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 
 /// A column that must have a value in every existing row.

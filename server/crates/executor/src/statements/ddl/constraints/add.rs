@@ -19,6 +19,7 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
 
@@ -27,7 +28,6 @@ use super::{
     CLUSTER_LEVEL, check_count, check_index_count, definition, existing_rows, not_found, remove,
     unique_constraints,
 };
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 use crate::statements::ddl::{indexes, tables};

@@ -7,14 +7,14 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::CheckCondition;
 use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
 use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::names::Names;
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::indexes;
 
 /// Returns the stored form of a CHECK constraint or a foreign key.

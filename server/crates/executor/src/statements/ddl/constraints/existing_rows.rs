@@ -9,11 +9,10 @@ use kalam_engine::{Catalog, ReadView, Table};
 use kalam_model::{Constraint, ConstraintRule, Row, Scope, TableDef, TableNumber};
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::CheckCondition;
 use kalam_store::foreign_key::ParentLookup;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot, hot_tier};
-
-use crate::request::statement_env::StatementEnv;
 
 /// Fails if a row of `table` violates the constraint, or with the engine's `Conflict` if the table has been altered.
 pub(super) async fn check(

@@ -7,11 +7,11 @@ use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, Table};
 use kalam_model::{ColumnId, Constraint, TableDef, TableNumber, Timestamp};
 use kalam_planner::Error;
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{NewColumn, TableRef};
 
 use super::{add, remove};
-use crate::prepared::dml_plan;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 

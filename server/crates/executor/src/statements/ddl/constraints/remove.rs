@@ -8,10 +8,10 @@ use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp,
 };
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::TableRef;
 
 use super::unique_constraints;
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, KEY_CHANGE_HINT};
 use crate::statements::ddl::tables;
 

@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::{ColumnId, Condition, MemberLookup, Policy, PolicyCommand, TableDef};
 use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Ident, ObjectNamePart};
 use kalam_sql::parse::policy::{
     AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, check_clauses, compile_condition,
 };
 use kalam_sql::walk;
 
-use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::show_create::sql_text::identifier;
 use crate::statements::ddl::tables;
 

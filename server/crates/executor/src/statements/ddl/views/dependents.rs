@@ -11,9 +11,8 @@ use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::output::result::StatementResult;
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::Query;
-
-use crate::request::statement_env::StatementEnv;
 
 /// Binds a query to the current columns of each table that it names.
 pub(super) fn bindings(

@@ -4,11 +4,10 @@
 use kalam_dialect::{folded_name, name_subqueries};
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::{Error, QualifiedColumn};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
-
-use crate::request::statement_env::StatementEnv;
 
 /// Expands every wildcard that contributes to the query's result columns.
 pub(super) async fn expand_wildcards(

@@ -1,0 +1,304 @@
+//! Evaluates and encodes the output columns of a single row, for RETURNING and for primary key lookups.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use kalam_dialect::folded_name;
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
+use kalam_model::{ColumnDef, Row, TableDef};
+use kalam_planner::Error;
+use kalam_planner::output::result::EncodedColumns;
+use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
+use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
+
+use crate::request::idempotency::SEQ_PLACEHOLDER;
+use crate::request::statement_env::StatementEnv;
+
+/// The name of the hidden sequence number column that every table has.
+pub const SEQ: &str = "_seq";
+
+/// A compiled select list: the result columns, and how to compute each from a row.
+#[derive(Debug, Default)]
+pub struct RowProjection {
+    pub fields: Vec<Field>,
+    /// The encoded form of `fields`, cached on first use.
+    columns: OnceLock<EncodedColumns>,
+    items: Vec<Item>,
+    /// The text of the first expression that computes with `_seq`, if any.
+    computed_seq: Option<String>,
+}
+
+/// The source of one result column.
+#[derive(Debug)]
+enum Item {
+    Column(usize),
+    Seq,
+    Expr(Expr),
+}
+
+/// The sequence number of a row whose output is being encoded.
+#[derive(Clone, Copy, Debug)]
+pub enum RowSeq {
+    Known(SeqId),
+    /// The number is assigned at commit, so the output gets a [`SEQ_PLACEHOLDER`].
+    Pending,
+}
+
+impl RowProjection {
+    /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NeedsPlanner`] if an item needs the planner.
+    pub fn compile(
+        items: &[SelectItem],
+        def: &TableDef,
+        alias: Option<&str>,
+    ) -> Result<Self, Error> {
+        let mut output = Self::default();
+        let scope = ColumnScope::Table { table: def, alias };
+        for item in items {
+            match item {
+                SelectItem::Wildcard(options) => {
+                    require_plain(options)?;
+                    output.push_all(def);
+                }
+                SelectItem::QualifiedWildcard(
+                    SelectItemQualifiedWildcardKind::ObjectName(name),
+                    options,
+                ) => {
+                    require_plain(options)?;
+                    let named = name
+                        .0
+                        .last()
+                        .and_then(|part| part.as_ident())
+                        .map(folded_name);
+                    if name.0.len() != 1 || named.as_deref() != Some(alias.unwrap_or(&def.id.name))
+                    {
+                        return Err(Error::Plan {
+                            kind: None,
+                            message: format!(
+                                "`{name}.*` does not refer to a table in the statement"
+                            ),
+                        });
+                    }
+                    output.push_all(def);
+                }
+                SelectItem::UnnamedExpr(expr) => output.push(expr, None, def, &scope)?,
+                SelectItem::ExprWithAlias { expr, alias } => {
+                    output.push(expr, Some(folded_name(alias)), def, &scope)?
+                }
+                other => return Err(kalam_sql::Error::NeedsPlanner(other.to_string()).into()),
+            }
+        }
+        Ok(output)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// Returns whether the names and types of all result columns are known without the planner. That excludes unnamed
+    /// expressions, duplicate column names, and expressions whose type is only known at run time.
+    pub fn is_plain(&self, items: &[SelectItem]) -> bool {
+        let computed_names = items.iter().any(|item| match item {
+            SelectItem::UnnamedExpr(expr) => !matches!(
+                expr,
+                ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)
+            ),
+            _ => false,
+        });
+        let mut names = BTreeSet::new();
+        let unique = self.fields.iter().all(|field| names.insert(&field.name));
+        unique
+            && !computed_names
+            && self.items.iter().all(|item| match item {
+                Item::Expr(expr) => expr.data_type().is_some(),
+                Item::Column(_) | Item::Seq => true,
+            })
+    }
+
+    fn push_all(&mut self, def: &TableDef) {
+        for (index, column) in def.columns.iter().enumerate() {
+            self.push_column(column.name.clone(), def, index, column);
+        }
+    }
+
+    fn push_column(&mut self, name: String, def: &TableDef, index: usize, column: &ColumnDef) {
+        let mut flags = Vec::new();
+        if def.is_key(column.id) {
+            flags.push(FieldFlag::PrimaryKey);
+        }
+        if !column.nullable {
+            flags.push(FieldFlag::NotNull);
+        }
+        self.fields.push(Field {
+            name,
+            data_type: column.data_type,
+            index: self.items.len(),
+            flags,
+        });
+        self.items.push(Item::Column(index));
+    }
+
+    fn push(
+        &mut self,
+        expr: &ast::Expr,
+        name: Option<String>,
+        def: &TableDef,
+        scope: &ColumnScope<'_>,
+    ) -> Result<(), Error> {
+        let compiled = kalam_sql::compile(expr, scope)?;
+        if let Some(index) = compiled.column() {
+            let column = &def.columns[index];
+            self.push_column(
+                name.unwrap_or_else(|| column.name.clone()),
+                def,
+                index,
+                column,
+            );
+            return Ok(());
+        }
+        let index = self.items.len();
+        let is_seq = match expr {
+            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
+            ast::Expr::CompoundIdentifier(parts) => {
+                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
+            }
+            _ => false,
+        };
+        if is_seq {
+            let name = name.unwrap_or_else(|| SEQ.to_owned());
+            self.fields.push(Field {
+                name,
+                data_type: DataType::BigInt,
+                index,
+                flags: vec![FieldFlag::NotNull],
+            });
+            self.items.push(Item::Seq);
+            return Ok(());
+        }
+        if self.computed_seq.is_none() && mentions_seq(expr) {
+            self.computed_seq = Some(expr.to_string());
+        }
+        let name = name.unwrap_or_else(|| expr.to_string());
+        let data_type = compiled.output_type().unwrap_or(DataType::Text);
+        self.fields.push(Field {
+            name,
+            data_type,
+            index,
+            flags: Vec::new(),
+        });
+        self.items.push(Item::Expr(compiled));
+        Ok(())
+    }
+
+    /// Fails if an expression computes with `_seq`. RETURNING cannot evaluate it, because the sequence number is not
+    /// assigned yet.
+    pub fn require_no_computed_seq(&self) -> Result<(), Error> {
+        match &self.computed_seq {
+            None => Ok(()),
+            Some(expr) => Err(Error::unsupported(format!(
+                "`{SEQ}` inside the expression `{expr}` of RETURNING"
+            ))),
+        }
+    }
+
+    /// Appends one row as a JSON array, and returns the number of sequence number placeholders in it.
+    pub fn append(
+        &self,
+        row: &Row,
+        seq: RowSeq,
+        context: &EvalContext<'_>,
+        env: &StatementEnv<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, Error> {
+        let append =
+            |value: &Value, out: &mut Vec<u8>| append_cell(&env.meta.bytes.apply(value), out);
+        let mut placeholders = 0;
+        if !out.is_empty() {
+            out.push(b',');
+        }
+        out.push(b'[');
+        for (index, item) in self.items.iter().enumerate() {
+            if index > 0 {
+                out.push(b',');
+            }
+            match (item, seq) {
+                (Item::Column(column), _) => {
+                    append(row.0.get(*column).unwrap_or(&Value::Null), out)
+                }
+                (Item::Seq, RowSeq::Known(seq)) => append_cell(&seq_value(seq), out),
+                (Item::Seq, RowSeq::Pending) => {
+                    out.push(SEQ_PLACEHOLDER);
+                    placeholders += 1;
+                }
+                (Item::Expr(expr), _) => {
+                    let known = match seq {
+                        RowSeq::Known(seq) => seq,
+                        RowSeq::Pending => SeqId::ZERO,
+                    };
+                    append(
+                        &expr.eval_output(&RowValues::new(&row.0, known), context)?,
+                        out,
+                    );
+                }
+            }
+            env.result_budget.check_bytes(out.len())?;
+        }
+        out.push(b']');
+        Ok(placeholders)
+    }
+
+    /// Returns the encoded result columns.
+    pub fn columns(&self) -> EncodedColumns {
+        self.columns
+            .get_or_init(|| self.fields.clone().into())
+            .clone()
+    }
+
+    /// Returns the result columns. An expression whose type depends on parameters gets the type of its value for `row`.
+    pub fn fields_for(&self, row: &Row, context: &EvalContext<'_>) -> Vec<Field> {
+        let mut fields = self.fields.clone();
+        for (field, item) in fields.iter_mut().zip(&self.items) {
+            if let Item::Expr(expr) = item
+                && expr.data_type().is_none()
+                && let Ok(value) = expr.eval_output(&RowValues::new(&row.0, SeqId::ZERO), context)
+                && let Some(data_type) = value.data_type()
+            {
+                field.data_type = data_type;
+            }
+        }
+        fields
+    }
+}
+
+/// Converts a sequence number to the value of `_seq`.
+pub(crate) fn seq_value(seq: SeqId) -> Value {
+    Value::BigInt(i64::try_from(seq.0).unwrap_or(i64::MAX))
+}
+
+/// Returns whether `_seq` occurs anywhere in `tree`.
+pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
+    use std::ops::ControlFlow;
+    let found = walk::expressions(tree, |inner| {
+        let named = match inner {
+            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
+            ast::Expr::CompoundIdentifier(parts) => {
+                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
+            }
+            _ => false,
+        };
+        if named {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    });
+    found.is_break()
+}
+
+fn require_plain(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> {
+    if kalam_sql::plain_query::is_plain_wildcard(options) {
+        Ok(())
+    } else {
+        Err(kalam_sql::Error::NeedsPlanner(format!("*{options}")).into())
+    }
+}

@@ -1,0 +1,309 @@
+//! Caches parsed statements and their compiled forms by SQL text.
+//!
+//! An entry holds no scope, user or time (I8), so all callers share it. Only queries, writes and transaction control
+//! statements are cached, so that no password stays in memory.
+
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, OnceLock, Weak};
+
+use kalam_engine::live::QuerySources;
+use kalam_engine::{Catalog, Table};
+use kalam_model::{Namespace, TableId};
+use kalam_planner::names::{query_sources, table_lookup};
+use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
+use kalam_sql::plain_query::QueryShape;
+use kalam_sql::statement::{Statement, StatementKind, TableRef};
+use kalam_sql::{Parsed, PublicSchema, ast};
+use parking_lot::RwLock;
+use quick_cache::Equivalent;
+use quick_cache::sync::Cache;
+use serde_json::Value as Json;
+
+use super::direct_plan::DirectPlan;
+use super::dml_plan::TablePlan;
+
+/// The approximate size of a syntax tree per byte of SQL text.
+const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
+
+/// The statements of one SQL text, prepared for one namespace.
+pub struct Script {
+    pub statements: Vec<Prepared>,
+}
+
+impl Script {
+    /// Checks the parameters of a request in a session, whose statements all share them.
+    pub fn check_session_params(&self, params: &[Json]) -> Result<(), Error> {
+        let highest = self
+            .statements
+            .iter()
+            .max_by_key(|one| one.parsed.parameters);
+        highest.map_or(Ok(()), |highest| highest.check_params(params))
+    }
+
+    /// Checks the parameters of a request with several statements. Such a request may only have parameters if it is a
+    /// single transaction, whose statements share them.
+    pub fn check_shared_params(&self, params: &[Json]) -> Result<(), Error> {
+        let ([first, inside @ .., last], [_, ..]) = (&self.statements[..], params) else {
+            return Ok(());
+        };
+        let is_end = |one: &Prepared| matches!(one.parsed.statement.kind(), StatementKind::End);
+        let is_transaction = matches!(first.parsed.statement, Statement::Begin(_))
+            && is_end(last)
+            && !inside.iter().any(is_end);
+        match inside.iter().max_by_key(|one| one.parsed.parameters) {
+            Some(highest) if is_transaction => highest.check_params(params),
+            _ => Err(Error::ParamsWithBatch {
+                statements: self.statements.len(),
+            }),
+        }
+    }
+}
+
+/// A parsed statement with its lazily compiled forms.
+pub struct Prepared {
+    pub parsed: Parsed,
+    /// The table that the statement writes, or the only table of a query. The inner value is `None` if the name is
+    /// malformed, or if the query has another shape.
+    table: OnceLock<Option<TableId>>,
+    /// The plan for one version of the table. It is recompiled when the version changes.
+    plan: RwLock<Option<Arc<TablePlan>>>,
+    /// The direct plan of a query, for one version of its tables.
+    direct: RwLock<Option<Arc<DirectPlan>>>,
+    /// The sources of a query, and the catalog in which they were resolved.
+    sources: RwLock<(Weak<Catalog>, Option<Arc<QuerySources>>)>,
+    /// The parts of a statement with writes inside WITH.
+    cte_parts: OnceLock<Vec<Prepared>>,
+}
+
+impl Prepared {
+    fn new(parsed: Parsed) -> Self {
+        Self {
+            parsed,
+            table: OnceLock::new(),
+            plan: RwLock::new(None),
+            direct: RwLock::new(None),
+            sources: RwLock::default(),
+            cte_parts: OnceLock::new(),
+        }
+    }
+
+    /// Parses one statement that the server has generated.
+    pub fn of(sql: &str) -> Result<Self, Error> {
+        let parsed = kalam_sql::parse(sql)?.pop();
+        parsed
+            .map(Self::new)
+            .ok_or_else(|| Error::internal("a generated statement is empty"))
+    }
+
+    /// Returns the parts of `statement` if it has writes inside WITH. It is this statement without EXECUTE AS USER.
+    pub fn cte_parts(&self, statement: &Statement) -> &[Self] {
+        let Statement::CteWrites(writes) = statement else {
+            return &[];
+        };
+        let prepare = |part: &Statement| {
+            Self::new(Parsed {
+                statement: part.clone(),
+                range: self.parsed.range.clone(),
+                resolved_text: self.parsed.resolved_text.clone(),
+                ..self.parsed
+            })
+        };
+        self.cte_parts
+            .get_or_init(|| writes.parts.iter().map(prepare).collect())
+    }
+
+    /// Returns the fully qualified table name. It can be cached, because a statement of a script always runs with the
+    /// same `namespace`.
+    pub fn table_id(&self, namespace: &Namespace, reference: &TableRef) -> Option<&TableId> {
+        self.table
+            .get_or_init(|| table_lookup::table_id(namespace, reference))
+            .as_ref()
+    }
+
+    /// Returns the table of a query that reads one table without joins or grouping.
+    pub fn only_table(&self, namespace: &Namespace, query: &ast::Query) -> Option<&TableId> {
+        let find = || match &QueryShape::of(query)?.tables[..] {
+            [(table, _)] => table_lookup::table_id(namespace, table),
+            _ => None,
+        };
+        self.table.get_or_init(find).as_ref()
+    }
+
+    /// Returns the direct plan of a query, recompiling it if its tables have changed.
+    pub fn direct(
+        &self,
+        catalog: &Catalog,
+        namespace: &Namespace,
+        query: &ast::Query,
+    ) -> Arc<DirectPlan> {
+        if let Some(plan) = self.cached_direct(catalog) {
+            return plan;
+        }
+        let plan = Arc::new(DirectPlan::compile(catalog, namespace, query));
+        *self.direct.write() = Some(Arc::clone(&plan));
+        plan
+    }
+
+    /// Returns the direct plan of a query if it is compiled and current.
+    pub fn cached_direct(&self, catalog: &Catalog) -> Option<Arc<DirectPlan>> {
+        self.direct
+            .read()
+            .clone()
+            .filter(|plan| plan.is_current(catalog))
+    }
+
+    /// Returns the tables and views of a query, or `None` if its result can change without a write to them.
+    pub fn sources(
+        &self,
+        catalog: &Arc<Catalog>,
+        namespace: &Namespace,
+        query: &ast::Query,
+    ) -> Option<Arc<QuerySources>> {
+        if let (resolved_in, sources) = &*self.sources.read()
+            && resolved_in.as_ptr() == Arc::as_ptr(catalog)
+        {
+            return sources.clone();
+        }
+        let sources =
+            query_sources::resolve_for_any_caller(catalog, namespace, query).map(Arc::new);
+        *self.sources.write() = (Arc::downgrade(catalog), sources.clone());
+        sources
+    }
+
+    /// Fails unless the request supplies exactly the parameters that the statement uses.
+    pub fn check_params(&self, params: &[Json]) -> Result<(), Error> {
+        let (given, used) = (params.len(), self.parsed.parameters);
+        match given.cmp(&used) {
+            Ordering::Equal => Ok(()),
+            Ordering::Less => Err(kalam_sql::Error::MissingParameter { index: given + 1 }.into()),
+            Ordering::Greater => {
+                Err(kalam_sql::Error::SuperfluousParameters { given, used }.into())
+            }
+        }
+    }
+
+    /// Returns the plan for `table`, compiling it if necessary. The table must be visible to the caller.
+    pub fn plan(
+        &self,
+        table: &Arc<Table>,
+        compile: impl FnOnce() -> Result<TablePlan, Error>,
+    ) -> Result<Arc<TablePlan>, Error> {
+        if let Some(plan) = &*self.plan.read()
+            && Arc::ptr_eq(&plan.table, table)
+        {
+            return Ok(Arc::clone(plan));
+        }
+        let plan = Arc::new(compile()?);
+        *self.plan.write() = Some(Arc::clone(&plan));
+        Ok(plan)
+    }
+}
+
+/// The key of a cache entry: the SQL text, the namespace of its unqualified names, and the meaning of `public`.
+#[derive(PartialEq, Eq)]
+struct Key {
+    namespace: Namespace,
+    public: PublicSchema,
+    text: Box<str>,
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        KeyRef {
+            namespace: &self.namespace,
+            public: self.public,
+            text: &self.text,
+        }
+        .hash(state);
+    }
+}
+
+/// A borrowed [`Key`], for lookups without allocation.
+#[derive(Hash)]
+struct KeyRef<'a> {
+    namespace: &'a Namespace,
+    public: PublicSchema,
+    text: &'a str,
+}
+
+impl Equivalent<Key> for KeyRef<'_> {
+    fn equivalent(&self, key: &Key) -> bool {
+        *self.namespace == key.namespace && self.public == key.public && *self.text == *key.text
+    }
+}
+
+/// Weighs a cache entry by the estimated size of its syntax trees.
+#[derive(Clone)]
+struct Weighter;
+
+impl quick_cache::Weighter<Key, Arc<Script>> for Weighter {
+    fn weight(&self, key: &Key, _: &Arc<Script>) -> u64 {
+        const ENTRY_BYTES: u64 = 1_024;
+        ENTRY_BYTES + key.text.len() as u64 * TREE_BYTES_PER_TEXT_BYTE
+    }
+}
+
+/// A cache of parsed statements, bounded by their estimated size in bytes.
+pub struct StatementCache {
+    scripts: Cache<Key, Arc<Script>, Weighter>,
+}
+
+impl StatementCache {
+    pub fn new(bytes_max: u64) -> Self {
+        const TYPICAL_ENTRY_BYTES: u64 = 4 << 10;
+        let entries = usize::try_from(bytes_max / TYPICAL_ENTRY_BYTES)
+            .unwrap_or(usize::MAX)
+            .max(1);
+        Self {
+            scripts: Cache::with_weighter(entries, bytes_max, Weighter),
+        }
+    }
+
+    /// Returns the parsed statements of `text`, from the cache if possible. Unqualified names will resolve in
+    /// `namespace`.
+    pub fn script(
+        &self,
+        namespace: &Namespace,
+        public: PublicSchema,
+        text: &str,
+        params: &[Json],
+    ) -> Result<Arc<Script>, Error> {
+        if let Some(script) = self.scripts.get(&KeyRef {
+            namespace,
+            public,
+            text,
+        }) {
+            return Ok(script);
+        }
+        let statements: Vec<_> = kalam_sql::parse_with(text, params, public)?
+            .into_iter()
+            .map(Prepared::new)
+            .collect();
+        let keep = text.len() <= CACHED_SQL_BYTES_MAX
+            && statements
+                .iter()
+                .all(|one| is_cacheable(&one.parsed.statement));
+        let script = Arc::new(Script { statements });
+        if keep {
+            self.scripts.insert(
+                Key {
+                    namespace: namespace.clone(),
+                    public,
+                    text: text.into(),
+                },
+                Arc::clone(&script),
+            );
+        }
+        Ok(script)
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn is_cacheable(statement: &Statement) -> bool {
+    use StatementKind as K;
+    match statement.kind() {
+        K::Query(_) | K::Write(_) | K::Begin | K::End | K::Control => true,
+        K::Use | K::Utility => false,
+    }
+}

@@ -1,0 +1,290 @@
+//! Runs plain queries that read few rows without the planner. This is called a direct read.
+//!
+//! Nothing is sent until the result is complete. A query that reads too much, or whose expressions fail, can therefore
+//! fall back to the planner with the same snapshot and time. The client cannot tell which path produced the result.
+
+mod block_runner;
+mod budget;
+mod buffered_table;
+mod column_scan;
+mod long_run;
+mod nested_loop;
+mod row_fetching;
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use kalam_engine::ReadView;
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{Field, Value, append_cell};
+use kalam_planner::Error;
+use kalam_planner::output::result::{self, StatementResult};
+use kalam_sql::ast;
+use kalam_sql::plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
+use kalam_store::{NearestSearch, SliceReader};
+
+use super::fallback::Fallback;
+use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::request::statement_env::StatementEnv;
+pub(super) use block_runner::FetchError;
+use block_runner::{Access, BlockRunner};
+use budget::Budget;
+pub(super) use long_run::{LongRead, RowLimit};
+
+/// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
+const NODES_MAX: usize = 500_000;
+
+/// The outcome of a direct read that has not failed.
+pub(crate) type Attempt<T> = Result<T, Fallback>;
+
+/// The rows of a direct read, before the result columns are computed.
+pub(crate) struct DirectRows<'a> {
+    plan: &'a DirectPlan,
+    query: BoundQuery<'a>,
+    rows: Rows,
+    accesses: Vec<Access>,
+    rows_read: usize,
+}
+
+/// A direct read that is ready to fetch its rows.
+struct BoundRead<'a> {
+    plan: &'a DirectPlan,
+    plain: &'a PlainQuery,
+    query: BoundQuery<'a>,
+    /// One reader per table.
+    readers: Vec<SliceReader>,
+    rows_max: usize,
+}
+
+impl DirectPlan {
+    /// Reads the rows of `query`, which this plan was compiled from.
+    pub(crate) async fn run(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        query: &ast::Query,
+    ) -> Result<Attempt<DirectRows<'_>>, Error> {
+        let read = async { self.bind(env, read_view).await?.fetch(env, query).await };
+        env.read_with_deadline(read.map(into_attempt)).await
+    }
+
+    /// Like [`run`](Self::run), but returns the encoded result.
+    pub(crate) async fn result(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        query: &ast::Query,
+    ) -> Result<Attempt<StatementResult>, Error> {
+        let read = async {
+            let read = self.bind(env, read_view).await?;
+            if let Some(result) = column_scan::try_encode(&read, env)? {
+                return Ok(result);
+            }
+            read.fetch(env, query).await?.into_result(env)
+        };
+        env.read_with_deadline(read.map(into_attempt)).await
+    }
+
+    /// Like [`run`](Self::run), but returns values. It only handles queries that select table columns, because only the
+    /// planner knows the Arrow types of other expressions.
+    pub(crate) async fn values(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        query: &ast::Query,
+    ) -> Result<Attempt<Vec<Vec<Value>>>, Error> {
+        if self
+            .query
+            .as_ref()
+            .is_ok_and(|plain| !plain.has_only_columns())
+        {
+            return Ok(Err(Fallback::ComputedColumn));
+        }
+        Ok((self.run(env, read_view, query).await?).and_then(|rows| rows.values()))
+    }
+
+    async fn bind(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+    ) -> Result<BoundRead<'_>, FetchError> {
+        let (plain, mut rows_max) = (self.compiled()?, env.state.limits.direct_rows_max);
+        if rows_max == 0 {
+            return Err(Fallback::Disabled.into());
+        }
+        // Each probe of a slice on another node would block the thread for a round trip.
+        let store = env.state.engine.store();
+        if plain.shapes == Shapes::All && store.remote_group_of(&env.caller.user).is_some() {
+            return Err(Fallback::Remote.into());
+        }
+        // More rows are quicker to search with their vector index than to compare exactly.
+        if plain
+            .nearest_column()
+            .is_some_and(|column| self.tables[0].search_index(column).is_some())
+        {
+            rows_max = rows_max.min(NearestSearch::ROWS_MIN - 1);
+        }
+        Ok(BoundRead {
+            plan: self,
+            plain,
+            readers: self.readers(env, read_view, plain).await?,
+            query: plain.bind(&env.eval())?,
+            rows_max: rows_max.min(NODES_MAX / plain.nodes).max(1),
+        })
+    }
+
+    fn compiled(&self) -> Result<&Arc<PlainQuery>, Fallback> {
+        match &self.query {
+            Ok(_) if self.has_other_types() => Err(Fallback::OtherTypes),
+            Ok(plain) => Ok(plain),
+            Err(obstacle) => Err(Fallback::Unsupported(obstacle.clone())),
+        }
+    }
+
+    async fn readers(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        plain: &PlainQuery,
+    ) -> Result<Vec<SliceReader>, FetchError> {
+        let mut readers = Vec::with_capacity(self.tables.len());
+        for (table, columns) in self.tables.iter().zip(&plain.columns) {
+            if !env.caller.can_see(&table.def) {
+                return Err(Fallback::Invalid.into());
+            }
+            let reader = env.permissions(read_view).reader(table, env.now).await;
+            let reader = reader.map_err(|error| FetchError::Failed(error.into()))?;
+            readers.push(reader.of_columns(Arc::clone(columns)));
+        }
+        Ok(readers)
+    }
+
+    /// Has the planner validate the query and supply its fields, unless it already has. The rules for names and grouping
+    /// then exist once, and a query does not start failing when its tables are large enough to need the planner.
+    pub(super) async fn describe(
+        &self,
+        env: &StatementEnv<'_>,
+        query: &ast::Query,
+    ) -> Result<(), FetchError> {
+        if self.planner_support().is_none() {
+            Box::pin(self.ask_planner(env, query)).await?;
+        }
+        self.compiled()?;
+        Ok(())
+    }
+
+    async fn ask_planner(
+        &self,
+        env: &StatementEnv<'_>,
+        query: &ast::Query,
+    ) -> Result<(), FetchError> {
+        // The planner reads keys to choose a plan, and those reads must not become dependencies of a transaction.
+        let read_view = ReadView::now(&env.state.engine);
+        if !self.is_current(&read_view.catalog) {
+            return Err(Fallback::Invalid.into());
+        }
+        let context = env.context_at(read_view);
+        let described = match env.state.planner.fields(env.caller, query, &context).await {
+            Ok(fields) => Ok((fields, PlannerSupport::Supported)),
+            Err(rejection) => (self
+                .fields_if_unsupported(env, query, &context, &rejection)
+                .await)
+                .and_then(|fields| Ok((fields.ok_or(rejection)?, PlannerSupport::Unsupported))),
+        };
+        match described {
+            Ok((fields, support)) => self.set_fields(fields, support),
+            Err(error @ Error::Killed) => return Err(error.into()),
+            Err(_) => return Err(Fallback::Invalid.into()),
+        }
+        Ok(())
+    }
+}
+
+fn into_attempt<T>(outcome: Result<T, FetchError>) -> Result<Attempt<T>, Error> {
+    match outcome {
+        Ok(value) => Ok(Ok(value)),
+        Err(FetchError::Fallback(fallback)) => Ok(Err(fallback)),
+        Err(FetchError::Failed(error)) => Err(error),
+    }
+}
+
+/// Falls back if a column with the flag NOT NULL is NULL. The planner may have derived the flag from the parameters of the
+/// execution that it described.
+fn check_not_null(field: &Field, value: &Value) -> Result<(), Fallback> {
+    if value.is_null() && field.flags.contains(&FieldFlag::NotNull) {
+        return Err(Fallback::OtherTypes);
+    }
+    Ok(())
+}
+
+impl<'a> BoundRead<'a> {
+    async fn fetch(
+        mut self,
+        env: &StatementEnv<'_>,
+        query: &ast::Query,
+    ) -> Result<DirectRows<'a>, FetchError> {
+        let (plan, budget) = (self.plan, Budget::short(self.rows_max, self.plain.shapes));
+        let mut runner = BlockRunner::new(
+            &plan.tables,
+            self.plain,
+            &self.readers,
+            plan.row_caching,
+            budget,
+        );
+        let rows = runner.run(&mut self.query).await?;
+        // This comes last, so that a query that falls back is planned only once.
+        plan.describe(env, query).await?;
+        Ok(DirectRows {
+            plan,
+            query: self.query,
+            rows,
+            accesses: runner.accesses,
+            rows_read: runner.budget.rows_read(),
+        })
+    }
+}
+
+impl DirectRows<'_> {
+    fn into_result(self, env: &StatementEnv<'_>) -> Result<StatementResult, FetchError> {
+        const CELL_BYTES: usize = 32;
+        let (count, fields) = (self.rows.len() as u64, self.plan.fields());
+        let mut encoded = Vec::with_capacity(self.rows.len() * fields.len() * CELL_BYTES);
+        env.result_budget.check(count, 0)?;
+        for (seq, row) in &self.rows {
+            for (index, field) in fields.iter().enumerate() {
+                let cell = self.query.cell(index, *seq, row)?;
+                check_not_null(field, &cell)?;
+                encoded.push(if index == 0 { b'[' } else { b',' });
+                append_cell(&env.meta.bytes.apply(&cell), &mut encoded);
+                env.result_budget.check_bytes(encoded.len())?;
+            }
+            encoded.extend_from_slice(b"],");
+        }
+        encoded.pop();
+        Ok(result::encoded_rows(
+            &env.caller.user,
+            self.plan.columns(),
+            encoded,
+            count,
+        ))
+    }
+
+    /// Computes the result.
+    pub fn values(&self) -> Attempt<Vec<Vec<Value>>> {
+        let outputs = self
+            .rows
+            .iter()
+            .map(|(seq, row)| self.query.outputs(*seq, row));
+        Ok(outputs.collect::<Result<_, _>>()?)
+    }
+
+    /// Describes how the rows were found, for EXPLAIN.
+    pub fn explanation(&self) -> String {
+        block_runner::explanation(
+            "DirectRead",
+            &self.plan.tables,
+            &self.accesses,
+            self.rows_read,
+        )
+    }
+}

@@ -1,0 +1,109 @@
+//! Executes EXPLAIN. The planner's plans come first. The last row describes the direct read that would run instead, or says
+//! why the query needs the planner.
+
+use futures::{StreamExt as _, stream};
+use kalam_engine::ReadView;
+use kalam_link_core::{DataType, Value};
+use kalam_planner::output::{arrow_conversion, result};
+use kalam_planner::{Error, ExplainMode, QueryStream};
+use kalam_sql::ast;
+use kalam_sql::statement::Statement;
+
+use super::direct_query::FetchError;
+use super::pending_seqs;
+use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::prepared::statement_cache::Prepared;
+use crate::request::statement_env::StatementEnv;
+
+pub const COLUMNS: &[(&str, DataType)] = &[("plan_type", DataType::Text), ("plan", DataType::Text)];
+
+const DIRECT_PLAN: &str = "direct_plan";
+
+/// A row of the output.
+type PlanRow = (&'static str, String);
+
+pub async fn run(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+) -> Result<QueryStream, Error> {
+    let Statement::Explain {
+        analyze,
+        verbose,
+        query,
+    } = statement
+    else {
+        return Err(Error::internal("expected an EXPLAIN statement"));
+    };
+    pending_seqs::check(env, query)?;
+    let mode = match (analyze, verbose) {
+        (true, true) => ExplainMode::AnalyzeVerbose,
+        (true, false) => ExplainMode::Analyze,
+        (false, true) => ExplainMode::Verbose,
+        (false, false) => ExplainMode::Plan,
+    };
+    let read_view = env.read_view();
+    let context = env.context_at(read_view.clone());
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let (plans, last) = match env
+        .state
+        .planner
+        .explain(env.caller, query, mode, &context)
+        .await
+    {
+        Ok(plans) => (Some(plans), last_row(env, &read_view, &plan, query).await),
+        Err(rejection) if *analyze => {
+            let read = plan
+                .run_unsupported(env, &read_view, query, rejection)
+                .await?;
+            (None, Some((DIRECT_PLAN, read.explanation)))
+        }
+        Err(rejection) => {
+            let fields = plan
+                .fields_if_unsupported(env, query, &context, &rejection)
+                .await?;
+            fields.ok_or(rejection)?;
+            (None, last_row(env, &read_view, &plan, query).await)
+        }
+    };
+    append(plans, last)
+}
+
+/// Returns `None` if a read fails, so that the plans are still shown.
+async fn last_row(
+    env: &StatementEnv<'_>,
+    read_view: &ReadView,
+    plan: &DirectPlan,
+    query: &ast::Query,
+) -> Option<PlanRow> {
+    let fallback = match plan.run(env, read_view, query).await.ok()? {
+        Ok(rows) => return Some((DIRECT_PLAN, rows.explanation())),
+        Err(fallback) => fallback,
+    };
+    let fallback = match plan
+        .retry_as_long_run(env, read_view, query, fallback)
+        .await
+    {
+        Ok(read) => return Some((DIRECT_PLAN, read.explanation)),
+        Err(FetchError::Failed(_)) => return None,
+        Err(FetchError::Fallback(fallback)) => fallback,
+    };
+    let is_described = plan.is_correlated() && plan.describe(env, query).await.is_ok();
+    if is_described && plan.planner_support() == Some(PlannerSupport::Unsupported) {
+        return Some((DIRECT_PLAN, format!("LongRun: no row limit, {fallback}")));
+    }
+    Some(("fallback_reason", fallback.with_sql()))
+}
+
+fn append(plans: Option<QueryStream>, last: Option<PlanRow>) -> Result<QueryStream, Error> {
+    let fields =
+        (plans.as_ref()).map_or_else(|| result::fields(COLUMNS), |plans| plans.fields.clone());
+    let row = |(kind, text): PlanRow| vec![Value::Text(kind.to_owned()), Value::Text(text)];
+    let (schema, last) = arrow_conversion::batch_of(&fields, &Vec::from_iter(last.map(row)))?;
+    let plans = stream::iter(plans).flat_map(|plans| plans.stream);
+    Ok(QueryStream {
+        fields,
+        schema,
+        stream: plans.chain(stream::iter([Ok(last)])).boxed(),
+    })
+}
