@@ -1,7 +1,7 @@
 //! Sinks and sources, against receivers and brokers that the tests start on loopback.
 
 mod faulty_broker;
-mod kafka_broker;
+pub mod kafka_broker;
 mod kafka_encodings;
 mod kafka_faults;
 mod kafka_security;

@@ -7,7 +7,7 @@
 //! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
 
-mod connection;
+pub mod connection;
 mod coverage;
 mod differences;
 mod generator;

@@ -1,5 +1,7 @@
 //! Two users run the same statements and never see any of each other's data (I8).
 
+mod routines;
+
 use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 

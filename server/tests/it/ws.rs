@@ -1,7 +1,7 @@
 //! WebSocket tests: framing, the protocol, old clients, misbehaving clients and isolation between users.
 
 mod chaos;
-mod client_rows;
+pub mod client_rows;
 mod derived;
 mod fault_proxy;
 mod idle_memory;

@@ -1,0 +1,86 @@
+-- Which triggers fire, in which order, and with which rows.
+CREATE TABLE lists (id int PRIMARY KEY, title text DEFAULT 'untitled', n int DEFAULT 0);
+CREATE TABLE cards (id int PRIMARY KEY, list int REFERENCES lists ON DELETE CASCADE);
+CREATE TABLE pins (id int PRIMARY KEY, card int REFERENCES cards ON DELETE SET NULL);
+CREATE FUNCTION trace_before() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE NOTICE 'before % on %: % to %', TG_OP, TG_TABLE_NAME, OLD.id, NEW.id;
+  RETURN COALESCE(NEW, OLD);
+END $$;
+CREATE FUNCTION trace_after() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE NOTICE 'after % of %/%, % rows', TG_OP, OLD.title, NEW.title, (SELECT count(*) FROM lists);
+  RETURN NULL;
+END $$;
+CREATE FUNCTION append_a() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.title := NEW.title || 'a'; RETURN NEW; END $$;
+CREATE FUNCTION append_b() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.title := NEW.title || 'b'; RETURN NEW; END $$;
+CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+CREATE TRIGGER z_trace BEFORE INSERT OR UPDATE OR DELETE ON lists FOR EACH ROW EXECUTE FUNCTION trace_before();
+CREATE TRIGGER trace AFTER INSERT OR UPDATE OR DELETE ON lists FOR EACH ROW EXECUTE PROCEDURE trace_after();
+CREATE TRIGGER b BEFORE INSERT ON lists FOR EACH ROW WHEN (NEW.title LIKE '%a') EXECUTE FUNCTION append_b();
+CREATE TRIGGER a BEFORE INSERT ON lists FOR EACH ROW EXECUTE FUNCTION append_a();
+CREATE TRIGGER ignored AFTER INSERT ON lists FOR EACH ROW EXECUTE FUNCTION append_a();
+CREATE TRIGGER negative BEFORE INSERT OR UPDATE ON lists FOR EACH ROW WHEN (NEW.n < 0) EXECUTE FUNCTION skip();
+CREATE TRIGGER locked BEFORE DELETE ON lists FOR EACH ROW WHEN (OLD.n = 7) EXECUTE FUNCTION skip();
+INSERT INTO lists (id) VALUES (1), (2) RETURNING *;
+INSERT INTO lists VALUES (3, 'x', -1), (4, NULL, NULL) RETURNING *;
+INSERT INTO lists VALUES (1, 'skipped duplicate', -1);
+INSERT INTO lists VALUES ($1, $2) RETURNING title; -- params ["5", "p"]
+INSERT INTO lists (id, title) SELECT id + 10, title FROM lists WHERE id < 3 ORDER BY id;
+UPDATE lists SET n = 11 - id WHERE id > 10 RETURNING *;
+UPDATE lists SET n = n WHERE id = 1;
+UPDATE lists SET n = -1 WHERE id = 1 RETURNING *;
+UPDATE lists SET n = 1 WHERE id = 99;
+INSERT INTO lists VALUES (1, 'x') ON CONFLICT DO NOTHING;
+INSERT INTO lists VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET title = excluded.title RETURNING *;
+INSERT INTO lists VALUES (6, 'new'), (2, 'old') ON CONFLICT (id) DO UPDATE SET title = excluded.title;
+INSERT INTO lists VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET n = 1 WHERE lists.n > 5;
+INSERT INTO lists VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET n = -1 RETURNING *;
+WITH added AS (INSERT INTO lists VALUES (7, 'w', 7) RETURNING *) SELECT title FROM added;
+INSERT INTO cards VALUES (1, 1), (7, 7);
+INSERT INTO pins VALUES (1, 1);
+DELETE FROM lists WHERE id IN (6, 7) RETURNING id;
+UPDATE lists l SET title = 'joined' FROM cards c WHERE c.list = l.id AND c.id = 1;
+CREATE TRIGGER trace BEFORE DELETE ON cards FOR EACH ROW EXECUTE FUNCTION trace_before();
+CREATE TRIGGER trace BEFORE UPDATE OF card ON pins FOR EACH ROW EXECUTE FUNCTION trace_before();
+DROP TRIGGER trace ON lists;
+DELETE FROM lists WHERE id = 1;
+SELECT * FROM lists ORDER BY id;
+SELECT * FROM cards;
+SELECT * FROM pins;
+
+-- UPDATE OF depends on the SET list, and not on the values.
+CREATE TABLE docs (id int PRIMARY KEY, title text, n int);
+INSERT INTO docs VALUES (1, '', 0);
+CREATE TRIGGER a BEFORE UPDATE OF n ON docs FOR EACH ROW EXECUTE FUNCTION append_a();
+CREATE TRIGGER b BEFORE UPDATE OF id, title ON docs FOR EACH ROW EXECUTE FUNCTION append_b();
+UPDATE docs SET n = n RETURNING title;
+UPDATE docs SET title = title RETURNING title;
+INSERT INTO docs VALUES (1, '', 1) ON CONFLICT (id) DO UPDATE SET n = 2 RETURNING title;
+CREATE OR REPLACE TRIGGER a BEFORE UPDATE ON docs FOR EACH ROW WHEN (OLD.n IS DISTINCT FROM NEW.n) EXECUTE FUNCTION append_a();
+ALTER TABLE docs RENAME COLUMN n TO m;
+UPDATE docs SET m = 2 RETURNING title;
+UPDATE docs SET m = NULL RETURNING title;
+CREATE OR REPLACE TRIGGER a BEFORE UPDATE ON docs FOR EACH ROW WHEN (OLD.* IS DISTINCT FROM NEW.*) EXECUTE FUNCTION append_a();
+UPDATE docs SET m = NULL RETURNING title;
+UPDATE docs SET m = 1 RETURNING title;
+CREATE OR REPLACE FUNCTION append_a() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.title := TG_TABLE_NAME; RETURN NEW; END $$;
+ALTER TABLE docs RENAME TO pages;
+UPDATE pages SET m = 5 RETURNING title;
+
+CREATE TRIGGER a BEFORE UPDATE ON pages FOR EACH ROW EXECUTE FUNCTION skip(); -- error 42710
+CREATE TRIGGER c BEFORE UPDATE ON pages FOR EACH ROW EXECUTE FUNCTION absent(); -- error 42883
+CREATE TRIGGER c BEFORE UPDATE ON absent FOR EACH ROW EXECUTE FUNCTION skip(); -- error 42P01
+CREATE TRIGGER c BEFORE UPDATE OF absent ON pages FOR EACH ROW EXECUTE FUNCTION skip(); -- error 42703
+DROP TRIGGER c ON pages; -- error 42704
+DROP TRIGGER IF EXISTS c ON pages;
+SELECT skip(); -- error 0A000
+DROP FUNCTION append_a(); -- error 2BP01
+DROP FUNCTION append_a() CASCADE;
+UPDATE pages SET m = 6, title = '' RETURNING title;
+CREATE TRIGGER wrong_table BEFORE INSERT ON pins FOR EACH ROW EXECUTE FUNCTION append_b();
+INSERT INTO pins VALUES (2, NULL); -- error 42703
+CREATE FUNCTION no_return() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN END $$;
+CREATE TRIGGER no_return AFTER INSERT ON pages FOR EACH ROW EXECUTE FUNCTION no_return();
+INSERT INTO pages VALUES (2, '', 0); -- error 2F005
+SELECT * FROM pages;
