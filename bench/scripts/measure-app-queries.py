@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from measured_server import PASSWORD, Server, run
+from measured_server import PASSWORD, Server, psql, run
 
 ROOMS, POSTS_PER_ROOM, CLIENTS = 2_000, 100, 8
 COPIED_ROWS, VECTORS, DIMENSIONS = 50_000, 1_000, 384
@@ -80,10 +80,6 @@ def fill_posts(first_room: int, rooms: int) -> list[str]:
         FROM generate_series({first}, {min(first + batch, total) - 1}) s(n)"""
         for first in range(0, total, batch)
     ]
-
-
-def psql(url: str, *statements: str) -> str:
-    return run("psql", "-Xq", "--csv", "-t", "-v", "ON_ERROR_STOP=1", url, *(f"--command={sql}" for sql in statements))
 
 
 class Comparison:

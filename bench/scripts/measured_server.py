@@ -21,6 +21,10 @@ def run(*command: str) -> str:
     return done.stdout
 
 
+def psql(url: str, *statements: str) -> str:
+    return run("psql", "-Xq", "--csv", "-t", "-v", "ON_ERROR_STOP=1", url, *(f"--command={sql}" for sql in statements))
+
+
 class Server:
     def __init__(self, program: str, data: Path) -> None:
         self.program, self.data, self.log = program, data, data / "log"
@@ -75,7 +79,9 @@ class Server:
         pages = Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]
         return int(pages) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
-    def usage(self) -> str:
+    def cpu_seconds(self) -> float:
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().split()
-        seconds = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
-        return f"{seconds:.1f} s of CPU, {self.resident_mb():.0f} MB resident"
+        return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+
+    def usage(self) -> str:
+        return f"{self.cpu_seconds():.1f} s of CPU, {self.resident_mb():.0f} MB resident"
