@@ -1,5 +1,6 @@
 //! The JSON bodies of `/v1/api/sql` and `/v1/api/auth/*`.
 
+mod call;
 pub mod failover;
 mod request;
 pub mod write_queue;

@@ -1,4 +1,4 @@
-// Builds INSERT, UPDATE and DELETE statements from objects, and validates and quotes names.
+// Builds INSERT, UPDATE, DELETE and CALL statements from objects, and validates and quotes names.
 import { KalamError } from "./errors.js";
 import type { Row } from "./types.js";
 
@@ -72,6 +72,22 @@ export function deleteFrom(table: string, where: Row): Statement {
     sql: `DELETE FROM ${checkTableName(table)} WHERE ${filter}`,
     params,
   };
+}
+
+/** Builds a CALL. An `undefined` argument gets its default, unless a positional argument follows it. */
+export function callRoutine(routine: string, args: object = []): Statement {
+  if (!TABLE.test(routine))
+    throw invalid(`\`${routine}\` is not a routine name`);
+  if (Object(args) !== args)
+    throw invalid("the arguments must be an object or an array");
+  const params: unknown[] = Array.isArray(args) ? [...args] : [];
+  while (params.length > 0 && params.at(-1) === undefined) params.pop();
+  const places = Array.isArray(args)
+    ? params.map((_, index) => `$${index + 1}`)
+    : Object.entries(args)
+        .filter(([, value]) => value !== undefined)
+        .map(([name, value]) => `${quoted(name)} => $${params.push(value)}`);
+  return { sql: `CALL ${routine}(${places.join(", ")})`, params };
 }
 
 /** Builds a condition such as `a = $1 AND b IS NULL`, and appends its values to `params`. */

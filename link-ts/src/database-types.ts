@@ -1,4 +1,4 @@
-// The types that check `insert`, `update` and `delete` against a schema from `kalam gen ts`.
+// The types that check `insert`, `update`, `delete` and `call` against a schema from `kalam gen ts`.
 
 /**
  * The types of one table in the `Database` that `kalam gen ts` generates.
@@ -25,11 +25,10 @@ export interface TableTypes {
  */
 export type TableName<D> = 0 extends 1 & D
   ? string
-  : {
-      [N in keyof D & string]:
-        | N
-        | (N extends `${string}.${infer Bare}` ? Bare : never);
-    }[keyof D & string];
+  : WithBare<Exclude<keyof D & string, `${string}()`>>;
+
+/** A qualified name, or the name without its namespace. */
+type WithBare<N> = N | (N extends `${string}.${infer Bare}` ? Bare : never);
 
 /**
  * One of the {@link TableTypes} of the table `N`. Without a schema, it is `Untyped`.
@@ -53,3 +52,53 @@ export type TableType<
           : never
         : never;
     }[keyof D];
+
+/**
+ * The name of a routine of `D`, with or without its namespace. Its key in `D` ends with `()`, because a table can have the
+ * same name. Without a schema, it is any string.
+ *
+ * @example
+ * ```ts
+ * const routine: RoutineName<{ "chat.join()": { Args: [string]; Returns: [] } }> = "join";
+ * ```
+ */
+export type RoutineName<D> = 0 extends 1 & D
+  ? string
+  : {
+      [Key in keyof D]: Key extends `${infer N}()` ? WithBare<N> : never;
+    }[keyof D] &
+      string;
+
+/**
+ * The arguments or the result rows of the routine `N`. Without a schema, it is `Untyped`.
+ *
+ * @example
+ * ```ts
+ * type Args = RoutineType<{ "chat.join()": { Args: [string]; Returns: [] } }, "join", "Args">;
+ * ```
+ */
+export type RoutineType<
+  D,
+  N,
+  Kind extends "Args" | "Returns",
+  Untyped = object,
+> = 0 extends 1 & D
+  ? Untyped
+  : {
+      [Key in keyof D]: Key extends `${"" | `${string}.`}${N & string}()`
+        ? D[Key][Kind & keyof D[Key]]
+        : never;
+    }[keyof D];
+
+/**
+ * The parameters of `call` after the name. The arguments are optional if the routine needs none.
+ *
+ * @example
+ * ```ts
+ * const rest: CallParameters<{ "chat.join()": { Args: [string] } }, "join", QueryOptions> = [["lobby"]];
+ * ```
+ */
+export type CallParameters<D, N, Options> =
+  [] extends RoutineType<D, N, "Args">
+    ? [args?: RoutineType<D, N, "Args">, options?: Options]
+    : [args: RoutineType<D, N, "Args">, options?: Options];

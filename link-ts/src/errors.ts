@@ -25,6 +25,8 @@ export interface KalamErrorInit {
   row?: number | undefined;
   subject?: string | undefined;
   reason?: string | undefined;
+  sqlstate?: string | undefined;
+  context?: string | undefined;
 }
 
 /** The mark of a {@link KalamError}. Each entry point has its own copy of the class. */
@@ -72,6 +74,10 @@ export class KalamError extends Error {
   readonly subject?: string | undefined;
   /** The message without its statement number and position, if it has either. */
   readonly reason?: string | undefined;
+  /** The PostgreSQL error code of an error in a routine, such as `P0001`. */
+  readonly sqlstate?: string | undefined;
+  /** The routine and the line in which the error occurred. */
+  readonly context?: string | undefined;
 
   constructor(init: KalamErrorInit) {
     super(init.message, { cause: init.cause });
@@ -91,6 +97,8 @@ export class KalamError extends Error {
     this.row = init.row;
     this.subject = init.subject;
     this.reason = init.reason;
+    this.sqlstate = init.sqlstate;
+    this.context = init.context;
   }
 
   /** @internal */

@@ -7,7 +7,14 @@ export {
 } from "./browser-session.js";
 export type { ClientOptions, KalamClient } from "./client.js";
 export type { SocketConstructor } from "./core-host.js";
-export type { TableName, TableType, TableTypes } from "./database-types.js";
+export type {
+  CallParameters,
+  RoutineName,
+  RoutineType,
+  TableName,
+  TableType,
+  TableTypes,
+} from "./database-types.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
 export type {
   FileInfo,

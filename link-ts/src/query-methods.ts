@@ -1,12 +1,19 @@
 // The query methods that the client and `client.as(user)` share.
 import {
+  callRoutine,
   deleteFrom,
   insertInto,
   invalid,
   updateSet,
 } from "./build-statements.js";
 import { enclosable, isOrdered, loadCore } from "./core.js";
-import type { TableName, TableType } from "./database-types.js";
+import type {
+  CallParameters,
+  RoutineName,
+  RoutineType,
+  TableName,
+  TableType,
+} from "./database-types.js";
 import type { FileScope, FileTransfers } from "./file-transfers.js";
 import type {
   FileInfo,
@@ -272,6 +279,23 @@ export class Queries<D = any> {
   ): Promise<number> {
     const { sql, params } = deleteFrom(table, where as Row);
     return count(await this.query(sql, params, options));
+  }
+
+  /**
+   * Calls a function or procedure, and returns its rows. A scalar result is one row, whose column is named after the
+   * function. The arguments are an object of named values, or an array of positional ones.
+   *
+   * @example
+   * ```ts
+   * await client.call("chat.accept_invitation", { room_id: "lobby" });
+   * ```
+   */
+  async call<T = Row, N extends RoutineName<D> = RoutineName<D>>(
+    routine: N,
+    ...[args, options]: CallParameters<D, N, QueryOptions>
+  ): Promise<RoutineType<D, N, "Returns", T[]>> {
+    const { sql, params } = callRoutine(routine, args as object);
+    return (await this.query(sql, params, options)).rows() as never;
   }
 
   /**

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use kalam_link_core::SubscriptionId;
-use kalam_link_core::http::{ReplyError, websocket_url};
+use kalam_link_core::http::{ReplyError, SqlRequest, websocket_url};
 use kalam_link_core::message::Params;
 use kalam_link_core::session::{Delivery, SessionError, Subscribe, SubscriptionError};
 use serde::Serialize as _;
@@ -95,6 +95,16 @@ impl Client {
     /// Fails with the error of the first statement that fails. Later statements are not executed.
     pub async fn query(&self, sql: &str, params: &[Json]) -> Result<SqlResponse, Error> {
         self.0.http.query(sql, params).await
+    }
+
+    /// Calls a function or procedure. [`SqlRequest::call`] describes the parameters.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the routine raises an error, which undoes its writes.
+    pub async fn call(&self, routine: &str, arguments: Json) -> Result<SqlResponse, Error> {
+        let SqlRequest { sql, params, .. } = SqlRequest::call(routine, arguments);
+        self.query(&sql, &params.unwrap_or_default()).await
     }
 
     /// Like [`query`](Self::query), for code that exchanges values with JavaScript. `params` is an array, and the result has

@@ -212,3 +212,20 @@ test("every type survives display, export and import, and stored text is never i
     await checkCopy();
   }
 });
+
+test("a dollar-quoted body is one statement without parameters, and its errors have a context", async () => {
+  const root = await fixture.visit("/sql");
+  await root.run(
+    `CREATE FUNCTION chat.half(INT) RETURNS INT LANGUAGE plpgsql AS $body$
+BEGIN
+  IF $1 % 2 = 1 THEN RAISE 'odd'; DELETE FROM messages; END IF;
+  RETURN $1 / 2;
+END;
+$body$;
+SELECT chat.half(8)`,
+  );
+  await root.seesRows([["4"]]);
+  expect(await root.field("$1").count()).toBe(0);
+  await root.run("CALL chat.half(1)");
+  await root.sees("Context: function chat.half, line 3");
+});

@@ -201,6 +201,19 @@ impl Client {
         self.request(request(sql, params), Transport::Http).await
     }
 
+    /// Calls a function or procedure over HTTP, with a new request id. [`SqlRequest::call`] describes the parameters.
+    pub async fn call(&self, routine: &str, arguments: Json) -> Result<SqlResponse, Error> {
+        let mut request = SqlRequest::call(routine, arguments);
+        request.request_id = Some(self.new_request_id());
+        self.request(request, Transport::Http).await
+    }
+
+    /// Returns a request id that no other request has.
+    #[must_use]
+    pub fn new_request_id(&self) -> String {
+        self.shared.http.new_request_id()
+    }
+
     /// Like [`query`](Self::query), for a SELECT that may return data up to `max_staleness` old, at most a minute. A
     /// node of a cluster then does not have to contact the leader.
     pub async fn query_stale(

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | run statements | [`Client::query`], [`Client::request`] |
 //! | run statements in a transaction | [`Client::transaction`] |
+//! | call a function or procedure | [`Client::call`] |
 //! | stream a large result | [`Client::query_stream`] |
 //! | keep a query's result up to date | [`Client::live`] |
 //! | receive individual changes | [`Client::subscribe`] |

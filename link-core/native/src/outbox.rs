@@ -112,6 +112,12 @@ impl Outbox {
             .await
     }
 
+    /// Stores a call of a function or procedure. [`SqlRequest::call`] describes the parameters.
+    pub async fn call(&self, routine: &str, arguments: Json) -> Result<OutboxWrite, Error> {
+        let SqlRequest { sql, params, .. } = SqlRequest::call(routine, arguments);
+        self.execute(&sql, &params.unwrap_or_default()).await
+    }
+
     /// Returns a receiver that watches the pending and rejected writes.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<OutboxState> {

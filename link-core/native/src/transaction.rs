@@ -91,6 +91,11 @@ impl Transaction {
         self.request(request(sql, params)).await
     }
 
+    /// Calls a function or procedure. [`SqlRequest::call`] describes the parameters.
+    pub async fn call(&self, routine: &str, arguments: Json) -> Result<SqlResponse, Error> {
+        self.request(SqlRequest::call(routine, arguments)).await
+    }
+
     /// Like [`query`](Self::query), with the request's own default namespace. The server rejects a `request_id`.
     pub async fn request(&self, request: SqlRequest) -> Result<SqlResponse, Error> {
         self.send(request, &mut None).await

@@ -23,9 +23,9 @@ const RETRY_MS_MAX: u64 = 30_000;
 const PAUSE_MS: u64 = 250;
 
 /// The first words of the statements that only read, or that a request id makes idempotent.
-const IDEMPOTENT: [&str; 13] = [
+const IDEMPOTENT: [&str; 14] = [
     "SELECT", "WITH", "SHOW", "DESCRIBE", "EXPLAIN", "USE", "INSERT", "UPDATE", "DELETE",
-    "TRUNCATE", "BEGIN", "COMMIT", "ROLLBACK",
+    "TRUNCATE", "CALL", "BEGIN", "COMMIT", "ROLLBACK",
 ];
 
 /// Whether a request may be sent again after a server may have executed it.
@@ -297,7 +297,9 @@ mod tests {
         ] {
             assert_eq!(Repeat::of_sql(sql), Repeat::Safe, "{sql}");
         }
+        assert_eq!(Repeat::of_sql("call f($1)"), Repeat::Safe);
         for sql in [
+            "DO $$ BEGIN CALL f(); END $$",
             "DROP TABLE t",
             "SELECT 1; CREATE TABLE t (id INT)",
             "EXECUTE AS USER 'a' (CREATE API KEY k)",

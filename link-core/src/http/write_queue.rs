@@ -18,7 +18,7 @@ pub const BATCH_BYTES_MAX: usize = 1_000_000;
 /// How long a queue assumes that a server without batches has not been upgraded.
 const FALLBACK_MS: u64 = 60_000;
 
-/// Returns whether `sql` is one statement that writes rows. Only such a statement joins a queue by itself.
+/// Returns whether `sql` is one statement that can write rows. Only such a statement joins a queue by itself.
 #[must_use]
 pub fn is_ordered(sql: &str) -> bool {
     let mut statements = split(sql);
@@ -34,7 +34,7 @@ pub fn is_ordered(sql: &str) -> bool {
         Some((_, first)) if first.eq_ignore_ascii_case("WITH") => {
             words.any(|(_, word)| is_write(word))
         }
-        first => first.is_some_and(|(_, word)| is_write(word)),
+        first => first.is_some_and(|(_, word)| is_write(word) || word.eq_ignore_ascii_case("CALL")),
     }
 }
 
@@ -256,8 +256,10 @@ mod tests {
         ] {
             assert!(is_ordered(sql), "{sql}");
         }
+        assert!(is_ordered("call f($1)"));
         for sql in [
             "",
+            "WITH call AS (SELECT 1) SELECT 1",
             "SELECT 1 FOR UPDATE",
             "WITH a AS (SELECT 'insert') SELECT 1",
             "DELETE FROM t; DELETE FROM u",

@@ -1,5 +1,6 @@
 // The application's view of the outbox: encodes writes for the core, and keeps the lists that its events describe.
 import {
+  callRoutine,
   deleteFrom,
   insertInto,
   invalid,
@@ -128,6 +129,15 @@ export class StoredOutbox implements Outbox {
     return this.#add(deleteFrom(table, this.#keyOf(table, key as Row)), [
       patch,
     ]);
+  }
+
+  async call(
+    routine: string,
+    args?: object,
+    { patches = [] }: { patches?: readonly Patch[] } = {},
+  ): Promise<OutboxWrite> {
+    const encoded = patches.map((patch) => this.#encode(patch));
+    return this.#add(callRoutine(routine, args), encoded);
   }
 
   async transaction(

@@ -1,9 +1,11 @@
 // The public types of `kalam-link/offline`.
 import type {
+  CallParameters,
   ClientOptions,
   KalamClient,
   KalamError,
   QueryAnswer,
+  RoutineName,
   Row,
   TableName,
   TableType,
@@ -99,6 +101,11 @@ export interface Outbox<D = any> {
   delete<N extends TableName<D>>(
     table: N,
     key: TableType<D, N, "Key">,
+  ): Promise<OutboxWrite>;
+  /** Stores a call of a function or procedure. `patches` are its optimistic changes. */
+  call<N extends RoutineName<D>>(
+    routine: N,
+    ...rest: CallParameters<D, N, { patches?: readonly Patch[] }>
   ): Promise<OutboxWrite>;
   /** Stores statements that commit atomically. `patches` are their optimistic changes. */
   transaction(

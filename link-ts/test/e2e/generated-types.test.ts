@@ -23,7 +23,21 @@ await untyped.insert<{ id: number }>("anything", { at: "all" }).then(([one]) => 
 const live = <T>(options: LiveOptions) => untyped.live<T>("SELECT 1", [], options);
 const { outbox } = await createOfflineClient<Database>({ url: "", name: "app", user: "ann", keys });
 await outbox.insert("app.tasks", { list: "home", id: 1, title: "Paint" });
+const [{ total }] = await client.call("app.total", { of_list: "home" });
+const [task] = await client.call("tasks", [1]);
+const results: (string | null | undefined)[] = [total, task?.title];
+await client.call("reset");
+await outbox.call("total", ["home", 1]);
+await untyped.call<{ n: number }>("anything").then(([one]) => one?.n);
 
+await client.call("app.totl", ["home"]); // wrong
+await client.call("total"); // wrong
+await client.call("total", { of_list: 1 }); // wrong
+await client.call("total", { of_list: "home", mroe: 1 }); // wrong
+await client.call("reset", { all: true }); // wrong
+await client.call("touch"); // wrong
+await outbox.call("tasks", ["1"]); // wrong
+task?.titel; // wrong
 await client.insert("app.task", { list: "home", title: "Paint" }); // wrong
 await client.insert("app.tasks", { list: "home", title: "Paint", titel: "" }); // wrong
 await client.insert("app.tasks", { list: "home", title: 1 }); // wrong
@@ -44,7 +58,11 @@ test("tsc rejects a wrong table, column or type, and a missing field", async () 
   server.shell(
     "-c",
     `CREATE NAMESPACE app; CREATE TABLE app.tasks (list TEXT, id BIGSERIAL, title TEXT NOT NULL UNIQUE, due DATE,
-    created_at TIMESTAMP NOT NULL DEFAULT NOW(), PRIMARY KEY (list, id)); CREATE VIEW app.titles AS SELECT title FROM app.tasks`,
+    created_at TIMESTAMP NOT NULL DEFAULT NOW(), PRIMARY KEY (list, id)); CREATE VIEW app.titles AS SELECT title FROM app.tasks;
+    CREATE FUNCTION app.total(of_list TEXT, more NUMERIC DEFAULT 0) RETURNS BIGINT LANGUAGE sql AS 'SELECT count(*) FROM tasks';
+    CREATE FUNCTION app.tasks(INT) RETURNS SETOF app.tasks LANGUAGE sql AS 'SELECT * FROM tasks';
+    CREATE FUNCTION app.touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+    CREATE PROCEDURE app.reset() LANGUAGE sql AS 'DELETE FROM tasks'`,
   );
   const options =
     "--namespace app --timestamps string --bigint string --out".split(" ");

@@ -376,3 +376,26 @@ test("after a restore, results reload, lost writes are reported, and pending wri
   await shows(page, "a,c");
   expect(await page.evaluate("errors")).toContain("WRITES_LOST");
 });
+
+test("a stored call shows its patches, survives a reload and commits once", async () => {
+  server.shell(
+    "-c",
+    `CREATE PROCEDURE app.shout(words TEXT) LANGUAGE sql SECURITY DEFINER
+    AS $$ INSERT INTO tasks (id, title) SELECT count(*), upper(words) FROM tasks $$;
+    GRANT EXECUTE ON PROCEDURE app.shout TO user`,
+  );
+  const device = await Device.start();
+  const page = await device.openTab();
+  await page.evaluate("tasks.ready()");
+  device.proxy.setOffline(true);
+  await page.evaluate(
+    `outbox.call("shout", { words: "a" }, { patches: [{ table: "tasks", op: "insert", key: { id: 0 }, values: { title: "a" } }] }).then(() => {})`,
+  );
+  await shows(page, "a*");
+  await reload(page);
+  device.proxy.dropResponseWith = "committed";
+  device.proxy.setOffline(false);
+  await page.evaluate("outbox.flush()");
+  await shows(page, "A");
+  expect(device.titles()).toBe("A");
+});

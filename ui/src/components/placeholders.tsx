@@ -51,6 +51,7 @@ export function ErrorBox({
     <div className="error" role="alert">
       <div>
         <strong>{error.message}</strong>
+        {known?.context && <p>Context: {known.context}</p>}
         {hint && <p>Hint: {hint}</p>}
         {known && <small>{known.code}</small>}
       </div>

@@ -32,6 +32,20 @@ async fn a_statement_is_sent_with_its_parameters_and_returns_rows() {
 }
 
 #[tokio::test]
+async fn a_call_has_a_request_id() {
+    let mut server = Server::start().await;
+    let client = client(&server);
+    let (response, ()) = join!(client.call("app.f", json!({"b": 1})), async {
+        let request = server.request().await;
+        assert_eq!(request.body["sql"], r#"CALL "app"."f"("b" => $1)"#);
+        assert_eq!(request.body["params"], json!([1]));
+        assert!(request.body["request_id"].is_string());
+        request.succeed(&json!([]));
+    });
+    response.unwrap();
+}
+
+#[tokio::test]
 async fn a_request_sends_all_of_its_fields() {
     let mut server = Server::start().await;
     let client = Client::builder(&server.url).build().unwrap();

@@ -140,3 +140,24 @@ async fn results_and_writes_survive_restarts_of_a_client_without_a_network() {
     ));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_its_outbox_and_a_transaction_call_routines() {
+    let node = TestNode::start().await;
+    let schema = "CREATE NAMESPACE app; CREATE TABLE app.tasks (id BIGSERIAL PRIMARY KEY, title TEXT);
+        CREATE PROCEDURE app.put(words TEXT DEFAULT 'c') LANGUAGE sql AS $$ INSERT INTO tasks (title) VALUES (words) $$";
+    node.sql_ok("root", schema).await;
+    let (client, mut live) = open(&node.url(), &node.token("root").await, &Memory::default()).await;
+    client.call("app.put", json!({"words": "a"})).await.unwrap();
+    let stored = client.outbox().unwrap().call("app.put", json!(["b"])).await;
+    stored.unwrap().committed().await.unwrap();
+    let transaction = client
+        .begin(&kalam_link::TransactionOptions::default())
+        .await
+        .unwrap();
+    transaction.call("app.put", json!({})).await.unwrap();
+    transaction.commit().await.unwrap();
+    shows(&mut live, LiveStatus::Live, "a,b,c").await;
+    client.close().await;
+    node.stop().await;
+}

@@ -14,7 +14,7 @@ const dialect = SQLDialect.define({
     delete desc describe distinct do drop else end except execute exists explain filter flush for from full group having if ilike in index inner insert
     intersect interval into is join key kill left like limit modify namespace not nothing offset on or order outer over partition password policy primary
     recursive rename replace restore returning right role rollback select set shared show sink storage stream table then to topic union unique update use user
-    using values view when where window with`),
+    using values view when where window with call declare definer function grant procedure returns revoke security trigger`),
   types:
     "bigint boolean bytes date datetime decimal double embedding file float int json smallint text time timestamp uuid varchar",
   builtin:
