@@ -66,6 +66,8 @@ pub struct Node {
     periodic_tasks: [JoinHandle<()>; 3],
     all_users_runner: JoinHandle<()>,
     connectors: Supervisor,
+    /// Evaluates the catalog conditions of DO blocks for the executor, which has only a weak reference.
+    _postgres_context: Arc<kalam_postgres::Context>,
 }
 
 /// The root password that was generated at the first start.
@@ -176,7 +178,7 @@ impl Node {
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         if let Some(listener) = postgres {
-            listener.start(context, server.admission());
+            listener.start(Arc::clone(&context), server.admission());
         }
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
         Ok(Self {
@@ -194,6 +196,7 @@ impl Node {
             server,
             periodic_tasks,
             all_users_runner,
+            _postgres_context: context,
         })
     }
 
@@ -298,7 +301,10 @@ fn postgres_context(
         metrics: Arc::clone(&parts.metrics),
     };
     let (auth, lifecycle) = (Arc::clone(&parts.auth), parts.lifecycle.clone());
-    kalam_postgres::Context::new(&parts.engine, auth, runner, lifecycle, config)
+    let context = kalam_postgres::Context::new(&parts.engine, auth, runner, lifecycle, config);
+    let queries = Arc::downgrade(&context);
+    parts.executor.set_catalog_queries(queries);
+    context
 }
 
 fn exposure_of(address: SocketAddr, config: &Config) -> Exposure {

@@ -50,6 +50,37 @@ test("meta-commands describe the schema", async () => {
   );
 });
 
+test("routines and triggers are described, with their code only for administrators", async () => {
+  expect(
+    await lines(`
+    CREATE USER TABLE counts (id INT PRIMARY KEY, n INT);
+    CREATE FUNCTION secret() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN
+      NEW.n := 7; RETURN NEW;
+    END;
+    $$;
+    CREATE TRIGGER fill BEFORE INSERT ON counts FOR EACH ROW EXECUTE FUNCTION secret();
+    CREATE FUNCTION put(INT) RETURNS INT LANGUAGE sql AS $f$ INSERT INTO counts (id) VALUES ($1) RETURNING n AS secret; $f$;
+    GRANT EXECUTE ON FUNCTION put TO user;
+    CREATE USER 'ann' WITH INTERNAL;
+    SELECT put(1);
+    \\df`),
+  ).toEqual([
+    "7",
+    "public|put|integer|integer|func",
+    "public|secret|trigger||func",
+  ]);
+  const describe = "\\d counts\n\\df+";
+  const trigger = "fill BEFORE INSERT ON counts FOR EACH ROW";
+  const forAdmin = await lines(describe, "-Pfooter=on");
+  expect(forAdmin).toContain(`${trigger} EXECUTE FUNCTION secret()`);
+  expect(forAdmin.join()).toContain("AS secret");
+  const forUser = await lines(`SET ROLE ann;\n${describe}`, "-Pfooter=on");
+  expect(forUser).toContain(trigger);
+  expect(forUser.join()).toContain("public|put|");
+  expect(forUser.join()).not.toContain("secret");
+});
+
 test.each([
   ["text", ""],
   ["csv", "CSV HEADER"],

@@ -1,4 +1,4 @@
-//! Runs queries on `pg_catalog` and `information_schema` for the PostgreSQL listener (decision 23).
+//! Runs queries on `pg_catalog` and `information_schema` for the PostgreSQL listener and DO blocks (decision 23).
 //!
 //! `classify` recognises a catalog query, `compile` resolves its names and types, and `execute` runs it row by row.
 //! `relations` builds the rows from a [`Schema`]. The module does no I/O.
@@ -36,11 +36,15 @@ pub(crate) struct CatalogQuery {
 }
 
 impl CatalogQuery {
+    pub(crate) fn new(sql: &str) -> Self {
+        Self {
+            sql: sql.to_owned(),
+        }
+    }
+
     /// Returns `None` if the statement is not a catalog query. Most statements are ruled out without parsing.
     pub(crate) fn parse(sql: &str) -> Result<Option<Self>> {
-        Ok(classify::is_catalog_query(sql)?.then(|| Self {
-            sql: sql.to_owned(),
-        }))
+        Ok(classify::is_catalog_query(sql)?.then(|| Self::new(sql)))
     }
 
     /// Returns the types of the parameters, and the result columns. `declared` has the types that the client has set.

@@ -100,6 +100,8 @@ async fn i16_hidden_tables_do_not_change_the_catalog_of_a_user() {
         CREATE SHARED TABLE vault.teams (id SERIAL PRIMARY KEY, member TEXT UNIQUE, CHECK (id > 0));
         CREATE SHARED TABLE reviews (id INT PRIMARY KEY, post INT REFERENCES posts (id));
         COMMENT ON TABLE reviews IS 'Confidential';
+        CREATE FUNCTION secret() RETURNS INT LANGUAGE sql AS 'SELECT 1';
+        CREATE TRIGGER hidden AFTER INSERT ON reviews FOR EACH ROW EXECUTE FUNCTION touch();
         CREATE VIEW review_ids AS SELECT id FROM reviews;
         ALTER TABLE posts ADD FOREIGN KEY (team) REFERENCES vault.teams (id);
         CREATE POLICY members ON posts USING (team IN (SELECT id FROM vault.teams WHERE member = CURRENT_USER))";

@@ -41,3 +41,16 @@ SELECT *, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid IN ({{book
 
 SELECT oid, oid::regtype, typname, typlen, typtype, typcategory, typarray FROM pg_type
 WHERE oid IN (SELECT atttypid FROM pg_attribute WHERE attrelid IN ({{authors}}, {{books}}, {{shop."Orders"}}) AND attnum > 0);
+
+-- A table has no row type, so `stock` returns `record`.
+-- ignore: prolang, proargdefaults
+SELECT *, pg_get_function_arguments(oid), pg_get_function_identity_arguments(oid), pg_get_function_result(oid)
+FROM pg_proc WHERE proname IN ('touch', 'cheap', 'retire');
+
+-- ignore: specific_name
+SELECT * FROM information_schema.routines WHERE routine_name IN ('touch', 'cheap', 'retire');
+
+-- ignore: tgqual
+SELECT t.*, proname, pg_get_triggerdef(t.oid) FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid WHERE NOT tgisinternal;
+
+SELECT * FROM information_schema.triggers;

@@ -42,3 +42,10 @@ CREATE UNIQUE INDEX parcels_by_part ON shop.parcels (part);
 CREATE VIEW titles AS SELECT id, title FROM books;
 COMMENT ON TABLE books IS 'Books in print';
 COMMENT ON COLUMN books.price IS 'Without tax';
+CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$;
+CREATE TRIGGER touch BEFORE INSERT OR UPDATE OF title, price ON books FOR EACH ROW WHEN (new.pages > 1) EXECUTE FUNCTION touch();
+CREATE TRIGGER "Audit" AFTER DELETE ON shop.parcels FOR EACH ROW EXECUTE FUNCTION touch();
+CREATE FUNCTION shop.cheap(NUMERIC, "Count" INT DEFAULT 1) RETURNS TABLE (book BIGINT, label TEXT)
+  LANGUAGE sql STRICT SECURITY DEFINER SET search_path = public AS $$ SELECT id, title FROM books WHERE price < $1 $$;
+CREATE FUNCTION stock() RETURNS SETOF books LANGUAGE sql AS $$ SELECT * FROM books $$;
+CREATE PROCEDURE retire(book BIGINT) LANGUAGE sql AS $$ DELETE FROM books WHERE id = book $$;

@@ -2,6 +2,7 @@
 
 mod build;
 pub(crate) mod definitions;
+pub(crate) mod routines;
 pub(crate) mod rows;
 pub(crate) mod system_relations;
 mod type_rows;
@@ -9,7 +10,7 @@ mod type_rows;
 use std::collections::{BTreeMap, HashMap};
 
 use kalam_link_core::quote::postgres_identifier;
-use kalam_model::{Caller, ColumnDef, ForeignKey, IndexMethod};
+use kalam_model::{Caller, ColumnDef, ForeignKey, IndexMethod, RoutineDef, TableDef, TriggerDef};
 
 use crate::catalog::{Schema, Table, View};
 use crate::protocol::Type;
@@ -30,6 +31,8 @@ pub(crate) type Oid = i64;
 pub(crate) struct Catalog<'a> {
     pub namespaces: BTreeMap<Oid, Namespace<'a>>,
     pub relations: BTreeMap<Oid, Relation<'a>>,
+    pub routines: BTreeMap<Oid, &'a RoutineDef>,
+    triggers: BTreeMap<Oid, (&'a TableDef, &'a TriggerDef)>,
     constraints: BTreeMap<Oid, Constraint<'a>>,
     schema: &'a Schema,
     namespace_oids: HashMap<&'a str, Oid>,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use kalam_model::object_name::DEFAULT_NAMESPACE;
-use kalam_model::{Caller, DataType, IndexDef, Namespace, NamespaceDef, TableDef, UserId, ViewDef};
+use kalam_model::{
+    Caller, DataType, IndexDef, Namespace, NamespaceDef, RoutineDef, TableDef, UserId, ViewDef,
+};
 
 /// The objects that one caller may see. Every other object behaves like a missing one.
 pub(crate) struct Schema {
@@ -16,6 +18,7 @@ pub(crate) struct Schema {
     pub default_is_public: bool,
     pub tables: Vec<Table>,
     pub views: Vec<View>,
+    pub routines: Vec<Arc<RoutineDef>>,
 }
 
 /// A table with its secondary indexes.

@@ -196,6 +196,7 @@ fn only_administrators_see_policies() {
         check: None,
         created_at: Timestamp(0),
         is_restrictive: true,
+        expansion: Default::default(),
     }]);
     for (role, expected) in [
         (Role::User, ""),

@@ -56,7 +56,7 @@ pub(crate) fn is_number(pg_type: &Type) -> bool {
     NUMBERS.contains(pg_type)
 }
 
-/// A `regproc` is only a name here, because `pg_proc` is empty.
+/// A `regproc` is only a name here, because `pg_proc` lacks the built-in functions.
 pub(crate) fn is_string(pg_type: &Type) -> bool {
     matches!(
         *pg_type,

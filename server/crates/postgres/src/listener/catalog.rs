@@ -5,8 +5,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kalam_engine::Catalog;
-use kalam_executor::VisibleSchema;
-use kalam_model::{Caller, IndexDef, Namespace, Role, Timestamp, UserId};
+use kalam_engine::cluster::BoxFuture;
+use kalam_executor::{CatalogQueries, VisibleSchema};
+use kalam_model::{Caller, ErrorCode, IndexDef, Namespace, Role, ServerError, Timestamp, UserId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -38,6 +39,16 @@ pub(super) struct CatalogRequest {
     pub settings: Settings,
     pub locks: Option<Arc<HeldLocks>>,
     pub pid: i32,
+}
+
+impl CatalogRequest {
+    fn account(&self) -> UserId {
+        self.caller
+            .actor
+            .as_ref()
+            .unwrap_or(&self.caller.user)
+            .clone()
+    }
 }
 
 /// The objects that a role sees, and the catalog that they come from.
@@ -79,17 +90,31 @@ impl CatalogRunner {
         request: CatalogRequest,
         parameters: &[Parameter],
     ) -> Result<(Rows, Settings), Error> {
+        let account = request.account();
+        let (types, columns) = describe(&request.query, parameters)?;
+        let (rows, settings) = self.run_on_thread(context, request, types).await?;
+        let bytes = rows
+            .iter()
+            .flatten()
+            .map(|value| size_of_val(value) + value.as_ref().map_or(0, String::len))
+            .sum();
+        let unsent = context.runner.executor.reserve_response(&account, bytes)?;
+        context.runner.metrics.statements_done(1);
+        Ok((Rows::text(columns, rows, unsent), settings))
+    }
+
+    async fn run_on_thread(
+        &self,
+        context: &Context,
+        request: CatalogRequest,
+        types: Vec<Type>,
+    ) -> Result<(Vec<Vec<Option<String>>>, Settings), Error> {
         let deadline = Instant::now() + Duration::from_millis(context.limits.statement_timeout_ms);
-        let account = request
-            .caller
-            .actor
-            .clone()
-            .unwrap_or_else(|| request.caller.user.clone());
+        let account = request.account();
         let permits = tokio::time::timeout_at(deadline, self.wait_for_thread(&account))
             .await
             .map_err(|_| statement_timeout())??;
-        let schema = self.schema(context, &request, account.clone()).await?;
-        let (types, columns) = describe(&request.query, parameters)?;
+        let schema = self.schema(context, &request, account).await?;
         let (query, values) = (Arc::clone(&request.query), request.values.clone());
         let mut session = QuerySession {
             request,
@@ -104,17 +129,9 @@ impl CatalogRunner {
             let rows = query.run(&schema, &mut session, &types, &values, memory_bytes)?;
             Ok::<_, Error>((rows, session.request.settings))
         });
-        let (rows, settings) = running
+        running
             .await
-            .map_err(|_| internal_error("a catalog query panicked"))??;
-        let bytes = rows
-            .iter()
-            .flatten()
-            .map(|value| size_of_val(value) + value.as_ref().map_or(0, String::len))
-            .sum();
-        let unsent = context.runner.executor.reserve_response(&account, bytes)?;
-        context.runner.metrics.statements_done(1);
-        Ok((Rows::text(columns, rows, unsent), settings))
+            .map_err(|_| internal_error("a catalog query panicked"))?
     }
 
     async fn wait_for_thread(&self, account: &UserId) -> Result<[OwnedSemaphorePermit; 2], Error> {
@@ -193,8 +210,75 @@ impl CatalogRunner {
             default_is_public: public == kalam_sql::PublicSchema::Alias,
             tables: tables.collect(),
             views: views.collect(),
+            routines: catalog
+                .routines()
+                .filter(|def| caller.may_call(def))
+                .cloned()
+                .collect(),
         })
     }
+}
+
+impl CatalogQueries for Context {
+    fn is_true<'a>(
+        &'a self,
+        caller: &'a Caller,
+        namespace: &'a Namespace,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<bool, ServerError>> {
+        let evaluating = async move {
+            let query = CatalogQuery::new(sql);
+            let (types, columns) = query.describe(&[])?;
+            if columns.iter().any(|column| column.pg_type != Type::BOOL) {
+                return Err(Error::new(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "the condition must have the type boolean",
+                ));
+            }
+            let request = CatalogRequest {
+                query: Arc::new(query),
+                values: Vec::new(),
+                // The cached schemas depend only on the role.
+                caller: Caller {
+                    routine: None,
+                    ..caller.clone()
+                },
+                namespace: Some(namespace.to_string()),
+                settings: Settings::default(),
+                locks: None,
+                pid: 0,
+            };
+            let (rows, _) = self.catalog.run_on_thread(self, request, types).await?;
+            Ok(rows == [[Some("t".to_owned())]])
+        };
+        Box::pin(async move { evaluating.await.map_err(server_error) })
+    }
+}
+
+/// Converts an error. Limits and unavailability keep their codes, so that no exception block catches them.
+fn server_error(error: Error) -> ServerError {
+    let field = |tag| {
+        Some(
+            error
+                .details
+                .fields
+                .iter()
+                .find(|one| one.0 == tag)?
+                .1
+                .clone(),
+        )
+    };
+    let own_code = field(b'R').and_then(|name| serde_json::from_value(name.into()).ok());
+    let code = own_code.unwrap_or(match error.code {
+        sqlstate::QUERY_CANCELED => ErrorCode::StatementTimeout,
+        sqlstate::PROGRAM_LIMIT_EXCEEDED => ErrorCode::StatementTooLarge,
+        sqlstate::FEATURE_NOT_SUPPORTED => ErrorCode::Unsupported,
+        _ => ErrorCode::SqlExecutionError,
+    });
+    let mut converted = ServerError::new(code, &error.message);
+    converted.hint = field(b'H');
+    converted.fields.sqlstate = Some(error.code.to_owned());
+    converted
 }
 
 /// The connection, as the functions of a running catalog query see it.

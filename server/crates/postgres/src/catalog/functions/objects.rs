@@ -4,7 +4,7 @@ use kalam_link_core::quote;
 
 use super::{Call, Definition, null};
 use crate::catalog::relations::definitions::Style;
-use crate::catalog::relations::{OWNER_OID, Relation, RelationKind, role_oid};
+use crate::catalog::relations::{OWNER_OID, Relation, RelationKind, role_oid, routines};
 use crate::catalog::value::Value;
 use crate::catalog::{Result, cast, types};
 use crate::protocol::error::sqlstate;
@@ -83,13 +83,30 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         Ok(relation(call).map(|_| false).into())
     }),
     ("pg_partition_ancestors(regclass) regclass setof", null),
-    ("pg_function_is_visible(oid) bool", null),
-    ("shobj_description(oid, name) text", null),
-    ("pg_get_triggerdef pg_get_ruledef(oid, bool?) text", null),
+    ("pg_function_is_visible(oid) bool", |call| {
+        let catalog = call.run.catalog();
+        let routine = catalog.routines.get(&call[0].int());
+        Ok(routine
+            .map(|def| catalog.is_in_current_namespace(&def.id))
+            .into())
+    }),
     (
-        "pg_get_function_result pg_get_function_arguments pg_get_function_sqlbody(oid) text",
-        null,
+        "pg_get_function_arguments pg_get_function_identity_arguments(oid) text",
+        function_arguments,
     ),
+    ("pg_get_function_result(oid) text", |call| {
+        Ok(call.run.catalog().result_definition(call[0].int()).into())
+    }),
+    ("pg_get_triggerdef(oid, bool?) text", |call| {
+        Ok(call
+            .run
+            .catalog()
+            .trigger_definition(call[0].int(), style(&call[1]))
+            .into())
+    }),
+    ("shobj_description(oid, name) text", null),
+    ("pg_get_ruledef(oid, bool?) text", null),
+    ("pg_get_function_sqlbody(oid) text", null),
     (
         "pg_get_statisticsobjdef_columns pg_get_partkeydef(oid) text",
         null,
@@ -139,6 +156,17 @@ fn index_definition(call: &mut Call<'_, '_>) -> Result<Value> {
             .map(|one| quote::postgres_identifier(one.name))
             .unwrap_or_default(),
     }))
+}
+
+fn function_arguments(call: &mut Call<'_, '_>) -> Result<Value> {
+    let Some(def) = call.run.catalog().routines.get(&call[0].int()) else {
+        return Ok(Value::Null);
+    };
+    let arguments = routines::arguments(def).map(|(text, default)| match default {
+        Some(sql) if call.name == "pg_get_function_arguments" => format!("{text} DEFAULT {sql}"),
+        _ => text,
+    });
+    Ok(Vec::from_iter(arguments).join(", ").into())
 }
 
 fn serial_sequence(call: &mut Call<'_, '_>) -> Result<Value> {

@@ -28,6 +28,8 @@ impl<'a> Catalog<'a> {
             schema,
             namespaces: BTreeMap::new(),
             relations: BTreeMap::new(),
+            routines: BTreeMap::new(),
+            triggers: BTreeMap::new(),
             constraints: BTreeMap::new(),
             namespace_oids: HashMap::new(),
             relation_oids: HashMap::new(),
@@ -78,6 +80,7 @@ impl<'a> Catalog<'a> {
             }
             catalog.add_checks_and_foreign_keys(&table.def);
         }
+        catalog.add_routines_and_triggers();
         catalog
     }
 
@@ -88,6 +91,8 @@ impl<'a> Catalog<'a> {
             let oid = HASHED_OID_MIN + offset % HASHED_OID_MIN;
             if !(self.relations.contains_key(&oid)
                 || self.constraints.contains_key(&oid)
+                || self.routines.contains_key(&oid)
+                || self.triggers.contains_key(&oid)
                 || self.namespaces.contains_key(&oid))
             {
                 return oid;
@@ -275,6 +280,21 @@ impl<'a> Catalog<'a> {
         }
     }
 
+    fn add_routines_and_triggers(&mut self) {
+        let schema = self.schema;
+        for def in &schema.routines {
+            self.add_namespace(schema.shown_name(def.id.namespace.as_str()), None);
+            let oid = self.hashed_oid(&format!("routine {}", def.id));
+            self.routines.insert(oid, def);
+        }
+        for def in schema.tables.iter().map(|table| &*table.def) {
+            for trigger in &def.triggers {
+                let oid = self.hashed_oid(&format!("trigger {} {}", def.number.0, trigger.name));
+                self.triggers.insert(oid, (def, trigger));
+            }
+        }
+    }
+
     fn add_constraint(&mut self, constraint: Constraint<'a>) {
         let oid = self.hashed_oid(&format!(
             "constraint {} {}",
@@ -318,11 +338,11 @@ pub(super) fn primary_key_oid(table: Oid) -> Oid {
 }
 
 /// Returns the oid of a table or secondary index, which is even.
-fn numbered_oid(number: u32) -> Oid {
+pub(super) fn numbered_oid(number: u32) -> Oid {
     NUMBERED_OID_MIN + 2 * Oid::from(number)
 }
 
-fn numbers(def: &TableDef, ids: &[ColumnId]) -> Vec<i64> {
+pub(super) fn numbers(def: &TableDef, ids: &[ColumnId]) -> Vec<i64> {
     let positions = ids.iter().filter_map(|id| def.position_of(*id));
     positions.map(|position| position as i64 + 1).collect()
 }

@@ -101,7 +101,7 @@ impl Catalog<'_> {
         })
     }
 
-    fn column_list(&self, table: Oid, numbers: &[i64]) -> String {
+    pub(super) fn column_list(&self, table: Oid, numbers: &[i64]) -> String {
         let attributes = numbers
             .iter()
             .filter_map(|number| self.relations[&table].attribute(*number));

@@ -7,7 +7,9 @@ use kalam_model::{Action, Condition, ConstraintKind, IndexMethod, OnDelete, Poli
 
 use super::build::primary_key_oid;
 use super::system_relations::SystemRelation;
-use super::{Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, role_oid, type_rows};
+use super::{
+    Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, role_oid, routines, type_rows,
+};
 use crate::catalog::execute::Execution;
 use crate::catalog::value::{Row, Value};
 use crate::catalog::{Result, compile, types};
@@ -69,9 +71,12 @@ pub(crate) fn build(
         "pg_index" => indexes,
         "pg_namespace" => namespaces,
         "pg_policy" => policies,
+        "pg_proc" => routines::procedures,
         "pg_roles" => roles,
         "pg_settings" => settings,
+        "pg_trigger" => routines::triggers,
         "pg_type" => type_rows::fill,
+        "triggers" => routines::trigger_events,
         _ => view_rows,
     };
     fill(&catalog, &mut writer)?;
@@ -153,7 +158,8 @@ fn classes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> 
             reltuples: if relkind == "i" { 0 } else { -1 }, relpersistence: "p", relispopulated: true,
             relhasindex: table.is_some_and(|table| !table.primary_key.is_empty()),
             relchecks: constraints.filter(|one| one.rule.kind() == ConstraintKind::Check).count(),
-            relhasrules: relkind == "v", relhastriggers: with_triggers.contains(oid),
+            relhasrules: relkind == "v",
+            relhastriggers: with_triggers.contains(oid) || table.is_some_and(|table| !table.triggers.is_empty()),
             relrowsecurity: table.is_some_and(|table| table.policies.is_some()),
             relreplident: if table.is_some() { "d" } else { "n" },
         };

@@ -13,6 +13,10 @@ CREATE VIEW pg_catalog.pg_collation AS
 SELECT *, 11 AS collnamespace, 10 AS collowner, true AS collisdeterministic, -1 AS collencoding
 FROM (VALUES (100, 'default', 'd'), (950, 'C', 'c'), (951, 'POSIX', 'c')) AS collations (oid, collname, collprovider);
 
+CREATE VIEW pg_catalog.pg_language AS
+SELECT *, 10 AS lanowner, true AS lanpltrusted
+FROM (VALUES (14, 'sql', false), (16004, 'plpgsql', true)) AS languages (oid, lanname, lanispl);
+
 CREATE VIEW pg_catalog.pg_database AS
 SELECT 5 AS oid, current_database() AS datname, 10 AS datdba, 6 AS encoding, 'c' AS datlocprovider,
   true AS datallowconn, -1 AS datconnlimit, 1663 AS dattablespace, 'C' AS datcollate, 'C' AS datctype;
@@ -160,3 +164,19 @@ JOIN pg_namespace n ON n.oid = connamespace
 JOIN pg_class i ON i.oid = conindid
 JOIN pg_namespace pn ON pn.oid = relnamespace
 WHERE contype = 'f';
+
+CREATE VIEW information_schema.routines AS
+SELECT current_database() AS specific_catalog, nspname AS specific_schema, proname || '_' || p.oid AS specific_name,
+  current_database() AS routine_catalog, nspname AS routine_schema, proname AS routine_name,
+  CASE prokind WHEN 'f' THEN 'FUNCTION' ELSE 'PROCEDURE' END AS routine_type, format_type(t.oid, NULL) AS data_type,
+  CASE prokind WHEN 'f' THEN current_database() END AS type_udt_catalog,
+  CASE prokind WHEN 'f' THEN 'pg_catalog' END AS type_udt_schema, typname AS type_udt_name,
+  CASE prokind WHEN 'f' THEN '0' END AS dtd_identifier, CASE WHEN lanispl THEN 'EXTERNAL' ELSE 'SQL' END AS routine_body,
+  nullif(prosrc, '') AS routine_definition, upper(lanname) AS external_language, 'GENERAL' AS parameter_style,
+  'NO' AS is_deterministic, 'MODIFIES' AS sql_data_access, 'YES' AS schema_level_routine, 0 AS max_dynamic_result_sets,
+  CASE WHEN proisstrict THEN 'YES' WHEN prokind = 'f' THEN 'NO' END AS is_null_call, 'NO' AS as_locator,
+  CASE WHEN prosecdef THEN 'DEFINER' ELSE 'INVOKER' END AS security_type, 'NO' AS is_udt_dependent
+FROM pg_proc p
+JOIN pg_namespace n ON n.oid = pronamespace
+JOIN pg_language l ON l.oid = prolang
+LEFT JOIN pg_type t ON t.oid = prorettype AND prokind = 'f';

@@ -51,6 +51,7 @@ pub(crate) fn schema(tables: u32) -> Schema {
         default_is_public: true,
         tables: (0..tables).map(table).collect(),
         views: Vec::new(),
+        routines: Vec::new(),
     }
 }
 
@@ -78,6 +79,7 @@ fn table(number: u32) -> Table {
         primary_key: vec![ColumnId(0)],
         options: TableOptions::default(),
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(4),
         comment: None,
