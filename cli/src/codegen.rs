@@ -1,4 +1,4 @@
-//! `kalam gen ts`: generates TypeScript types for the tables of a namespace. The output is deterministic.
+//! `kalam gen ts`: generates TypeScript types for the tables and routines of a namespace. The output is deterministic.
 
 mod typescript;
 
@@ -11,6 +11,7 @@ use clap::{Subcommand, ValueEnum};
 use kalam_link::{Client, Json, json};
 
 use crate::shell::describe_queries::real_namespace;
+use crate::shell::describe_routines;
 
 /// An error from `kalam gen`.
 #[derive(Debug, thiserror::Error)]
@@ -93,8 +94,14 @@ pub type Tables = BTreeMap<String, Vec<Column>>;
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     let Language::Ts(options) = args.language;
-    let tables = tables(client, &options.namespace).await?;
-    let code = typescript::code(&tables, &options)?;
+    let namespace = real_namespace(client, &options.namespace).await?;
+    let tables = tables(client, &namespace).await?;
+    let mut routines = describe_routines::read(client).await?;
+    routines.retain(|one| one.namespace == namespace && one.returns != "TRIGGER");
+    if tables.is_empty() && routines.is_empty() {
+        return Err(Error::NoTables { namespace });
+    }
+    let code = typescript::code(&tables, &routines, &options)?;
     write(&code, options.out.as_deref())?;
     Ok(ExitCode::SUCCESS)
 }
@@ -108,9 +115,7 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
             WHERE table_schema = $1 AND constraint_type = 'PRIMARY KEY' \
         ) k ON k.table_name = c.table_name AND k.column_name = c.column_name \
         WHERE table_schema = $1 ORDER BY c.table_name, ordinal_position";
-    let response = client
-        .query(sql, &[json!(real_namespace(client, namespace).await?)])
-        .await?;
+    let response = client.query(sql, &[json!(namespace)]).await?;
     let result = response
         .results
         .into_iter()
@@ -136,10 +141,6 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
             has_default: *has_default,
             is_key: *is_key,
         });
-    }
-    if tables.is_empty() {
-        let namespace = namespace.to_owned();
-        return Err(Error::NoTables { namespace });
     }
     Ok(tables)
 }

@@ -15,15 +15,25 @@ use crate::shell::{OutputSink, Pager, names};
 /// Print SQL that recreates the schema
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Dump namespaces, tables, indexes, constraints, views, policies and topics; `kalam export` writes rows
+    /// Dump namespaces, tables, indexes, constraints, views, routines, triggers, policies and topics; `kalam export` writes rows
     #[arg(long, required = true)]
     schema: bool,
     /// Dump only this namespace; can be repeated [default: all namespaces]
     #[arg(long = "namespace", short = 'n', value_name = "NAME")]
     namespaces: Vec<String>,
+    /// Dump only the triggers (post-data) or only the rest (pre-data), to import rows in between
+    #[arg(long, value_enum)]
+    section: Option<Section>,
     /// Output file [default: standard output]
     #[arg(long, short = 'o', value_name = "FILE")]
     output: Option<PathBuf>,
+}
+
+/// The part of a dump that runs before or after the rows are imported.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Section {
+    PreData,
+    PostData,
 }
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
@@ -39,7 +49,12 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
         Some(path) if path != Path::new("-") => OutputSink::file(path)?,
         _ => OutputSink::Stdout,
     };
-    sink.write(script(&names(&response, 0)).as_bytes(), Pager::Off)?;
+    let mut statements = names(&response, 0);
+    if let Some(section) = args.section {
+        statements
+            .retain(|sql| sql.starts_with("CREATE TRIGGER ") == (section == Section::PostData));
+    }
+    sink.write(script(&statements).as_bytes(), Pager::Off)?;
     sink.finish()?;
     for warning in response.results.into_iter().filter_map(|one| one.message) {
         let _ = writeln!(io::stderr(), "{}", escape_for_terminal(warning));

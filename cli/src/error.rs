@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use kalam_cli_common::text::with_causes;
-use kalam_link::core::diagnostics::Position;
+use kalam_link::core::diagnostics::ErrorFields;
 
 /// Exit code when a statement or a command failed.
 pub const FAILED: u8 = 1;
@@ -19,9 +19,9 @@ pub const INTERRUPTED: u8 = 130;
 pub enum Error {
     #[error(transparent)]
     Link(#[from] kalam_link::Error),
-    /// A server error that has a position in the statement.
+    /// A server error that has a position in the statement, or a context in a routine.
     #[error("{0}")]
-    Syntax(Box<kalam_link::Error>, Position),
+    Located(Box<kalam_link::Error>, Box<ErrorFields>),
     #[error(transparent)]
     Transfer(#[from] crate::import_export::Error),
     #[error(transparent)]
@@ -116,12 +116,14 @@ impl Error {
         }
     }
 
-    /// Adds the position that the server has reported, if any.
+    /// Adds the position and the context that the server has reported, if any.
     #[must_use]
-    pub fn at(self, position: Option<Position>) -> Self {
-        match (self, position) {
-            (Self::Link(error), Some(position)) => Self::Syntax(Box::new(error), position),
-            (other, _) => other,
+    pub fn at(self, fields: ErrorFields) -> Self {
+        match self {
+            Self::Link(error) if fields.position.is_some() || fields.context.is_some() => {
+                Self::Located(Box::new(error), Box::new(fields))
+            }
+            other => other,
         }
     }
 
@@ -185,7 +187,7 @@ impl Error {
             Self::Link(error)
             | Self::Transfer(crate::import_export::Error::Link(error))
             | Self::Generate(crate::codegen::Error::Link(error)) => Some(error),
-            Self::Syntax(error, _) => Some(error),
+            Self::Located(error, _) => Some(error),
             _ => None,
         }
     }

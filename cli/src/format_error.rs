@@ -1,5 +1,5 @@
-//! Formats an error for the terminal: the message and its code, a caret under the position in the statement, and a
-//! hint.
+//! Formats an error for the terminal: the message and its code, a caret under the position in the statement, the
+//! context in a routine, and a hint.
 
 use std::fmt::Write as _;
 
@@ -42,7 +42,7 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
     // The message may quote row data.
     let message = escape_for_terminal(message);
     let position = sql.zip(match error {
-        Error::Syntax(_, position) => Some(*position),
+        Error::Located(_, fields) => fields.position,
         // The client returns no fields for a subscription or for BEGIN.
         _ => Position::split_off(&message).map(|(_, position)| position),
     });
@@ -61,9 +61,15 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
     if let Some((sql, Position { line, column })) = position {
         out.push_str(&excerpt(sql, line, column, colors));
     }
-    if let Some(hint) = error.hint() {
-        let label = colors.apply(Ansi::new().fg(Color::Cyan), "hint:");
-        let _ = writeln!(out, "{label} {}", escape_for_terminal(hint));
+    let context = match error {
+        Error::Located(_, fields) => fields.context.clone(),
+        _ => None,
+    };
+    for (label, text) in [("context:", context), ("hint:", error.hint())] {
+        if let Some(text) = text {
+            let label = colors.apply(Ansi::new().fg(Color::Cyan), label);
+            let _ = writeln!(out, "{label} {}", escape_for_terminal(text));
+        }
     }
     out
 }

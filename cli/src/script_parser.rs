@@ -3,6 +3,7 @@
 //! This module only tokenizes and never parses SQL. It also substitutes `:name` variables outside strings, quoted
 //! identifiers and comments.
 
+pub mod do_block;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -274,6 +275,18 @@ pub fn code_pieces(sql: &str) -> impl Iterator<Item = (Piece, &str)> {
 /// Returns whether `word` is one of `words`, ignoring case.
 pub fn is_any_of(word: &str, words: &[&str]) -> bool {
     words.iter().any(|known| known.eq_ignore_ascii_case(word))
+}
+
+/// Returns whether the first word of `sql` is one of `words`, ignoring case.
+pub fn starts_with(sql: &str, words: &[&str]) -> bool {
+    code_pieces(sql)
+        .next()
+        .is_some_and(|(_, first)| is_any_of(first, words))
+}
+
+/// Returns whether `sql` has a SELECT, which can call a writing function only with a request id.
+pub fn needs_request_id(sql: &str) -> bool {
+    split(sql).any(|statement| starts_with(statement.text, &["SELECT"]))
 }
 
 /// Returns `namespace.table`, with quotes where they are needed.

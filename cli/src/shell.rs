@@ -3,6 +3,7 @@
 
 mod ctrl_c;
 pub mod describe_queries;
+pub mod describe_routines;
 mod describe_tables;
 pub mod live;
 pub mod meta_command;
@@ -247,7 +248,7 @@ impl Shell {
                         }
                     }
                 }
-                Err(error.at(diagnostics.error.and_then(|fields| fields.position)))
+                Err(error.at(diagnostics.error.unwrap_or_default()))
             }
         }
     }

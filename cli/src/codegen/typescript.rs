@@ -1,9 +1,10 @@
-//! Renders tables as TypeScript interfaces, formatted as Prettier would.
+//! Renders tables and routines as TypeScript interfaces, formatted as Prettier would.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{BigInts, Column, Error, Tables, Timestamps, TypeScript};
+use crate::shell::describe_routines::{Parameter, Routine};
 
 /// The type of a FILE value. It is inline, so that it needs no import and cannot collide with a table's interface.
 const FILE_TYPE: &str = "{
@@ -16,7 +17,7 @@ const FILE_TYPE: &str = "{
   }";
 
 /// Returns the source of the generated file.
-pub fn code(tables: &Tables, options: &TypeScript) -> Result<String, Error> {
+pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Result<String, Error> {
     let namespace = &options.namespace;
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
     for table in tables.keys() {
@@ -84,6 +85,9 @@ pub fn code(tables: &Tables, options: &TypeScript) -> Result<String, Error> {
             key.collect::<Vec<_>>().join(", ")
         ));
     }
+    for routine in routines {
+        code.push_str(&routine_entry(routine, options)?);
+    }
     code.push_str("}\n");
 
     // A declaration file cannot hold a value.
@@ -98,6 +102,56 @@ pub fn code(tables: &Tables, options: &TypeScript) -> Result<String, Error> {
         ));
     }
     Ok(code)
+}
+
+/// Returns a routine's entry in `Database`. Its key ends with `()`, because a table can have the same name.
+fn routine_entry(routine: &Routine, options: &TypeScript) -> Result<String, Error> {
+    let column = |one: &Parameter| Column {
+        name: one.name.clone(),
+        kind: one.kind.clone(),
+        nullable: true,
+        has_default: !one.default.is_empty(),
+        is_key: false,
+    };
+    let arguments = Vec::from_iter(routine.arguments.iter().map(column));
+    let mut positional = Vec::new();
+    for one in &arguments {
+        let kind = format!("{} | null", types(one, options)?.1);
+        positional.push(if one.has_default {
+            format!("({kind})?")
+        } else {
+            kind
+        });
+    }
+    let mut args = format!(" readonly [{}]", positional.join(", "));
+    if arguments.is_empty() {
+        args += " | { [name: string]: never }";
+    } else if arguments.iter().all(|one| !one.name.is_empty()) {
+        let named = write_type(arguments.iter(), |one| one.has_default, options)?;
+        args = format!("\n  |{args}\n  | {named}").replace('\n', "\n    ");
+    }
+    let columns = match routine.returns.as_str() {
+        "" | "VOID" | "RECORD" => &routine.columns[..],
+        scalar => &[Parameter {
+            name: routine.name.clone(),
+            kind: scalar.to_owned(),
+            default: String::new(),
+        }],
+    };
+    let mut fields = String::new();
+    for one in columns {
+        let (kind, _) = types(&column(one), options)?;
+        fields += &format!("      {}: {kind} | null;\n", property(&one.name));
+    }
+    let returns = match routine.returns_set {
+        _ if fields.is_empty() => "[]".to_owned(),
+        true => format!("{{\n{fields}    }}[]"),
+        false => format!("[\n    {{\n{fields}    }},\n  ]").replace('\n', "\n  "),
+    };
+    let key = string_literal(&format!("{}.{}()", options.namespace, routine.name));
+    Ok(format!(
+        "  {key}: {{\n    Args:{args};\n    Returns: {returns};\n  }};\n"
+    ))
 }
 
 /// Returns the type of an object that has values to write to `columns`.
@@ -136,7 +190,7 @@ fn types(column: &Column, options: &TypeScript) -> Result<(&'static str, &'stati
         "SMALLINT" | "INT" | "FLOAT" | "DOUBLE" => ("number", "number"),
         "DATE" => ("number", "Date | number | string"),
         "TIME" => ("number", "number | string"),
-        "DECIMAL" => ("string", "number | string"),
+        "DECIMAL" | "NUMERIC" => ("string", "number | string"),
         "TEXT" | "VARCHAR" | "UUID" => ("string", "string"),
         "JSON" => ("string", "string | object"),
         "TIMESTAMP" | "DATETIME" => (timestamp, "Date | number | string"),
@@ -248,13 +302,13 @@ mod tests {
 
     #[test]
     fn every_type_has_its_counterpart() {
-        insta::assert_snapshot!(code(&tables(), &options(Timestamps::Date)).unwrap());
+        insta::assert_snapshot!(code(&tables(), &[], &options(Timestamps::Date)).unwrap());
     }
 
     #[test]
     fn timestamps_can_be_generated_as_numbers() {
-        let dates = code(&tables(), &options(Timestamps::Date)).unwrap();
-        let numbers = code(&tables(), &options(Timestamps::Number)).unwrap();
+        let dates = code(&tables(), &[], &options(Timestamps::Date)).unwrap();
+        let numbers = code(&tables(), &[], &options(Timestamps::Number)).unwrap();
         let expected = dates.replace("c8: Date;", "c8: number;");
         assert_eq!(
             expected.replace("c9: Date | null", "c9: number | null"),
@@ -265,7 +319,7 @@ mod tests {
     #[test]
     fn a_table_keeps_the_name_database() {
         let tables = Tables::from([("database".to_owned(), vec![column("id", "INT", false)])]);
-        let code = code(&tables, &options(Timestamps::Date)).unwrap();
+        let code = code(&tables, &[], &options(Timestamps::Date)).unwrap();
         assert!(
             code.contains("interface Database {\n  id: number;"),
             "{code}"
@@ -279,7 +333,7 @@ mod tests {
             out: Some("schema.d.ts".into()),
             ..options(Timestamps::Date)
         };
-        assert!(!code(&tables(), &options).unwrap().contains("const"));
+        assert!(!code(&tables(), &[], &options).unwrap().contains("const"));
     }
 
     #[test]
@@ -288,7 +342,7 @@ mod tests {
             ("a_b".to_owned(), Vec::new()),
             ("aB".to_owned(), Vec::new()),
         ]);
-        let error = code(&twins, &options(Timestamps::Date)).unwrap_err();
+        let error = code(&twins, &[], &options(Timestamps::Date)).unwrap_err();
         assert!(matches!(error, Error::SameName { .. }));
         assert_eq!(interface_name("2fa_codes"), "_2faCodes");
         assert_eq!(interface_name("tables"), "TablesRow");
@@ -300,7 +354,7 @@ mod tests {
     fn an_unknown_type_is_an_error() {
         let odd = Tables::from([("t".to_owned(), vec![column("c", "POINT", true)])]);
         assert!(matches!(
-            code(&odd, &options(Timestamps::Date)),
+            code(&odd, &[], &options(Timestamps::Date)),
             Err(Error::UnknownType { .. })
         ));
     }

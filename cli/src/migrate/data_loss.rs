@@ -13,6 +13,7 @@ use super::MigrateError;
 use super::files::Migration;
 use super::step_request::StepRequest;
 use crate::error::Error;
+use crate::script_parser::do_block;
 use effects::{ALL_COLUMNS, Effect, TableName, Write};
 
 /// The data that steps delete without a complete copy, by file version and step number.
@@ -37,8 +38,11 @@ impl DataLossCheck {
         let (mut copies, mut risks) = (PartialCopies::default(), BTreeMap::new());
         for migration in migrations {
             for (number, step) in (1..).zip(&migration.steps) {
+                let in_block = do_block::statements(&step.sql);
                 let effects = split(&step.sql)
-                    .filter_map(|statement| effects::of(statement.text, step.namespace.as_deref()));
+                    .map(|statement| statement.text)
+                    .chain(in_block.iter().map(String::as_str))
+                    .filter_map(|sql| effects::of(sql, step.namespace.as_deref()));
                 let found = effects.flat_map(|effect| copies.follow(effect, migration.place(step)));
                 risks.insert((migration.version, number), Vec::from_iter(found));
             }

@@ -9,6 +9,7 @@ use super::history::History;
 use super::lock::Lock;
 use super::steps::{Step, StepKind};
 use crate::error::Error;
+use crate::script_parser::{do_block, needs_request_id};
 
 /// The number of statements before a standalone step in its request: the fence and the claim.
 const BEFORE_STANDALONE: usize = 2;
@@ -41,7 +42,8 @@ impl StepRequest<'_> {
             sql: self.sql(),
             params: None,
             namespace_id: self.step.namespace.clone(),
-            request_id: None,
+            request_id: needs_request_id(&self.step.sql)
+                .then(|| self.history.client.new_request_id()),
         };
         let (client, mut diagnostics) = (&self.history.client, Diagnostics::default());
         let response = client.request_with_diagnostics(request, &mut diagnostics);
@@ -57,7 +59,12 @@ impl StepRequest<'_> {
         let fields = diagnostics.error.unwrap_or_default();
         let is_claimed =
             self.step.kind == StepKind::Standalone && completed.len() >= BEFORE_STANDALONE;
-        if may_have_taken_effect(&error) || (is_claimed && completed.len() > BEFORE_STANDALONE) {
+        // The error of a DO block does not say whether any of its statements has committed.
+        let is_partial = is_claimed && do_block::has_ddl(&self.step.sql);
+        if is_partial
+            || may_have_taken_effect(&error)
+            || (is_claimed && completed.len() > BEFORE_STANDALONE)
+        {
             return Ok(StepOutcome::Unknown(in_step(error, fields)));
         }
         if is_claimed {
@@ -140,7 +147,7 @@ fn may_have_taken_effect(error: &ServerError) -> bool {
 
 /// Makes an error refer to the step instead of the request: without a statement number, and with the step's own lines.
 fn in_step(mut error: ServerError, mut fields: ErrorFields) -> Error {
-    error.message = fields.reason.unwrap_or(error.message);
+    error.message = fields.reason.take().unwrap_or(error.message);
     if error.code == ErrorCode::BatchParseError {
         error.code = ErrorCode::InvalidSql;
     }
@@ -149,5 +156,5 @@ fn in_step(mut error: ServerError, mut fields: ErrorFields) -> Error {
         error.message += &format!(" at line {line}, column {column}");
     }
     let completed = Vec::new();
-    Error::Link(kalam_link::Error::Server { error, completed }).at(fields.position)
+    Error::Link(kalam_link::Error::Server { error, completed }).at(fields)
 }

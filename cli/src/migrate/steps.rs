@@ -5,12 +5,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
 use crate::script_parser::{
-    TransactionEnd, chosen_namespace, code_pieces, is_begin, transaction_end,
+    TransactionEnd, chosen_namespace, code_pieces, is_begin, starts_with, transaction_end,
 };
 
 /// The first words of the statements that can run in a transaction, apart from USE.
-const TRANSACTIONAL: [&str; 8] = [
-    "SELECT", "VALUES", "WITH", "EXPLAIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE",
+const TRANSACTIONAL: [&str; 9] = [
+    "SELECT", "VALUES", "WITH", "EXPLAIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL",
 ];
 
 /// One statement or transaction of a migration.
@@ -125,11 +125,6 @@ fn statement_kind(sql: &str) -> StepKind {
     } else {
         StepKind::Standalone
     }
-}
-
-fn starts_with(sql: &str, words: &[&str]) -> bool {
-    let first = tokens(sql).next().unwrap_or_default();
-    words.iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
 /// Returns the text of the pieces of `sql` other than whitespace and comments.

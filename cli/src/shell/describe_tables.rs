@@ -186,6 +186,13 @@ async fn footer(
             let [namespace, table, name, definition] = [0, 1, 2, 3].map(|index| cell(row, index));
             format!("{namespace}.{table}: {name} {definition}")
         });
+        let triggers = statements
+            .iter()
+            .filter_map(|sql| sql.strip_prefix("CREATE TRIGGER ")?.strip_suffix(';'));
+        let triggers = Vec::from_iter(triggers.map(|sql| vec![sql.replace("\n  ", " ").into()]));
+        section(&mut text, "Triggers", &triggers, |row| {
+            cell(row, 0).to_owned()
+        });
     }
     if detail == Detail::Definition {
         text += "Definition:\n";
@@ -231,16 +238,16 @@ fn section(text: &mut String, title: &str, rows: &[Vec<Json>], line: impl Fn(&[J
     }
 }
 
-fn write_text(shell: &mut Shell, text: &str) -> Result<(), Error> {
+pub fn write_text(shell: &mut Shell, text: &str) -> Result<(), Error> {
     let text = escape_for_terminal(text);
     shell.sink.write(text.as_bytes(), shell.pager)
 }
 
-fn cell(row: &[Json], index: usize) -> &str {
+pub fn cell(row: &[Json], index: usize) -> &str {
     row.get(index).and_then(Json::as_str).unwrap_or_default()
 }
 
-fn no_match(pattern: &str) -> Error {
+pub fn no_match(pattern: &str) -> Error {
     Error::Command {
         message: format!("nothing matches `{pattern}`"),
     }

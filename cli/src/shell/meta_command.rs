@@ -44,12 +44,18 @@ pub enum MetaCommand {
     /// Like \dt, for views only
     #[command(name = "dv")]
     Views { pattern: Option<String> },
-    /// Show a table's columns, constraints and indexes, or list tables
+    /// Show a table's columns, constraints, indexes and triggers, or list tables
     #[command(name = "d")]
     Describe { table: Option<String> },
     /// Like \d, and also show the statements that create the table or view
     #[command(name = "d+")]
     DescribeFully { table: Option<String> },
+    /// List functions and procedures
+    #[command(name = "df")]
+    Routines { pattern: Option<String> },
+    /// Show the statements that create functions and procedures
+    #[command(name = "df+")]
+    RoutineDefinitions { pattern: Option<String> },
     /// List users
     #[command(name = "du")]
     Users,
@@ -180,13 +186,15 @@ pub enum Setting {
 }
 
 /// Commands whose argument is the unparsed rest of the line.
-const RAW: [&str; 9] = [
+const RAW: [&str; 11] = [
     "copy",
     "subscribe",
     "live",
     "explain",
     "d",
     "d+",
+    "df",
+    "df+",
     "di",
     "dt",
     "dv",

@@ -17,6 +17,7 @@ use crate::shell::name_pattern::NamePattern;
 use crate::shell::output_sink::configured_program;
 use crate::shell::{
     Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,
+    describe_routines,
 };
 
 /// Executes one meta-command. The caller prints its error.
@@ -46,6 +47,12 @@ pub async fn run(shell: &mut Shell, command: MetaCommand) -> Result<Flow, Error>
         }
         MetaCommand::Describe { table: None } | MetaCommand::DescribeFully { table: None } => {
             describe_tables::list(shell, None, Listed::TablesAndViews).await?
+        }
+        MetaCommand::Routines { pattern } => {
+            describe_routines::list(shell, pattern.as_deref(), Detail::Summary).await?
+        }
+        MetaCommand::RoutineDefinitions { pattern } => {
+            describe_routines::list(shell, pattern.as_deref(), Detail::Definition).await?
         }
         MetaCommand::Users => shell.run_generated_sql(describe_queries::USERS).await?,
         MetaCommand::Indexes { table: Some(table) } => {

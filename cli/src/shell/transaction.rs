@@ -5,7 +5,7 @@ use kalam_link::core::statements::split;
 use kalam_link::{Diagnostics, SqlResponse, Transaction, TransactionState};
 
 use crate::error::Error;
-use crate::script_parser::{TransactionEnd, is_begin, transaction_end};
+use crate::script_parser::{TransactionEnd, is_begin, needs_request_id, transaction_end};
 use crate::shell::{Messages, Shell};
 
 /// The session's position relative to an interactive transaction.
@@ -68,7 +68,8 @@ impl Shell {
                 self.begin(sql).await
             }
             TransactionBlock::Outside => {
-                let request = self.request(sql);
+                let mut request = self.request(sql);
+                request.request_id = needs_request_id(sql).then(|| self.client.new_request_id());
                 self.wait_for(self.client.request_with_diagnostics(request, diagnostics))
                     .await
             }

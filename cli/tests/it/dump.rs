@@ -87,3 +87,43 @@ fn unvalidated_constraints_and_index_options_are_kept() {
     let described = target.out(&["-c", r"\d t"]);
     assert!(described.contains("c (parent) INCLUDE (body, id)"));
 }
+
+#[test]
+fn routines_survive_a_round_trip_and_triggers_skip_the_imported_rows() {
+    let (source, target) = (Server::start(), Server::start());
+    source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY, note TEXT);
+        CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS $f$
+        BEGIN
+          NEW.note := NEW.note || $$;'$$; -- \\q
+          RETURN NEW;
+        END; $f$;
+        CREATE TRIGGER mark BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION mark();
+        CREATE PROCEDURE put(INT, words TEXT DEFAULT 'a') LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO t VALUES ($1, $2)';
+        GRANT EXECUTE ON PROCEDURE put TO user; CALL put(1)"]);
+    let load = |section| {
+        let dump = source.out(&["dump", "--schema", "--section", section]);
+        assert!(target.run(&[], &dump).status.success(), "{dump}");
+    };
+    let rows = source.path("t.csv").display().to_string();
+    source.out(&["-c", &format!(r"\copy default.t to '{rows}'")]);
+    load("pre-data");
+    target.out(&["-c", &format!(r"\copy default.t from '{rows}'")]);
+    load("post-data");
+    let dump = ["dump", "--schema"];
+    assert_eq!(target.out(&dump), source.out(&dump));
+    assert_eq!(
+        target.out(&["-Atc", "CALL put(2); SELECT note FROM t"]),
+        "a;'\na;'\n"
+    );
+
+    assert_eq!(
+        target.out(&["-Atc", r"\df public.p*"]),
+        "default|put|PROCEDURE|INT, words TEXT DEFAULT 'a'||DEFINER\n"
+    );
+    assert!(target.out(&["-c", r"\df+ mark"]).contains("RETURN NEW;"));
+    let described = target.out(&["-c", r"\d t"]);
+    assert!(
+        described.contains("Triggers:\n    mark BEFORE INSERT ON"),
+        "{described}"
+    );
+}

@@ -2,6 +2,7 @@
 
 mod data_loss;
 mod down_sections;
+mod routines;
 mod runners;
 
 use std::process::Command;

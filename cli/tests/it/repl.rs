@@ -50,6 +50,18 @@ fn statement_spans_lines_until_its_semicolon() {
 }
 
 #[test]
+fn a_dollar_quoted_body_spans_lines_despite_its_semicolons() {
+    let server = Server::start();
+    let mut terminal = prompt(&server);
+    terminal.send("CREATE FUNCTION f(INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN\r");
+    terminal.wait_for("… ");
+    terminal.send("RETURN 1 / $1;\r");
+    terminal.wait_for("… RETURN 1 / $1;");
+    terminal.send("END; $$; CALL f(0);\r");
+    terminal.wait_for("context: function default.f, line 2");
+}
+
+#[test]
 fn history_is_restored_without_passwords() {
     let server = Server::start();
     let mut terminal = prompt(&server);
