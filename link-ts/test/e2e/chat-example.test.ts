@@ -136,9 +136,12 @@ async function signIn(
 }
 
 /** Creates a client for the user, outside the page. */
-function clientOf(user: keyof typeof people) {
+function clientOf(
+  user: keyof typeof people,
+  url: string | string[] = server.url,
+) {
   const auth = Auth.basic(user, people[user]);
-  return createClient({ url: server.url, auth, namespace: "chat_app" });
+  return createClient({ url, auth, namespace: "chat_app" });
 }
 
 const PRIVATE = [
@@ -629,7 +632,8 @@ test("users cannot add themselves to a room or write as another user", async () 
     0,
   );
 
-  await ben.query(join);
+  await denied(ben, join);
+  await ben.call("accept_invitation", ["attic"]);
   await denied(
     ben,
     "INSERT INTO members (room, name) VALUES ('attic', 'cleo')",
@@ -655,6 +659,43 @@ test("users cannot add themselves to a room or write as another user", async () 
   ]);
   await denied(anna, join);
   expect(await anna.update("messages", message, { body: "later" })).toBe(0);
+});
+
+test("a removed member cannot rejoin", async () => {
+  const [anna, ben, cleo] = [
+    clientOf("anna"),
+    clientOf("ben"),
+    clientOf("cleo"),
+  ];
+  const room = "wine";
+  const join = "INSERT INTO members (room) VALUES ('wine')";
+  const invite = (host: typeof anna, guest: string) =>
+    host.insert("invitations", { room, guest, room_name: room });
+  await anna.transaction([
+    "INSERT INTO rooms (id, name) VALUES ('wine', 'wine')",
+    join,
+  ]);
+  await invite(anna, "ben");
+  await ben.call("accept_invitation", [room]);
+  await expect(ben.call("accept_invitation", [room])).rejects.toThrow(
+    "no invitation",
+  );
+  await invite(anna, "ben");
+  await invite(ben, "cleo");
+
+  const page = await signIn("anna");
+  await page.locator("nav").getByText(room).click();
+  await page.getByRole("button", { name: "Remove ben" }).click();
+  await page.waitForSelector(".member:has-text('ben')", { state: "detached" });
+  expect(await anna.delete("members", { room })).toBe(1);
+  for (const client of [anna, ben, cleo]) {
+    await expect(client.call("accept_invitation", [room])).rejects.toThrow(
+      "no invitation",
+    );
+    await expect(client.query(join)).rejects.toMatchObject({
+      code: "PERMISSION_DENIED",
+    });
+  }
 });
 
 test("a question gets one reply, even if the assistant crashes or the message is redelivered", async () => {
@@ -736,6 +777,18 @@ test.for([
     setUp(cluster.nodes[0]);
     const leader = await cluster.leader();
     const urls = cluster.urlsFrom(leader);
+    const [host, guest] = [
+      clientOf("anna", urls),
+      clientOf("cleo", [...urls].reverse()),
+    ];
+    const invitation = { room: "music", guest: "cleo", room_name: "music" };
+    await host.insert("invitations", invitation);
+    await guest.call("accept_invitation", ["music"]);
+    await host.insert("invitations", invitation);
+    expect(await guest.delete("members", { name: "cleo" })).toBe(1);
+    await expect(guest.call("accept_invitation", ["music"])).rejects.toThrow(
+      "no invitation",
+    );
     const agent = spawn(
       process.execPath,
       [join(example, "assistant.mjs"), urls.join()],

@@ -97,7 +97,7 @@ export function Chat(props: {
             <Drafts room={room.id} />
             <Composer room={room} user={user} outbox={outbox} />
           </main>
-          <People room={room} />
+          <People room={room} user={user} />
         </Fragment>
       ) : (
         <main className="nowhere" hidden={status === "loading"}>

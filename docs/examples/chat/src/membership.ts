@@ -1,17 +1,13 @@
-// Creating, joining and leaving rooms. The policies in migrations/0002_policies.sql allow only these operations.
+// Creating, joining and leaving rooms. The migrations' policies and grants allow only these operations.
 import type { KalamClient } from "kalam-link";
 import type { Rooms } from "./schema";
-
-const JOIN = "INSERT INTO chat_app.members (room) VALUES ($1)";
-const FORGET_INVITATION =
-  "DELETE FROM chat_app.invitations WHERE room = $1 AND guest = CURRENT_USER()";
 
 /** Creates a room and returns its id. */
 export async function createRoom(client: KalamClient, name: string) {
   const id = crypto.randomUUID();
   await client.transaction([
     ["INSERT INTO chat_app.rooms (id, name) VALUES ($1, $2)", [id, name]],
-    [JOIN, [id]],
+    ["INSERT INTO chat_app.members (room) VALUES ($1)", [id]],
   ]);
   return id;
 }
@@ -24,23 +20,17 @@ export function invite(client: KalamClient, room: Rooms, guest: string) {
 }
 
 export function accept(client: KalamClient, room: string) {
-  return client.transaction([
-    [JOIN, [room]],
-    [FORGET_INVITATION, [room]],
-  ]);
+  return client.call("chat_app.accept_invitation", { room_id: room });
 }
 
 export function decline(client: KalamClient, room: string) {
-  return client.query(FORGET_INVITATION, [room]);
+  return client.query(
+    "DELETE FROM chat_app.invitations WHERE room = $1 AND guest = CURRENT_USER()",
+    [room],
+  );
 }
 
-/** Leaves a room. An owner also gives up ownership, and then needs an invitation to rejoin. */
-export function leave(client: KalamClient, room: string) {
-  return client.transaction([
-    ["UPDATE chat_app.rooms SET owner = NULL WHERE id = $1", [room]],
-    [
-      "DELETE FROM chat_app.members WHERE room = $1 AND name = CURRENT_USER()",
-      [room],
-    ],
-  ]);
+/** Removes a member, who then needs a new invitation to rejoin. Only the owner can remove other members. */
+export function remove(client: KalamClient, room: string, name: string) {
+  return client.delete("chat_app.members", { room, name });
 }

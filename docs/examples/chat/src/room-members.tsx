@@ -1,13 +1,13 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { Avatar } from "./avatar";
-import { invite, leave } from "./membership";
+import { invite, remove } from "./membership";
 import { NameForm } from "./name-form";
 import type { Invitations, Members, Rooms } from "./schema";
 import { Search } from "./search";
 import { useAction } from "./use-action";
 
-/** Lists the room's members and invited users, with controls to search, to invite and to leave. */
-export function People({ room }: { room: Rooms }) {
+/** Lists the room's members and invited users, with controls to search, to invite, to remove and to leave. */
+export function People({ room, user }: { room: Rooms; user: string }) {
   const client = useKalam();
   const { rows: members } = useLiveQuery<Members>(
     "SELECT * FROM chat_app.members WHERE room = $1",
@@ -32,6 +32,17 @@ export function People({ room }: { room: Rooms }) {
           <li key={name} className="member">
             <Avatar name={name} />
             <span>{name}</span>
+            {room.owner === user && name !== user && (
+              <button
+                type="button"
+                className="remove"
+                aria-label={`Remove ${name}`}
+                disabled={isBusy}
+                onClick={() => run(() => remove(client, room.id, name))}
+              >
+                Remove
+              </button>
+            )}
           </li>
         ))}
         {invited.map(({ guest }) => (
@@ -47,7 +58,7 @@ export function People({ room }: { room: Rooms }) {
         type="button"
         className="leave"
         disabled={isBusy}
-        onClick={() => run(() => leave(client, room.id))}
+        onClick={() => run(() => remove(client, room.id, user))}
       >
         Leave room
       </button>

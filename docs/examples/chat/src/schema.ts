@@ -228,6 +228,14 @@ export interface Database {
       author: string;
     };
   };
+  "chat_app.accept_invitation()": {
+    Args:
+      | readonly [string | null]
+      | {
+          room_id: string | null;
+        };
+    Returns: [];
+  };
 }
 
 /** The primary key columns, for `createOfflineClient`. */
