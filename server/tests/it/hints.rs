@@ -47,7 +47,10 @@ async fn errors_name_the_next_step() {
             "select list of a subquery",
         ),
         ("SELECT '1717236000000'::TIMESTAMP", "to_timestamp_millis"),
-        ("CREATE TOPIK x", "POLICY, TOPIC, SINK"),
+        (
+            "CREATE TOPIK x",
+            "POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SINK",
+        ),
         ("ALTER TABLE t ALTER a TYPE INT", "EXECUTE FOR ALL USERS"),
         (
             "ALTER TABLE t ALTER id TYPE BIGINT",

@@ -4,6 +4,7 @@
 mod conditions;
 mod databases;
 mod edge_cases;
+mod nested;
 mod policies;
 mod statements;
 mod tables;

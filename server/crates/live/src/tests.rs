@@ -64,6 +64,7 @@ impl Fixture {
                 ..TableOptions::default()
             },
             policies: None,
+            triggers: Vec::new(),
             schema_version: 1,
             next_column: ColumnId(3),
             comment: None,

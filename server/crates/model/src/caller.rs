@@ -3,6 +3,7 @@
 use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
 
+use crate::routine::{RoutineDef, Security};
 use crate::slice_scope::Scope;
 use crate::table::{AccessLevel, ColumnId, TableDef, TableKind, WriteLevel};
 use crate::user::UserRecord;
@@ -16,6 +17,9 @@ pub struct Caller {
     pub role: Role,
     /// The user who sent the request, if it impersonates `user` with EXECUTE AS USER.
     pub actor: Option<UserId>,
+    /// The permissions of the routine whose body is running, or `None` for a client's own statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routine: Option<Security>,
 }
 
 /// A class of operations that a role may be allowed to perform.
@@ -48,7 +52,36 @@ impl Caller {
             user,
             role,
             actor: None,
+            routine: None,
         }
+    }
+
+    /// Returns the caller of a body's statements. A routine that a definer calls is a definer too. The role is at most `dba`,
+    /// because a `dba` may have written the body.
+    #[must_use]
+    pub fn in_routine(&self, security: Security) -> Self {
+        Self {
+            role: self.role.min(Role::Dba),
+            routine: Some(if self.is_definer() {
+                Security::Definer
+            } else {
+                security
+            }),
+            ..self.clone()
+        }
+    }
+
+    #[must_use]
+    pub fn is_definer(&self) -> bool {
+        self.routine == Some(Security::Definer)
+    }
+
+    /// Returns whether the caller may call the routine, and see it in listings.
+    #[must_use]
+    pub fn may_call(&self, routine: &RoutineDef) -> bool {
+        self.role.is_admin()
+            || self.is_definer()
+            || routine.grantees.iter().any(|role| *role <= self.role)
     }
 
     /// Returns whether the caller's role allows the action. Access to the rows of a table is checked by
@@ -69,6 +102,7 @@ impl Caller {
             TableKind::User | TableKind::Stream => true,
             TableKind::Shared => {
                 self.role >= Role::Service
+                    || self.is_definer()
                     || table.policies.is_some()
                     || table.options.access_level == AccessLevel::Public
             }
@@ -78,7 +112,7 @@ impl Caller {
     /// Returns whether row-level security applies to the caller's reads and writes of this table (I16).
     #[must_use]
     pub fn is_subject_to_policies(&self, table: &TableDef) -> bool {
-        self.role == Role::User && table.policies.is_some()
+        self.role == Role::User && table.policies.is_some() && !self.is_definer()
     }
 
     /// Checks that the caller may read `table`, and returns the scope to read.
@@ -112,7 +146,9 @@ impl Caller {
     /// A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
     /// impersonated write to a per-user table therefore counts as a write by a service.
     fn writes_as_service(&self, table: &TableDef) -> bool {
-        self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope())
+        self.role >= Role::Service
+            || self.is_definer()
+            || (self.actor.is_some() && !table.has_one_scope())
     }
 
     /// Returns whether the caller may run statements as this account, which includes reading its rows.
@@ -148,6 +184,7 @@ impl Caller {
             user,
             role,
             actor: Some(self.actor.clone().unwrap_or_else(|| self.user.clone())),
+            routine: None,
         }
     }
 

@@ -16,6 +16,7 @@ use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
 use crate::connector::{ConnectorCommand, SourceStep};
 use crate::constraint::ForeignKeyViolation;
+use crate::definition_change::DefinitionChange;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
@@ -437,7 +438,7 @@ pub enum MetaCommand {
         name: Namespace,
         description: Option<String>,
     },
-    /// Rejected if the namespace still contains tables, views or topics.
+    /// Rejected if the namespace still contains tables, views, routines or topics.
     DropNamespace {
         name: Namespace,
     },
@@ -597,6 +598,8 @@ pub enum MetaCommand {
         table: TableDef,
         indexes: Vec<IndexDef>,
     },
+    /// Changes routines and tables atomically. Needs cluster level 13.
+    ChangeDefinitions(Box<DefinitionChange>),
 }
 
 /// The result of applying a command.
@@ -694,6 +697,10 @@ pub enum Rejection {
     UnusableUpload { column: String },
     /// The write's number is not higher than the last one of its writer.
     WriteNumberUsed,
+    /// A trigger on `table` calls the function that the command would drop.
+    NeededByTrigger { trigger: String, table: TableId },
+    /// A function returns the rows of the table that the command would drop.
+    NeededByFunction { function: TableId },
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub mod column_restriction;
 pub mod command;
 pub mod connector;
 pub mod constraint;
+mod definition_change;
 pub mod index;
 pub mod member;
 pub mod object_name;
@@ -21,6 +22,7 @@ pub mod policy_filter;
 pub mod presence;
 pub mod refresh_token;
 pub mod replication_group;
+pub mod routine;
 pub mod row;
 pub mod row_change;
 pub mod saved_query;
@@ -30,11 +32,13 @@ mod serial;
 mod server_error;
 pub mod slice_scope;
 pub mod snowflake_id;
+pub mod sqlstate;
 pub mod storage_definition;
 pub mod table;
 pub mod timestamp;
 pub mod topic;
 pub mod transaction_read;
+mod trigger;
 pub mod upload;
 pub mod user;
 pub mod versioned_msgpack;
@@ -56,6 +60,7 @@ pub use constraint::{
     Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey, ForeignKeyViolation,
     OnDelete,
 };
+pub use definition_change::DefinitionChange;
 pub use index::{
     IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
     IndexValues,
@@ -69,7 +74,7 @@ pub use outbox::{OutboxRecord, Relay};
 pub use placement::{Generation, Placement, PlacementChange};
 pub use policy::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, Policy,
-    PolicyCommand, PolicyPurpose, RowFilter,
+    PolicyCommand, PolicyExpansion, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{
     LargeSet, LookupError, LookupKey, PolicyFilter, PolicyRule, RuleRestrictions, ValueSet,
@@ -77,6 +82,7 @@ pub use policy_filter::{
 pub use presence::{PresenceCommand, SocketId};
 pub use refresh_token::RefreshFamily;
 pub use replication_group::{GroupId, GroupLayout, RaftGroup, SLOTS, Slot, slot_of};
+pub use routine::RoutineDef;
 pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
@@ -96,6 +102,7 @@ pub use table::{
 };
 pub use timestamp::Timestamp;
 pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};
+pub use trigger::{TriggerDef, TriggerEvent, TriggerTiming};
 pub use upload::{Upload, UploadCommand, UploadId, UploadPlace, UploadState};
 pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
 pub use versioned_msgpack::RecordError;

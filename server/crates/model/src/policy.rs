@@ -7,12 +7,15 @@
 mod condition;
 mod stored_condition;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 pub use condition::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, RowFilter,
 };
 
+use crate::object_name::TableId;
 use crate::table::TableDef;
 use crate::timestamp::Timestamp;
 
@@ -30,6 +33,32 @@ pub struct Policy {
     pub created_at: Timestamp,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restrictive: bool,
+    #[serde(default, skip_serializing_if = "PolicyExpansion::is_empty")]
+    pub expansion: PolicyExpansion,
+}
+
+/// The other definitions that are compiled into a policy's conditions. A command that changes one of them must also store
+/// the recompiled policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyExpansion {
+    /// Whether subqueries see only the rows that the user may read. `None` means that they see all rows by default.
+    pub security_invoker: Option<bool>,
+    /// The tables whose SELECT policies or access levels apply to subqueries, at any depth.
+    pub tables: BTreeSet<TableId>,
+    /// The inlined functions, apart from those that only the policies of `tables` call.
+    pub functions: BTreeSet<TableId>,
+}
+
+impl PolicyExpansion {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    #[must_use]
+    pub fn is_invoker(&self) -> bool {
+        self.security_invoker == Some(true)
+    }
 }
 
 /// The statement type in the FOR clause of a policy.
@@ -116,6 +145,29 @@ impl TableDef {
     pub fn has_key_only_policies(&self) -> bool {
         self.conditions(PolicyPurpose::Read)
             .all(|condition| condition.root.is_key_only(self))
+    }
+
+    /// Returns the policies that apply to reads.
+    pub fn read_policies(&self) -> impl Iterator<Item = &Policy> {
+        self.each_policy()
+            .filter(|policy| policy.condition(PolicyPurpose::Read).is_some())
+    }
+
+    /// Returns whether two versions of a table have the same rules for the rows that users may read.
+    #[must_use]
+    pub fn has_same_read_access(&self, other: &Self) -> bool {
+        self.options.access_level == other.options.access_level
+            && self.policies.is_some() == other.policies.is_some()
+            && self.read_policies().eq(other.read_policies())
+    }
+
+    /// Returns whether a server without storage format 16 would ignore a trigger, or leave a policy outdated.
+    #[must_use]
+    pub fn needs_format_16(&self) -> bool {
+        !self.triggers.is_empty()
+            || self
+                .each_policy()
+                .any(|policy| !policy.expansion.is_empty())
     }
 
     /// Returns whether a server without storage format 9 would misread the table's policies or column privileges.

@@ -11,9 +11,11 @@ use crate::column_privileges::UpdatableColumns;
 use crate::constraint::Constraint;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
+use crate::routine::{Language, RoutineKind};
 use crate::serial::SerialCounter;
 use crate::storage_definition::StorageKind;
 use crate::timestamp::Timestamp;
+use crate::trigger::{TriggerDef, TriggerEvent, TriggerTiming};
 
 /// The number that identifies a table in storage keys. It is never reused, even after DROP TABLE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -86,6 +88,10 @@ spelled!(TableKind { User = "USER", Shared = "SHARED", Stream = "STREAM" });
 spelled!(AccessLevel { Public = "PUBLIC", Private = "PRIVATE", Restricted = "RESTRICTED" });
 spelled!(StorageKind { Filesystem = "filesystem", S3 = "s3", Gcs = "gcs", Azure = "azure" });
 spelled!(PolicyCommand { All = "ALL", Select = "SELECT", Insert = "INSERT", Update = "UPDATE", Delete = "DELETE" });
+spelled!(RoutineKind { Function = "FUNCTION", Procedure = "PROCEDURE" });
+spelled!(Language { Sql = "sql", PlPgSql = "plpgsql" });
+spelled!(TriggerTiming { Before = "BEFORE", After = "AFTER" });
+spelled!(TriggerEvent { Insert = "INSERT", Delete = "DELETE", Update = "UPDATE" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The error for an option value that is not one of the allowed words.
@@ -256,6 +262,9 @@ pub struct TableDef {
     /// The CHECK constraints, the foreign keys and the name of the primary key, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<Constraint>,
+    /// The row triggers, ordered by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<TriggerDef>,
 }
 
 impl TableDef {

@@ -24,6 +24,7 @@ mod paged_table;
 pub(crate) mod per_node_rows;
 pub mod policies;
 mod queries;
+mod routines;
 mod saved_queries;
 mod server_logs;
 pub mod sessions;
@@ -91,10 +92,13 @@ const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
 const TABLES: &[SystemTable] = &[
     information_schema::COLUMNS,
     standard_constraints::KEY_COLUMN_USAGE,
+    routines::PARAMETERS,
     standard_constraints::REFERENTIAL_CONSTRAINTS,
+    routines::ROUTINES,
     information_schema::SCHEMATA,
     standard_constraints::TABLE_CONSTRAINTS,
     information_schema::TABLES,
+    routines::TRIGGERS,
     api_keys::TABLE,
     audit_log::TABLE,
     cluster::TABLE,
@@ -136,6 +140,10 @@ impl SystemTable {
     /// and the topic tables. `information_schema` and the per-user tables are open to everyone, and only show rows that
     /// the caller may see.
     fn is_visible_to(&self, caller: &Caller) -> bool {
+        // A body could pass the rows that its caller may see on to its author.
+        if caller.routine.is_some() {
+            return false;
+        }
         self.namespace == INFORMATION_SCHEMA
             || VISIBLE_TO_ALL.contains(&self.name)
             || PRIVATE.contains(&self.name)

@@ -92,6 +92,7 @@ pub(crate) fn table_with_key(key: &[&str]) -> TableDef {
         columns,
         options: TableOptions::default(),
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(100),
         comment: None,

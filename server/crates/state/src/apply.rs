@@ -13,6 +13,7 @@ mod commit_effects;
 mod connectors;
 mod constraint_dependencies;
 mod ddl;
+mod definition_change;
 mod draft;
 mod follow_up;
 mod foreign_keys;

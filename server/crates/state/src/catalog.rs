@@ -1,8 +1,9 @@
-//! The in-memory definitions of all namespaces, tables, views and topics.
+//! The in-memory definitions of all namespaces, tables, views, routines and topics.
 //!
 //! A catalog is immutable, and each change publishes a new one. A statement that holds a catalog therefore sees the
 //! same definitions from start to finish.
 
+mod dependencies;
 mod foreign_keys;
 mod topics;
 
@@ -10,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use kalam_model::{
-    ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef, TableDef,
-    TableId, TableNumber, ViewDef,
+    ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef,
+    RoutineDef, TableDef, TableId, TableNumber, ViewDef,
 };
 use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
 use kalam_store::{Layouts, Reader, system_records};
@@ -124,6 +125,7 @@ pub struct Catalog {
     tables: BTreeMap<TableId, Arc<Table>>,
     numbers: BTreeMap<TableNumber, Arc<Table>>,
     views: BTreeMap<TableId, Arc<ViewDef>>,
+    routines: BTreeMap<TableId, Arc<RoutineDef>>,
     topics: Arc<TopicCatalog>,
     /// Resolved on first use, and reset whenever a table changes.
     foreign_keys: OnceLock<Arc<ForeignKeys>>,
@@ -197,6 +199,16 @@ impl Catalog {
         namespace: &'a Namespace,
     ) -> impl Iterator<Item = &'a Arc<ViewDef>> {
         in_namespace(&self.views, namespace)
+    }
+
+    #[must_use]
+    pub fn routine(&self, id: &TableId) -> Option<&Arc<RoutineDef>> {
+        self.routines.get(id)
+    }
+
+    /// Returns all functions and procedures, ordered by namespace and name.
+    pub fn routines(&self) -> impl ExactSizeIterator<Item = &Arc<RoutineDef>> {
+        self.routines.values()
     }
 
     #[must_use]
@@ -294,6 +306,9 @@ impl Catalog {
         for view in system_records::VIEWS.all(reader)? {
             catalog.put_view(view);
         }
+        for routine in system_records::ROUTINES.all(reader)? {
+            catalog.put_routine(routine);
+        }
         for topic in kalam_store::topic::TOPICS.all(reader)? {
             catalog.topics_mut().put(topic);
         }
@@ -355,6 +370,10 @@ impl Catalog {
 
     pub(crate) fn topics_mut(&mut self) -> &mut TopicCatalog {
         Arc::make_mut(&mut self.topics)
+    }
+
+    pub(crate) fn put_routine(&mut self, routine: RoutineDef) {
+        self.routines.insert(routine.id.clone(), Arc::new(routine));
     }
 
     pub(crate) fn put_view(&mut self, view: ViewDef) {

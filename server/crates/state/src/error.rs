@@ -128,6 +128,10 @@ pub enum Error {
         "constraint '{constraint}' on `{table}` depends on an object that this statement would change or drop"
     )]
     NeededByConstraint { constraint: String, table: TableId },
+    #[error("trigger '{trigger}' on `{table}` depends on an object that this statement would drop")]
+    NeededByTrigger { trigger: String, table: TableId },
+    #[error("function `{function}` returns the rows of a table that this statement would drop")]
+    NeededByFunction { function: TableId },
     #[error("serial column '{column}' has reached the largest value of {data_type}")]
     SerialExhausted { column: String, data_type: DataType },
     #[error("namespace '{0}' is not empty")]
@@ -293,6 +297,8 @@ impl Error {
             Self::NamespaceNotEmpty(_)
             | Self::NeededByPolicy { .. }
             | Self::NeededByConstraint { .. }
+            | Self::NeededByTrigger { .. }
+            | Self::NeededByFunction { .. }
             | Self::NamespaceRequired(_)
             | Self::UserNotDeleted(_)
             | Self::UserPurged(_)

@@ -81,6 +81,12 @@ pub fn unexpected(applied: ApplyResult) -> Error {
         ApplyResult::Rejected(Rejection::NeededByConstraint { constraint, table }) => {
             Error::NeededByConstraint { constraint, table }
         }
+        ApplyResult::Rejected(Rejection::NeededByTrigger { trigger, table }) => {
+            Error::NeededByTrigger { trigger, table }
+        }
+        ApplyResult::Rejected(Rejection::NeededByFunction { function }) => {
+            Error::NeededByFunction { function }
+        }
         other => Error::UnexpectedResult(Box::new(other)),
     }
 }

@@ -42,7 +42,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         7 => batch.use_format_12(),
         8 => batch.use_format_13(),
         9 => batch.use_format_14(),
-        10.. => batch.use_format_15(),
+        10..=12 => batch.use_format_15(),
+        13.. => batch.use_format_16(),
     }
 }
 

@@ -45,7 +45,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 15;
+pub(crate) const FORMAT_VERSION: u32 = 16;
+
+/// A directory with a record of version 15 has this version until its first routine or policy with `security_invoker`.
+pub(crate) const FORMAT_WITHOUT_ROUTINES: u32 = 15;
 
 /// A directory with a record of version 14 has this version until its first pack of STREAM rows or covering index.
 pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 14;

@@ -11,7 +11,7 @@ use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
     ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, LeaseTokens, Namespace,
     NamespaceDef, PendingSegment, QueryList, RaftGroup, RecordError, RefreshFamily, ReplacedFile,
-    SavedQuery, Scope, Segment, SeqRange, SerialCounter, SliceDirectory, StorageDef,
+    RoutineDef, SavedQuery, Scope, Segment, SeqRange, SerialCounter, SliceDirectory, StorageDef,
     StorageLocation, TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef,
     versioned_msgpack,
 };
@@ -34,6 +34,8 @@ pub const TABLES: Space<TableId, TableDef> = Space::new(3, "table");
 pub const TABLE_HISTORY: Space<(TableNumber, u32), TableDef> = Space::new(4, "table version");
 /// Views by name.
 pub const VIEWS: Space<TableId, ViewDef> = Space::new(5, "view");
+/// Functions and procedures by name.
+pub const ROUTINES: Space<TableId, RoutineDef> = Space::new(139, "routine");
 /// Accounts by name, including deleted ones.
 pub const USERS: Space<UserId, UserRecord> = Space::new(6, "user");
 /// OIDC accounts by issuer and subject, including deleted ones.

@@ -214,6 +214,7 @@ pub(crate) fn table(types: &[DataType]) -> TableDef {
         columns,
         options: TableOptions::default(),
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         comment: None,
         created_at: Timestamp(1),

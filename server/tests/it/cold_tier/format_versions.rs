@@ -623,3 +623,55 @@ async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
     assert!(plan.to_string().contains("covering"), "{plan}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_a_routine_or_security_invoker_upgrades_to_format_16() {
+    for (sql, version) in [
+        ("CREATE POLICY p ON s USING (true)", 15),
+        (
+            "CREATE POLICY p ON s USING (true) WITH (security_invoker = true)",
+            16,
+        ),
+        ("CREATE FUNCTION one() RETURNS INT RETURN 1", 16),
+    ] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(15, data))
+            .await;
+        run(&node, &["CREATE SHARED TABLE s (id INT PRIMARY KEY)", sql]).await;
+        let check = |data: &Path| assert_eq!(format_of(data).0, version);
+        node.restart_after(check).await.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_routines_triggers_and_nested_policies_of_format_16_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(16, data))
+        .await;
+    let comments = "EXECUTE AS USER 'ann' (SELECT * FROM comments)";
+    assert_eq!(run(&node, &[comments]).await, json!([[1]]));
+    let update = "UPDATE docs SET published = false WHERE id = 2";
+    assert_eq!(
+        run(&node, &[update, "EXECUTE AS USER 'ann' (CALL doc())"]).await,
+        json!([[2, false, 1]])
+    );
+    let replace = "CREATE OR REPLACE FUNCTION is_open(published BOOLEAN) RETURNS BOOLEAN RETURN NOT published";
+    assert_eq!(run(&node, &[replace, comments]).await, json!([[2]]));
+
+    // Manifests have the triggers, but not their functions.
+    let node = node
+        .restart_after(|data| {
+            recover(data);
+            assert_eq!(format_of(data).0, 16);
+        })
+        .await;
+    assert!(
+        node.sql("root", update).await["error"]
+            .to_string()
+            .contains("count_edit")
+    );
+    run(&node, &["DROP TRIGGER count_edit ON docs", update]).await;
+    node.stop().await;
+}

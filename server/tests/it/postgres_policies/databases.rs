@@ -63,6 +63,15 @@ impl Statement {
         }
     }
 
+    /// Creates a statement that both databases get unchanged, so that its subqueries apply policies in PostgreSQL.
+    pub fn verbatim(sql: &str) -> Self {
+        Self {
+            sql: sql.to_owned(),
+            postgres_sql: sql.to_owned(),
+            has_several_checks: false,
+        }
+    }
+
     pub fn transaction(first: &Self, second: &Self) -> Self {
         let both = |first: &str, second: &str| format!("BEGIN; {first}; {second}; COMMIT");
         Self {

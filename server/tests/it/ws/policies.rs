@@ -4,6 +4,7 @@ mod any_column;
 mod hidden_row_leaks;
 mod hidden_versions;
 mod many_memberships;
+mod nested;
 mod random_policies;
 mod random_workloads;
 mod reference_model;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use kalam_jobs::Job;
 use kalam_model::{
-    ApplyResult, AuditRecord, Command, GroupId, IndexDef, IndexState, MetaCommand, Namespace,
-    QueryList, Rejection, SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
+    ApplyResult, AuditRecord, Command, DefinitionChange, GroupId, IndexDef, IndexState,
+    MetaCommand, Namespace, QueryList, Rejection, RoutineDef, SavedQuery, StorageDef, TableDef,
+    TableId, Timestamp, UserId, ViewDef,
 };
 use kalam_state::{Error, Table, expect_done, unexpected};
 
@@ -107,6 +108,37 @@ impl Engine {
             ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Changes routines and tables atomically. Fails with `Conflict` if another statement changed a related definition first.
+    pub async fn change_definitions(&self, change: DefinitionChange) -> Result<(), Error> {
+        self.require_level(
+            RoutineDef::LEVEL,
+            "a routine, a trigger or this form of policy",
+        )?;
+        match self
+            .meta(MetaCommand::ChangeDefinitions(Box::new(change)))
+            .await?
+        {
+            ApplyResult::Rejected(Rejection::Stale | Rejection::Missing { .. }) => {
+                Err(Error::Conflict)
+            }
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => expect_done(other),
+        }
+    }
+
+    /// Runs [`Catalog::check_routine_dependencies`](kalam_state::Catalog::check_routine_dependencies) ahead of a statement's
+    /// first command.
+    pub fn check_routine_dependencies(
+        &self,
+        drops_table: impl Fn(&TableId) -> bool,
+        drops_routine: impl Fn(&TableId) -> bool,
+    ) -> Result<(), Error> {
+        let checked = self
+            .catalog()
+            .check_routine_dependencies(drops_table, drops_routine);
+        checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {

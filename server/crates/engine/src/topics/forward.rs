@@ -184,6 +184,7 @@ impl Engine {
         let caller = Caller {
             user: call.user,
             role: call.role,
+            routine: None,
             actor: call.actor,
         };
         let (id, run) = (call.origin.worker_id(member), call.origin.run);

@@ -63,7 +63,7 @@ impl LogGenerator {
     }
 
     pub fn next_command(&mut self) -> Command {
-        let command = match self.random.below(53) {
+        let command = match self.random.below(55) {
             0 => None,
             1 | 2 => self.alter_table(),
             3 if self.one_in(6) => self.drop_table(),
@@ -83,6 +83,7 @@ impl LogGenerator {
             25 | 26 => self.all_users_job(),
             27..=32 => self.upload(),
             33..=35 => self.connector(),
+            36 | 37 => self.change_definitions(),
             _ => self.write(),
         };
         command.unwrap_or_else(|| self.create_table())

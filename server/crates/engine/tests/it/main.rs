@@ -9,6 +9,7 @@ mod cold_tier;
 mod commit_failure;
 mod crash_recovery;
 mod ddl;
+mod definition_changes;
 mod deterministic_replay;
 mod drafts;
 mod live_simulation;

@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
+use kalam_model::routine::{Language, ReturnType, RoutineKind, Security};
 use kalam_model::{
     AccessLevel, AnalyzerVersion, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command,
     DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberId,
-    MetaCommand, Mutation, Namespace, PendingSegment, Row, RowKey, Scope, SeqId, SeqRange,
-    TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value,
-    WriteCommand, WriteOutcome,
+    MetaCommand, Mutation, Namespace, PendingSegment, RoutineDef, Row, RowKey, Scope, SeqId,
+    SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp,
+    TriggerDef, TriggerEvent, TriggerTiming, UserId, Value, WriteCommand, WriteOutcome,
 };
 use kalam_segment::block_on;
 use kalam_store::cluster_records::{CLUSTER, Identity};
@@ -64,6 +65,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
             ..TableOptions::default()
         },
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(3),
         comment: None,
@@ -375,5 +377,39 @@ impl Random {
 
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end
+    }
+}
+
+pub fn trigger_function(name: &str, body: &str) -> RoutineDef {
+    RoutineDef {
+        id: TableId::new(Namespace::default_namespace(), name).unwrap(),
+        kind: RoutineKind::Function,
+        arguments: Vec::new(),
+        returns: ReturnType::Trigger,
+        language: Language::PlPgSql,
+        security: Security::Definer,
+        is_strict: false,
+        search_path: None,
+        body: body.to_owned(),
+        has_public_alias: true,
+        grantees: [].into(),
+        created_at: at(0),
+    }
+}
+
+/// Returns the next version of a table, whose only trigger calls `function`.
+pub fn with_trigger(table: &TableDef, function: &RoutineDef) -> TableDef {
+    let trigger = TriggerDef {
+        name: "g".to_owned(),
+        timing: TriggerTiming::Before,
+        events: [TriggerEvent::Update].into(),
+        columns: Vec::new(),
+        condition: None,
+        function: function.id.clone(),
+    };
+    TableDef {
+        schema_version: table.schema_version + 1,
+        triggers: vec![trigger],
+        ..table.clone()
     }
 }

@@ -1,4 +1,4 @@
-//! Statements that change or show the catalog: namespaces, tables, indexes, policies, views and storages.
+//! Statements that change or show the catalog: namespaces, tables, indexes, policies, routines, triggers, views and storages.
 //!
 //! Permissions are checked before any lookup, so that a permission error does not reveal which objects exist.
 
@@ -6,16 +6,19 @@ pub(crate) mod alter_table;
 mod column_definition;
 mod constraints;
 pub(crate) mod create_table_from;
+mod definition_change;
 pub(crate) mod drop_relations;
 pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
 mod rename_table;
 mod rollback;
+pub(crate) mod routines;
 pub(crate) mod show_create;
 pub(crate) mod show_tables;
 pub(crate) mod storages;
 pub(crate) mod tables;
+mod triggers;
 pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};

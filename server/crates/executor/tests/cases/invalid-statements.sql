@@ -91,7 +91,7 @@ select x'zz';
 select chr(-1);
 select factorial(100);
 select split_part('a','b',0);
-create or replace function f() returns int as 'select 1' language sql;
+create or replace function f() returns int as 'select 1' language plperl;
 create materialized view v as select 1;
 create temp table x (id int);
 drop foreign table x;

@@ -125,10 +125,10 @@ async fn errors_name_the_mistake() {
             None,
         ),
         (
-            "CREATE OR REPLACE FUNCTION f()",
+            "ALTER FUNCTION f()",
             Unsupported,
-            "CREATE OR REPLACE FUNCTION is not supported",
-            Some("use a view for a reusable query, and put other logic into a service"),
+            "ALTER FUNCTION is not supported",
+            Some("use CREATE OR REPLACE, or DROP and CREATE"),
         ),
         (
             "SELECT rank() OVER () FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",

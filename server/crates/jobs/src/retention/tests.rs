@@ -29,6 +29,7 @@ fn stream_table(ttl_seconds: u32) -> TableDef {
             ..TableOptions::default()
         },
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(1),
         comment: None,

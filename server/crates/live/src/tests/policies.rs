@@ -29,6 +29,7 @@ impl Fixture {
             check: None,
             created_at: START,
             is_restrictive: false,
+            expansion: Default::default(),
         }]);
         self.define(MetaCommand::AlterTable { table });
     }

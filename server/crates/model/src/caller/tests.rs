@@ -20,6 +20,7 @@ fn table(kind: TableKind, access_level: AccessLevel, write_level: WriteLevel) ->
             ..TableOptions::default()
         },
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(1),
         comment: None,

@@ -82,7 +82,8 @@ pub struct MemberQuery {
 pub enum MemberLookup {
     /// The user's name. The comparison with CURRENT_USER() is not part of the subquery's filter.
     CurrentUser,
-    /// The results of a membership check in the subquery's filter.
+    /// The values that the subquery's filter allows, usually through a membership check. If the filter lists none, the table
+    /// is scanned.
     Nested,
 }
 

@@ -110,6 +110,7 @@ fn read(
     let caller = Caller {
         user: request.user,
         role: request.role,
+        routine: None,
         actor: request.actor,
     };
     match find(SYSTEM, &request.table).map(|table| &table.rows) {

@@ -16,6 +16,7 @@ pub const COLUMNS: &[(&str, DataType)] = &[
     ("created_at", DataType::DateTime),
     ("kind", DataType::Text),
     ("is_key_only", DataType::Boolean),
+    ("security_invoker", DataType::Boolean),
 ];
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -54,6 +55,7 @@ pub fn rows_of(table: &TableDef) -> Vec<Vec<Value>> {
             read.map_or(Value::Null, |read| {
                 Value::Boolean(read.root.is_key_only(table))
             }),
+            Value::Boolean(policy.expansion.is_invoker()),
         ]
     };
     table.each_policy().map(row).collect()

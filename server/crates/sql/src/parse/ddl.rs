@@ -15,6 +15,7 @@ mod unknown_object;
 
 pub use alter_table::TYPE_CHANGE_HINT;
 pub(crate) use alter_table::alter_table;
+pub(super) use column::{default, once};
 pub(crate) use comment::comment;
 pub use create_table::check_options;
 pub(crate) use create_table::create_table;

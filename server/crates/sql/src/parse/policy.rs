@@ -9,8 +9,11 @@ use kalam_model::{PolicyCommand, PrivilegeChange};
 use sqlparser::ast;
 use sqlparser::tokenizer::{Span, Token};
 
-pub use condition::{ConditionContext, ConditionUse, compile_condition};
+pub use condition::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
+pub use row_filter::not_allowed;
+pub use subquery::is_scan;
 
+use super::routine::is_user_role;
 use crate::error::Error;
 use crate::query_allowlist::check_expr;
 use crate::statement::{IfExists, TableRef};
@@ -45,6 +48,7 @@ pub struct CreatePolicy {
     pub command: PolicyCommand,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
+    pub security_invoker: Option<bool>,
 }
 
 /// A parsed ALTER POLICY statement. The parts of the policy that it omits stay unchanged.
@@ -55,6 +59,7 @@ pub struct AlterPolicy {
     pub new_name: Option<String>,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
+    pub security_invoker: Option<bool>,
 }
 
 /// A parsed GRANT UPDATE or REVOKE UPDATE statement for the role `user`.
@@ -120,8 +125,9 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
     let is_restrictive = !input.eat("AS PERMISSIVE") && input.eat("AS RESTRICTIVE");
     let command = command(input)?;
-    reject_roles(input, "CREATE")?;
+    policy_role(input, "CREATE")?;
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
+    let security_invoker = input.after("WITH", security_invoker)?;
     input.expect_end()?;
     check_clauses(command, is_restrictive, using.as_ref(), check.as_ref())?;
     Ok(CreatePolicy {
@@ -132,6 +138,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
         command,
         using,
         check,
+        security_invoker,
     })
 }
 
@@ -142,22 +149,41 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
         new_name: None,
         using: None,
         check: None,
+        security_invoker: None,
     };
     if input.eat("RENAME TO") {
         statement.new_name = Some(name(input)?);
         return Ok(statement);
     }
-    reject_roles(input, "ALTER")?;
+    policy_role(input, "ALTER")?;
     statement.using = clause(input, "USING")?;
     statement.check = clause(input, "WITH CHECK")?;
-    if statement.using.is_none() && statement.check.is_none() {
-        return Err(input.expected("USING, WITH CHECK or RENAME TO"));
+    statement.security_invoker = input.after("WITH", security_invoker)?;
+    if statement.using.is_none()
+        && statement.check.is_none()
+        && statement.security_invoker.is_none()
+    {
+        return Err(input.expected("USING, WITH CHECK, WITH (…) or RENAME TO"));
     }
     Ok(statement)
 }
 
-fn reject_roles(input: &TokenReader<'_>, verb: &str) -> Result<(), Error> {
-    if !input.is("TO") {
+/// Parses `(security_invoker = true | false)`.
+fn security_invoker(input: &mut TokenReader<'_>) -> Result<bool, Error> {
+    input.expect_token(&Token::LParen)?;
+    input.expect("security_invoker")?;
+    input.expect_token(&Token::Eq)?;
+    let value = input.eat("TRUE");
+    if !value && !input.eat("FALSE") {
+        return Err(input.expected("true or false"));
+    }
+    input.expect_token(&Token::RParen)?;
+    Ok(value)
+}
+
+/// Accepts only the role to which policies apply.
+fn policy_role(input: &mut TokenReader<'_>, verb: &str) -> Result<(), Error> {
+    if !input.eat("TO") || (is_user_role(&input.user()?) && *input.token() != Token::Comma) {
         return Ok(());
     }
     Err(Error::unsupported_with_hint(
@@ -185,7 +211,7 @@ fn update_privilege(
         PrivilegeChange::Grant => "TO",
         PrivilegeChange::Revoke => "FROM",
     })?;
-    if input.name("the role `user`")? != "user" {
+    if !is_user_role(&input.name("the role `user`")?) {
         return Err(Error::unsupported_with_hint(
             "a privilege for a role other than `user`",
             "name the role `user`: all other roles may update every column",

@@ -34,8 +34,12 @@ fn show_create(input: &mut TokenReader<'_>) -> Result<ShowCreate, Error> {
     } else if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         let names = input.comma_separated(|input| input.namespace("the name of a namespace"))?;
         Ok(ShowCreate::Namespaces(names))
+    } else if input.eat("FUNCTION") || input.eat("PROCEDURE") {
+        input
+            .table("the name of a routine")
+            .map(ShowCreate::Routine)
     } else {
-        Err(input.expected("TABLE, VIEW or NAMESPACE"))
+        Err(input.expected("TABLE, VIEW, FUNCTION, PROCEDURE or NAMESPACE"))
     }
 }
 

@@ -34,9 +34,6 @@ pub(crate) fn unsupported_statement(keyword: &str) -> Error {
             Some("remove the statement: the server maintains its tables automatically")
         }
         "COPY" => Some("use kalam import and kalam export, or \\copy in the kalam shell"),
-        "DO" => {
-            Some("send the statements themselves, between BEGIN and COMMIT if they must be atomic")
-        }
         "GRANT" | "REVOKE" => Some(
             "control access with a user's role, a table's ACCESS_LEVEL and WRITE_LEVEL, or CREATE POLICY; GRANT UPDATE and REVOKE UPDATE protect columns",
         ),
@@ -53,10 +50,9 @@ pub(crate) fn unsupported_statement(keyword: &str) -> Error {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 42] = [
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 40] = [
     "ANALYZE",
     "ATTACH",
-    "CALL",
     "CHECKPOINT",
     "CLOSE",
     "COPY",
@@ -65,7 +61,6 @@ pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 42] = [
     "DENY",
     "DETACH",
     "DISCARD",
-    "DO",
     "EXEC",
     "EXECUTE",
     "EXPORT",

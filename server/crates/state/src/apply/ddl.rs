@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_model::connector::ConnectorKind;
 use kalam_model::{
-    ApplyResult, ConstraintRule, IndexDef, Namespace, NamespaceDef, Rejection, TableDef, TableId,
-    TableKind, TableNumber, Timestamp, ViewDef,
+    ApplyResult, ConstraintRule, DefinitionChange, IndexDef, Namespace, NamespaceDef, Rejection,
+    TableDef, TableId, TableKind, TableNumber, Timestamp, ViewDef,
 };
 use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, system_records, widens};
@@ -69,6 +69,7 @@ impl Applier {
         self.require_namespace(name)?;
         if self.catalog.tables_in(name).next().is_some()
             || self.catalog.views_in(name).next().is_some()
+            || self.catalog.routines().any(|def| def.id.namespace == *name)
             || self.catalog.topics().of_namespace(name).next().is_some()
             || !CONNECTORS.under(batch, name)?.is_empty()
         {
@@ -132,24 +133,36 @@ impl Applier {
         batch: &mut Batch,
         table: TableDef,
     ) -> Result<ApplyResult, ApplyError> {
+        let change = DefinitionChange {
+            tables: vec![table.clone()],
+            ..DefinitionChange::default()
+        };
+        self.change_definitions(batch, &change)?;
+        Ok(ApplyResult::Table(table))
+    }
+
+    /// Checks the next version of a table, and writes it to the batch.
+    pub(super) fn store_next_version(
+        &self,
+        batch: &mut Batch,
+        table: &TableDef,
+    ) -> Result<(), ApplyError> {
         let stored = self.stored_table(&table.id, table.number)?;
         if stored.def.schema_version.wrapping_add(1) != table.schema_version
-            || !stored.indexes.iter().all(|index| index.fits(&table))
+            || !stored.indexes.iter().all(|index| index.fits(table))
         {
             return Err(Rejection::Stale.into());
         }
         let versions = system_records::TABLE_HISTORY.under(batch, &table.number)?;
-        check_rows_stay_readable(&table, &versions)?;
-        self.check_topics_fit(&table)?;
-        policy_dependencies::check_alter(&self.catalog, &stored.def, &table)?;
+        check_rows_stay_readable(table, &versions)?;
+        self.check_topics_fit(table)?;
+        policy_dependencies::check_alter(&self.catalog, &stored.def, table)?;
         let indexes: Vec<&IndexDef> = stored.indexes.iter().map(AsRef::as_ref).collect();
-        constraint_dependencies::check_definition(&self.catalog, &table, &indexes)?;
+        constraint_dependencies::check_definition(&self.catalog, table, &indexes)?;
         if table.policies.is_some() {
             batch.use_format_4()?;
         }
-        store_table(batch, &table)?;
-        self.change_catalog().put_table_version(table.clone());
-        Ok(ApplyResult::Table(table))
+        store_table(batch, table)
     }
 
     pub(super) fn drop_table(
@@ -161,6 +174,8 @@ impl Applier {
         let def = &self.stored_table(id, number)?.def;
         policy_dependencies::check_drop_table(&self.catalog, def)?;
         constraint_dependencies::check_drop_table(&self.catalog, def)?;
+        self.catalog
+            .check_routine_dependencies(|table| table == id, |_| false)?;
         system_records::TABLES.delete(batch, id);
         system_records::TABLE_HISTORY.delete_under(batch, &number)?;
         system_records::INDEXES.delete_under(batch, &number)?;
@@ -275,6 +290,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     }
     if table.needs_format_9() {
         batch.use_format_9()?;
+    }
+    if table.needs_format_16() {
+        batch.use_format_16()?;
     }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);

@@ -24,7 +24,7 @@ impl Applier {
         batch: &mut Batch,
         command: Command,
     ) -> Result<ApplyResult, ApplyFailure> {
-        let removal = removal_of(command.without_audit());
+        let when_done = follow_ups_of(command.without_audit());
         let has_indexes = matches!(
             command.without_audit(),
             Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
@@ -34,26 +34,26 @@ impl Applier {
             is_half_applied: false,
         })?;
         self.fill_outbox(batch);
-        let follow_up = match (&applied, removal) {
-            (ApplyResult::Table(table), _) => Command::PutSchema {
+        let follow_ups = match &applied {
+            ApplyResult::Table(table) => vec![Command::PutSchema {
                 table: table.clone(),
-            },
-            (ApplyResult::Indexes { table, indexes }, _) => Command::PutIndexes {
+            }],
+            ApplyResult::Indexes { table, indexes } => vec![Command::PutIndexes {
                 table: *table,
                 indexes: indexes.clone(),
-            },
-            (ApplyResult::Topic(def), _) => Command::Topic {
+            }],
+            ApplyResult::Topic(def) => vec![Command::Topic {
                 topic: def.number,
                 command: TopicCommand::Define(def.clone()),
-            },
-            (ApplyResult::Done, Some(removal)) => removal,
+            }],
+            ApplyResult::Done => when_done,
             _ => return Ok(applied),
         };
         let indexes = match &applied {
             ApplyResult::Table(table) if has_indexes => self.copy_of_indexes(table.number),
             _ => None,
         };
-        for command in std::iter::once(follow_up).chain(indexes) {
+        for command in follow_ups.into_iter().chain(indexes) {
             self.relay_follow_up(batch, &command);
             self.apply(batch, command).map_err(|error| ApplyFailure {
                 error,
@@ -71,19 +71,23 @@ impl Applier {
     }
 }
 
-/// Returns the command that removes the data of the object that `command` drops.
-fn removal_of(command: &Command) -> Option<Command> {
+/// Returns the follow-up commands of a command whose result is `Done`.
+fn follow_ups_of(command: &Command) -> Vec<Command> {
     match command {
         Command::Meta(MetaCommand::DropTable { number, .. }) => {
-            Some(Command::DropTable { table: *number })
+            vec![Command::DropTable { table: *number }]
         }
-        Command::Meta(MetaCommand::DropTopic { number, .. }) => Some(Command::Topic {
+        Command::Meta(MetaCommand::DropTopic { number, .. }) => vec![Command::Topic {
             topic: *number,
             command: TopicCommand::Forget,
-        }),
+        }],
         Command::Meta(MetaCommand::PurgeUser { id, .. }) => {
-            Some(Command::PurgeUser { user: id.clone() })
+            vec![Command::PurgeUser { user: id.clone() }]
         }
-        _ => None,
+        Command::Meta(MetaCommand::ChangeDefinitions(change)) => {
+            let tables = change.tables.iter().cloned();
+            tables.map(|table| Command::PutSchema { table }).collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -24,6 +24,7 @@ impl Applier {
                 self.create_table(batch, table, indexes)
             }
             M::AlterTable { table } => self.alter_table(batch, table),
+            M::ChangeDefinitions(change) => self.change_definitions(batch, &change),
             M::DropTable { id, number } => self.drop_table(batch, &id, number),
             M::RenameTable { table, views } => self.rename_table(batch, table, views),
             M::ReserveSerials {

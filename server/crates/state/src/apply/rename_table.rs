@@ -40,6 +40,8 @@ impl Applier {
         batch.use_format_8()?;
         system_records::TABLES.delete(batch, &old.id);
         store_table(batch, &table)?;
+        let from = old.id.clone();
+        self.rename_returned_table(batch, &from, &table.id);
         let catalog = self.change_catalog();
         catalog.put_table_version(table.clone());
         for (_, view) in views {

@@ -1,4 +1,4 @@
-//! Runs a policy's membership subquery for one user. The policies of the table that the subquery reads are not applied.
+//! Runs a policy's membership subquery for one user. Any policies that apply to its table are already part of its filter.
 
 use std::sync::Arc;
 

@@ -301,6 +301,9 @@ impl Recovery<'_> {
             if def.has_file_column() {
                 batch.use_format_11()?;
             }
+            if def.needs_format_16() {
+                batch.use_format_16()?;
+            }
             if def.needs_format_9() {
                 batch.use_format_9()?;
             }

@@ -1,16 +1,16 @@
-//! Generates the commands for tables, policies and indexes.
+//! Generates the commands for tables, policies, routines and indexes.
 
 use kalam_model::{
-    Analyzer, AnalyzerVersion, ColumnId, Command, Condition, Conjunction, DataType, IndexColumn,
-    IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberLookup,
-    MemberOperator, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, PrivilegeChange,
-    TableDef, TableKind,
+    Analyzer, AnalyzerVersion, ColumnId, Command, Condition, Conjunction, DataType,
+    DefinitionChange, IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin,
+    IndexState, MemberLookup, MemberOperator, MemberQuery, Membership, MetaCommand, Policy,
+    PolicyCommand, PrivilegeChange, RoutineDef, TableDef, TableKind,
 };
 use kalam_store::index::entries_of;
 use kalam_store::system_records::INDEXES;
 
 use super::LogGenerator;
-use crate::support::{altered, at, row_key, table_def};
+use crate::support::{altered, at, row_key, table_def, trigger_function, with_trigger};
 
 /// The column `body`, which holds user names.
 const BODY: ColumnId = ColumnId(2);
@@ -44,6 +44,35 @@ impl LogGenerator {
             privileges.change(PrivilegeChange::Revoke, BODY);
         }
         Some(Command::Meta(MetaCommand::AlterTable { table }))
+    }
+
+    /// Stores or drops a function, and adds or drops its trigger on one table.
+    pub(super) fn change_definitions(&mut self) -> Option<Command> {
+        let function = trigger_function(
+            &format!("f{}", self.random.below(3)),
+            self.pick(&["a", "b"]),
+        );
+        let mut table = with_trigger(
+            &self.table(|table| table.schema_version < u32::MAX)?,
+            &function,
+        );
+        let (id, drops) = (function.id.clone(), self.one_in(3));
+        table.triggers.retain(|_| !drops);
+        let stored = self
+            .fixture
+            .applier
+            .catalog()
+            .routine(&id)
+            .map(|def| RoutineDef::clone(def));
+        Some(Command::Meta(MetaCommand::ChangeDefinitions(Box::new(
+            DefinitionChange {
+                expected_tables: [(table.number, table.schema_version - 1)].into(),
+                expected_routines: [(id.clone(), stored)].into(),
+                tables: vec![table],
+                routines: Vec::from_iter((!drops).then_some(function)),
+                dropped_routines: drops.then_some(id).into_iter().collect(),
+            },
+        ))))
     }
 
     pub(super) fn drop_table(&mut self) -> Option<Command> {
@@ -152,5 +181,6 @@ fn policy(members: TableDef, lookup: MemberLookup) -> Policy {
         check: None,
         created_at: at(0),
         is_restrictive: is_nested,
+        expansion: Default::default(),
     }
 }

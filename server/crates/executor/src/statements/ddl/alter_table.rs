@@ -21,7 +21,8 @@ use self::not_null::NullCheck;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
-    column_definition, constraints, rename_table, require_permission, show_tables, tables,
+    column_definition, constraints, definition_change, rename_table, require_permission,
+    show_tables, tables, triggers,
 };
 
 /// The maximum number of attempts when the table is altered concurrently.
@@ -147,7 +148,7 @@ async fn apply_with_retries(
         };
         let altered = match check {
             Some(check) => not_null::alter(env, &table, def, check, rollback).await,
-            None => env.state.engine.alter_table(def).await.map_err(Error::from),
+            None => definition_change::alter_table(env, def).await,
         };
         match altered {
             Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
@@ -273,6 +274,7 @@ fn plan_change(
         }
     };
     constraints::follow_column_changes(table, &mut def)?;
+    triggers::follow_column_changes(&table.def, &mut def)?;
     Ok(PlannedChange::Changed {
         def: Box::new(def),
         check,

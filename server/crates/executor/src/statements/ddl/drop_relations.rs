@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::{Action, TableDef, TableId, TableKind};
+use kalam_model::{Action, RoutineDef, TableDef, TableId, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
@@ -15,7 +15,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
 
 use super::views::dependents;
-use super::{constraints, policies, require_permission, tables};
+use super::{constraints, policies, require_permission, routines, tables};
 
 pub(crate) async fn tables(
     env: &StatementEnv<'_>,
@@ -42,11 +42,20 @@ pub(crate) async fn tables(
     let cascades = list.behavior == Some(DropBehavior::Cascade);
     if !cascades {
         constraints::check_unreferenced(&catalog, is_dropped)?;
+        env.state
+            .engine
+            .check_routine_dependencies(|id| ids.contains(id), |_| false)?;
+    }
+    let drops_routine =
+        |def: &RoutineDef| cascades && def.returned_table().is_some_and(|id| ids.contains(id));
+    for def in catalog.routines().filter(|def| drops_routine(def)) {
+        messages.push(format!("Routine '{}' dropped successfully", def.id));
     }
     if found.len() > 1 || cascades {
         let names = Vec::from_iter(ids.iter().map(ToString::to_string)).join(", ");
         let releasing = async {
             policies::remove_all(env, &catalog, is_dropped).await?;
+            routines::remove_all(env, drops_routine).await?;
             constraints::release_tables(env, is_dropped).await
         };
         env.audited_steps("DROP_TABLE", &names, releasing).await?;

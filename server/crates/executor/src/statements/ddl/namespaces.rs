@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Action, Caller, Namespace};
+use kalam_model::{Action, Caller, Namespace, TableId};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::output::result::StatementResult;
@@ -46,7 +46,7 @@ pub(crate) async fn alter(
     Ok(env.message(format!("Namespace '{namespace}' updated successfully")))
 }
 
-/// Drops a namespace. CASCADE first drops its connectors, topics, views and tables one at a time, so a crash can leave
+/// Drops a namespace. CASCADE first drops its connectors, topics, views, tables and routines one at a time, so a crash can leave
 /// the namespace partly emptied.
 pub(crate) async fn remove(
     env: &StatementEnv<'_>,
@@ -84,6 +84,8 @@ async fn remove_contents(
     namespace: &Namespace,
 ) -> Result<(), Error> {
     let engine = &env.state.engine;
+    let is_dropped = |id: &TableId| id.namespace == *namespace;
+    engine.check_routine_dependencies(is_dropped, is_dropped)?;
     super::policies::remove_all(env, catalog, |table| table.id.namespace == *namespace).await?;
     super::constraints::release_tables(env, |table| table.id.namespace == *namespace).await?;
     for connector in engine.connectors()? {
@@ -101,11 +103,16 @@ async fn remove_contents(
     for view in views {
         ignore_not_found(engine.drop_view(&view).await)?;
     }
+    super::routines::remove_all(env, |def| {
+        is_dropped(&def.id) && def.returned_table().is_some()
+    })
+    .await?;
     let tables: Vec<_> = catalog.tables_in(namespace).map(Arc::clone).collect();
     for table in tables {
         ignore_not_found(engine.drop_table(&table).await)?;
     }
-    Ok(())
+    // The triggers needed their functions as long as the tables could be written.
+    super::routines::remove_all(env, |def| is_dropped(&def.id)).await
 }
 
 fn ignore_not_found(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
@@ -176,7 +183,7 @@ pub(crate) fn visible(catalog: &Catalog, caller: &Caller, name: &str) -> Result<
 }
 
 /// Returns whether the caller may see the namespace. Callers who may create tables see every namespace. Others see the
-/// default namespace and those that contain a table or view that they can see.
+/// default namespace and those that contain a table, view or routine that they can see.
 fn is_visible(catalog: &Catalog, caller: &Caller, namespace: &Namespace) -> bool {
     catalog.namespace(namespace).is_some()
         && (caller.may(Action::CreateTable(kalam_model::TableKind::User))
@@ -184,6 +191,9 @@ fn is_visible(catalog: &Catalog, caller: &Caller, namespace: &Namespace) -> bool
             || catalog
                 .tables_in(namespace)
                 .any(|table| caller.can_see(&table.def))
+            || catalog
+                .routines()
+                .any(|def| def.id.namespace == *namespace && caller.may_call(def))
             || catalog
                 .views_in(namespace)
                 .any(|view| visibility::sees_view(catalog, caller, view)))

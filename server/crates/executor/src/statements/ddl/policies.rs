@@ -1,11 +1,13 @@
 //! The statements that manage row-level security policies and column privileges. Each change creates a new schema
 //! version of the table, so it is atomic.
 
-mod definition;
+pub(super) mod definition;
+mod expansion;
+mod notices;
 
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Table};
+use kalam_engine::Catalog;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
 use kalam_planner::Error;
@@ -17,7 +19,7 @@ use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, Updat
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
-use super::tables;
+use super::{definition_change, tables};
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -57,7 +59,13 @@ async fn create(
         Ok(true)
     });
     match (changed.await?, statement.if_exists) {
-        (Some(table), _) => Ok(report(env, "created", name, &table)),
+        (Some(table), _) => Ok(report(
+            env,
+            "created",
+            name,
+            &table,
+            statement.security_invoker,
+        )),
         (None, IfExists::Ignore) => Ok(env.message(format!("Policy '{name}' already exists"))),
         (None, IfExists::Fail) => Err(Error::already_exists("policy", name)),
     }
@@ -83,7 +91,13 @@ async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<Statem
         Ok(true)
     });
     let table = changed.await?.ok_or_else(|| not_found(&statement.name))?;
-    Ok(report(env, "altered", name, &table))
+    Ok(report(
+        env,
+        "altered",
+        name,
+        &table,
+        statement.security_invoker,
+    ))
 }
 
 async fn remove(
@@ -98,7 +112,7 @@ async fn remove(
         Ok(policies.map_or(0, removed) > 0)
     });
     match (changed.await, if_exists) {
-        (Ok(Some(table)), _) => Ok(report(env, "dropped", name, &table)),
+        (Ok(Some(table)), _) => Ok(report(env, "dropped", name, &table, None)),
         (Ok(None) | Err(Error::TableNotFound { .. }), IfExists::Ignore) => {
             Ok(env.message(format!("Policy '{name}' not found")))
         }
@@ -168,9 +182,11 @@ pub(crate) async fn remove_all(
         let table = catalog.table_by_number(query.table);
         table.is_some_and(|table| query.reads(&table.def) && is_dropped(&table.def))
     };
-    let (dropped, remaining): (Vec<_>, Vec<_>) =
-        catalog.tables().partition(|table| is_dropped(&table.def));
-    for Table { def, .. } in remaining.into_iter().map(AsRef::as_ref) {
+    for def in catalog
+        .tables()
+        .map(|table| &table.def)
+        .filter(|def| !is_dropped(def))
+    {
         if let Some(policy) = def
             .each_policy()
             .find(|one| one.member_queries().any(reads_dropped_table))
@@ -179,14 +195,15 @@ pub(crate) async fn remove_all(
             return Err(kalam_engine::Error::NeededByPolicy { policy, table }.into());
         }
     }
-    for table in dropped {
-        if table.def.each_policy().next().is_some() {
-            let mut def = next_version(env, table);
-            def.policies = Some(Vec::new());
-            env.state.engine.alter_table(def).await?;
+    definition_change::run(env, |builder| {
+        for table in Arc::clone(&builder.catalog).tables() {
+            if is_dropped(&table.def) && table.def.each_policy().next().is_some() {
+                builder.table(table).policies = Some(Vec::new());
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    })
+    .await
 }
 
 /// Works like [`change`], and audits the change as an action on the policy `name`.
@@ -214,20 +231,25 @@ async fn change(
         if !edit(&mut def)? {
             return Ok(None);
         }
-        match env.state.engine.alter_table(def).await {
-            Err(kalam_engine::Error::Conflict) => {}
+        match definition_change::alter_table(env, def).await {
+            Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
             altered => return Ok(Some(Arc::clone(&altered?.def))),
         }
     }
     Err(Error::Conflict)
 }
 
-fn report(env: &StatementEnv<'_>, verb: &str, name: &str, table: &TableDef) -> StatementResult {
+fn report(
+    env: &StatementEnv<'_>,
+    verb: &str,
+    name: &str,
+    table: &TableDef,
+    written_mode: Option<bool>,
+) -> StatementResult {
     let id = &table.id;
     let mut result = env.message(format!("Policy '{name}' on '{id}' {verb} successfully"));
     let policy = table.each_policy().find(|policy| policy.name == name);
-    if let Some(notice) = policy.and_then(|policy| definition::scan_notice(&env.catalog(), policy))
-    {
+    for notice in notices::after_change(&env.catalog(), table, policy, written_mode) {
         result.notify(Severity::Notice, notice);
     }
     result

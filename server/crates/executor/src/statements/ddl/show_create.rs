@@ -1,8 +1,9 @@
-//! SHOW CREATE TABLE, VIEW and NAMESPACE: the statements that recreate objects, in an order in which they can run.
+//! SHOW CREATE TABLE, VIEW, FUNCTION and NAMESPACE: the statements that recreate objects, in an order in which they can run.
 //!
 //! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
 
 mod connector;
+mod routine;
 pub(super) mod sql_text;
 mod table;
 mod view;
@@ -23,7 +24,7 @@ use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::views::dependents;
-use super::{namespaces, require_permission};
+use super::{namespaces, require_permission, routines};
 
 /// The rows of the result, and the notes for its message.
 #[derive(Default)]
@@ -41,6 +42,12 @@ pub(crate) async fn run(
     let mut script = Script::default();
     match statement {
         ShowCreate::Relation(reference) => script.add_relation(env, &catalog, reference).await?,
+        ShowCreate::Routine(_) if !env.caller.may(Action::ChangeTable) => {
+            return Err(Error::permission_denied("show the body of a routine"));
+        }
+        ShowCreate::Routine(name) => {
+            script.add(routine::statements(routines::find(env, &catalog, name)?))
+        }
         ShowCreate::Namespaces(names) => script.add_namespaces(env, &catalog, names).await?,
     }
     let row = |statement: String| vec![Value::Text(statement)];
@@ -65,7 +72,8 @@ impl Script {
             return self.add_view(env, catalog, view).await;
         }
         let table = table_lookup::visible_table(catalog, env.caller, &env.namespace, reference)?;
-        self.add_tables(env, catalog, &[table.as_ref()])
+        self.add_tables(env, catalog, &[table.as_ref()]);
+        self.add_policies_and_triggers(env, &[table.as_ref()])
     }
 
     async fn add_namespaces(
@@ -86,7 +94,11 @@ impl Script {
         let mut tables: Vec<&Table> = catalog.tables().map(|table| &**table).collect();
         tables.retain(|table| is_chosen(&table.def.id));
         tables.sort_by(|a, b| a.def.id.cmp(&b.def.id));
-        self.add_tables(env, catalog, &tables)?;
+        self.add_tables(env, catalog, &tables);
+        for def in catalog.routines().filter(|def| is_chosen(&def.id)) {
+            self.add(routine::statements(def));
+        }
+        self.add_policies_and_triggers(env, &tables)?;
         let mut views: Vec<&ViewDef> = catalog.views().map(|view| &**view).collect();
         views.retain(|view| is_chosen(&view.id));
         views.sort_by_cached_key(|view| (view::views_below(catalog, view), view.id.clone()));
@@ -114,13 +126,8 @@ impl Script {
         Ok(())
     }
 
-    /// Adds foreign keys after all tables, because they may form cycles. Policies need the indexes of both.
-    fn add_tables(
-        &mut self,
-        env: &StatementEnv<'_>,
-        catalog: &Catalog,
-        tables: &[&Table],
-    ) -> Result<(), Error> {
+    /// Adds foreign keys after all tables, because they may form cycles.
+    fn add_tables(&mut self, env: &StatementEnv<'_>, catalog: &Catalog, tables: &[&Table]) {
         let storages = tables.iter().map(|table| &table.def.options.storage_id);
         for storage in BTreeSet::from_iter(storages) {
             if storage != TableOptions::LOCAL_STORAGE {
@@ -135,11 +142,27 @@ impl Script {
             foreign_keys.extend(statements.foreign_keys);
         }
         self.add(foreign_keys);
+    }
+
+    /// Adds the statements that need all tables, indexes and functions to exist.
+    fn add_policies_and_triggers(
+        &mut self,
+        env: &StatementEnv<'_>,
+        tables: &[&Table],
+    ) -> Result<(), Error> {
         for table in tables.iter().filter(|table| table.def.policies.is_some()) {
             if env.caller.may(Action::ChangeTable) {
                 self.add(table::policies(&table.def)?);
             } else {
                 let note = "The table's policies are shown only to administrators";
+                self.notes.push(note.to_owned());
+            }
+        }
+        for table in tables.iter().filter(|table| !table.def.triggers.is_empty()) {
+            if env.caller.may(Action::ChangeTable) {
+                self.add(routine::triggers(&table.def));
+            } else {
+                let note = "The table's triggers are shown only to administrators";
                 self.notes.push(note.to_owned());
             }
         }

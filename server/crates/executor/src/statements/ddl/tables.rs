@@ -115,6 +115,7 @@ fn definition(
         primary_key,
         options,
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         comment: None,
         created_at: env.now,

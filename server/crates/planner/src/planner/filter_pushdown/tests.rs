@@ -67,6 +67,7 @@ fn keyed(data_type: DataType) -> TableDef {
         primary_key: vec![ColumnId(1), ColumnId(2)],
         options: TableOptions::default(),
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(3),
         comment: None,

@@ -103,6 +103,7 @@ pub fn definition(name: &str, kind: TableKind) -> TableDef {
             ..TableOptions::default()
         },
         policies: None,
+        triggers: Vec::new(),
         schema_version: 1,
         next_column: ColumnId(2),
         comment: None,

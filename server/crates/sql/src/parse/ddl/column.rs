@@ -235,7 +235,7 @@ fn function(name: &str) -> Expr {
     Expr::Function(call(Ident::new(name).into(), Vec::new()))
 }
 
-fn once(is_first: bool, clause: &str) -> Result<(), Error> {
+pub(crate) fn once(is_first: bool, clause: &str) -> Result<(), Error> {
     if is_first {
         Ok(())
     } else {
@@ -245,7 +245,7 @@ fn once(is_first: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-pub(super) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
+pub(crate) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
     let mut expr = input.expr()?;
     check_constant(&mut expr)?;
     check_round_trip(&expr)?;

@@ -6,9 +6,9 @@ use crate::token_reader::TokenReader;
 const TEMPORARY_HINT: &str = "use a CTE, or a STREAM table, whose rows expire";
 const TYPE_HINT: &str =
     "use a column with a CHECK constraint, such as TEXT CHECK (c IN ('a', 'b'))";
-const FUNCTION_HINT: &str = "use a view for a reusable query, and put other logic into a service";
+const REPLACE_HINT: &str = "use CREATE OR REPLACE, or DROP and CREATE";
 
-/// The first word of each unsupported object type, with its hint.
+/// The first word of each object type that some verb does not support, with its hint.
 const OBJECTS: [(&str, Option<&str>); 25] = [
     ("AGGREGATE", None),
     ("CAST", None),
@@ -24,7 +24,7 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
     ),
     ("EXTERNAL", None),
     ("FOREIGN", None),
-    ("FUNCTION", Some(FUNCTION_HINT)),
+    ("FUNCTION", Some(REPLACE_HINT)),
     ("GLOBAL", Some(TEMPORARY_HINT)),
     ("GROUP", None),
     ("LOCAL", Some(TEMPORARY_HINT)),
@@ -36,7 +36,7 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
     ("OPERATOR", None),
     ("OR", None),
     ("POLICY", None),
-    ("PROCEDURE", Some(FUNCTION_HINT)),
+    ("PROCEDURE", Some(REPLACE_HINT)),
     (
         "ROLE",
         Some("the roles are fixed: use CREATE USER … ROLE user, service or dba"),
@@ -48,12 +48,7 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
     ("SERVER", None),
     ("TEMP", Some(TEMPORARY_HINT)),
     ("TEMPORARY", Some(TEMPORARY_HINT)),
-    (
-        "TRIGGER",
-        Some(
-            "use CREATE TOPIC, and consume the table's changes in a service or send them to a webhook with CREATE SINK",
-        ),
-    ),
+    ("TRIGGER", Some(REPLACE_HINT)),
     ("TYPE", Some(TYPE_HINT)),
 ];
 
@@ -80,11 +75,11 @@ pub(crate) fn unknown_object(input: &TokenReader<'_>, verb: &str) -> Error {
 fn supported_objects(verb: &str) -> &'static str {
     match verb {
         "CREATE" => {
-            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE, USER or API KEY"
+            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SINK, SOURCE, STORAGE, USER or API KEY"
         }
         "ALTER" => "TABLE, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE or USER",
         _ => {
-            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, TOPIC, SINK, SOURCE, STORAGE, USER, API KEY or SAVED QUERY"
+            "TABLE, VIEW, INDEX, NAMESPACE, POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SINK, SOURCE, STORAGE, USER, API KEY or SAVED QUERY"
         }
     }
 }

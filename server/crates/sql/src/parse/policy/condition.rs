@@ -20,6 +20,19 @@ use crate::walk;
 /// The maximum size of a condition, which is stored with every version of its table.
 const CONDITION_BYTES_MAX: usize = 8 << 10;
 
+/// The maximum number of subqueries in one condition. Each costs a lookup when the user's permissions are not cached.
+const MEMBERSHIPS_MAX: usize = 16;
+
+/// The same limit for a condition that includes functions or the policies of other tables.
+const EXPANDED_MEMBERSHIPS_MAX: usize = 64;
+
+/// The treatment of a subquery that does not start from the user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scans {
+    Rejected,
+    Allowed,
+}
+
 /// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
 pub struct ConditionContext<'a, E> {
     pub table: &'a TableDef,
@@ -76,12 +89,43 @@ pub fn compile_condition<E: From<Error>>(
         root,
         needs_format_9,
     };
-    if is_read && condition.uses_time() {
-        let error = Error::invalid_with_hint(
+    Ok(check_time(condition, usage)?)
+}
+
+/// Like [`compile_condition`]. `expanded` is `written` with the bodies of its functions and the policies of its tables.
+pub fn compile_expanded<E: From<Error>>(
+    written: &Expr,
+    expanded: &Expr,
+    usage: ConditionUse,
+    scans: Scans,
+    context: &ConditionContext<'_, E>,
+) -> Result<Condition, E> {
+    let sql = canonical(written);
+    Error::check_count(sql.len(), CONDITION_BYTES_MAX, "bytes in a condition")?;
+    check_round_trip(written)?;
+    let mut compiler = Compiler {
+        scans,
+        checks_max: EXPANDED_MEMBERSHIPS_MAX,
+        ..Compiler::new(context)
+    };
+    let ors = match usage {
+        ConditionUse::Reads => Ors::AsAlternatives,
+        ConditionUse::WritesOnly => Ors::InFilters,
+    };
+    let condition = Condition {
+        sql,
+        root: compiler.root(expanded, ors)?,
+        needs_format_9: true,
+    };
+    Ok(check_time(condition, usage)?)
+}
+
+fn check_time(condition: Condition, usage: ConditionUse) -> Result<Condition, Error> {
+    if usage == ConditionUse::Reads && condition.uses_time() {
+        return Err(Error::invalid_with_hint(
             "the time cannot be part of USING in a policy FOR SELECT or ALL, because live queries would not notice when rows expire",
             "use the time in policies for INSERT, UPDATE and DELETE, and have a service update or delete expired rows",
-        );
-        return Err(error.into());
+        ));
     }
     Ok(condition)
 }
@@ -91,6 +135,8 @@ pub(super) struct Compiler<'a, E> {
     pub context: &'a ConditionContext<'a, E>,
     /// The number of membership checks so far.
     pub checks: usize,
+    pub checks_max: usize,
+    pub scans: Scans,
     /// Whether the filter of a subquery uses a function that servers without storage format 8 lack. Those servers
     /// choose the format from a table's own definition, which does not give the types of such a filter.
     pub has_extended_subquery: bool,
@@ -123,6 +169,8 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
         Self {
             context,
             checks: 0,
+            checks_max: MEMBERSHIPS_MAX,
+            scans: Scans::Rejected,
             has_extended_subquery: false,
             outer_columns: BTreeMap::new(),
         }

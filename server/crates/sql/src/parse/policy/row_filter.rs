@@ -117,7 +117,8 @@ impl<'a> AliasedTable<'a> {
     }
 }
 
-pub(super) fn not_allowed(what: impl std::fmt::Display) -> Error {
+/// Returns the error for a part of a condition that has no compiled form.
+pub fn not_allowed(what: impl std::fmt::Display) -> Error {
     Error::invalid_with_hint(format!("{what} cannot be part of a policy"), FORM)
 }
 

@@ -11,15 +11,19 @@ use kalam_model::{
 };
 use sqlparser::ast::{self, Expr, Ident, SelectItem, SetExpr};
 
-use super::condition::{Compiler, Ors, Scope};
+use super::condition::{Compiler, Ors, Scans, Scope};
 use super::row_filter::{AliasedTable, not_allowed};
 use super::terms::Term;
 use crate::error::Error;
 use crate::plain_query::QueryShape;
 use crate::statement::TableRef;
 
-/// The maximum number of subqueries in one condition. Each costs a lookup when the user's permissions are not cached.
-const MEMBERSHIPS_MAX: usize = 16;
+/// Returns whether a subquery finds its rows neither by the user's name nor through a nested check.
+#[must_use]
+pub fn is_scan(query: &MemberQuery) -> bool {
+    query.lookup == MemberLookup::Nested
+        && !listed_columns(&query.filter).contains(&query.lookup_column)
+}
 
 /// The parts of `[probe] [NOT] IN | EXISTS (SELECT projection FROM table alias WHERE filter)`.
 struct Subquery<'a> {
@@ -91,7 +95,7 @@ impl<E: From<Error>> Compiler<'_, E> {
 
     fn count_checks(&mut self, more: usize) -> Result<(), Error> {
         self.checks += more;
-        Error::check_count(self.checks, MEMBERSHIPS_MAX, "subqueries in a condition")
+        Error::check_count(self.checks, self.checks_max, "subqueries in a condition")
     }
 
     /// Returns the outer and the inner column, if `term` is an equality between such columns.
@@ -134,11 +138,13 @@ impl<E: From<Error>> Compiler<'_, E> {
                 !is_indexed(table, id),
             )
         };
+        let found = (terms.iter().enumerate())
+            .filter_map(|(at, term)| Some((at, scope.own.user_column(*term)?.id)))
+            .min_by_key(|(_, id)| rank(*id));
         let user_column = comparison.user_column.or_else(|| {
-            let found = terms.iter().enumerate();
-            let (at, column) = found
-                .filter_map(|(at, term)| Some((at, scope.own.user_column(*term)?.id)))
-                .min_by_key(|(_, id)| rank(*id))?;
+            // Another table's policy can compare any column with the user. A nested lookup needs no index for that.
+            let (at, column) =
+                found.filter(|(_, id)| self.scans == Scans::Rejected || is_indexed(table, *id))?;
             terms.remove(at);
             Some(column)
         });
@@ -146,14 +152,23 @@ impl<E: From<Error>> Compiler<'_, E> {
         let filter = self.conjunction(&terms, scope)?;
         let nested_column = listed_columns(&filter)
             .into_iter()
+            .chain(found.map(|(_, id)| id))
             .min_by_key(|id| rank(*id));
         let (lookup_column, lookup) = match (user_column, nested_column) {
             (Some(column), _) => (column, MemberLookup::CurrentUser),
             (None, Some(column)) => (column, MemberLookup::Nested),
-            (None, None) => {
-                self.checks = counted;
-                return self.checks_for_operands(comparison, terms, scope);
-            }
+            (None, None) => match self.split_position(&terms, scope) {
+                Some(at) => {
+                    self.checks = counted;
+                    let operands = terms.remove(at).disjuncts();
+                    return self.checks_for_operands(comparison, operands, &terms, scope);
+                }
+                // A key column is never NULL, so every change to the table is recorded under it.
+                None if self.scans == Scans::Allowed => {
+                    (table.primary_key[0], MemberLookup::Nested)
+                }
+                None => return Err(needs_user().into()),
+            },
         };
         let (columns, selected) = comparison.pairs.iter().copied().unzip();
         Ok(vec![Membership {
@@ -171,32 +186,35 @@ impl<E: From<Error>> Compiler<'_, E> {
         }])
     }
 
-    /// Splits a subquery at an OR, whose operands may each have a way to find the user's rows.
-    fn checks_for_operands(
-        &mut self,
-        comparison: &Comparison,
-        mut terms: Vec<Term<'_>>,
-        scope: Scope<'_>,
-    ) -> Result<Vec<Membership>, E> {
+    /// Finds an OR whose operands may each have a way to find the user's rows.
+    fn split_position(&self, terms: &[Term<'_>], scope: Scope<'_>) -> Option<usize> {
         let names_user = |operand: Term<'_>| {
             let mut parts = operand.conjuncts().into_iter();
             parts.any(|part| part.has_subquery() || scope.own.user_column(part).is_some())
         };
-        let is_split = |term: &Term<'_>| {
-            let operands = term.disjuncts();
-            operands.len() > 1 && operands.into_iter().any(names_user)
-        };
-        let Some(at) = terms.iter().position(is_split) else {
-            return Err(not_allowed(
-                "a subquery without `text column = CURRENT_USER()` or a nested check",
-            )
-            .into());
-        };
-        let operands = terms.remove(at).disjuncts();
+        terms.iter().position(|term| {
+            let mut operands = term.disjuncts().into_iter();
+            operands.len() > 1
+                && match self.scans {
+                    Scans::Rejected => operands.any(names_user),
+                    // The scan for one operand also finds the rows of the others.
+                    Scans::Allowed => operands.all(names_user),
+                }
+        })
+    }
+
+    /// Splits a subquery at the OR of `operands`. `terms` are the rest of its WHERE clause.
+    fn checks_for_operands(
+        &mut self,
+        comparison: &Comparison,
+        operands: Vec<Term<'_>>,
+        terms: &[Term<'_>],
+        scope: Scope<'_>,
+    ) -> Result<Vec<Membership>, E> {
         self.count_checks(operands.len() - 1)?;
         let mut checks = Vec::new();
         for operand in operands {
-            let terms = [operand.conjuncts(), terms.clone()].concat();
+            let terms = [operand.conjuncts(), terms.to_vec()].concat();
             checks.extend(self.checks_for(comparison, terms, scope)?);
         }
         Ok(checks)
@@ -318,6 +336,13 @@ fn pair(column: &ColumnDef, selected: &ColumnDef) -> Result<(ColumnId, ColumnId)
             column.name, column.data_type, selected.name, selected.data_type
         ),
     })
+}
+
+fn needs_user() -> Error {
+    Error::invalid_with_hint(
+        "a subquery without `text column = CURRENT_USER()` or a nested check cannot be part of a policy that bypasses other policies",
+        "add WITH (security_invoker = true), so that the subquery sees only the rows that the user may read",
+    )
 }
 
 fn needs_not_exists(what: &str) -> Error {

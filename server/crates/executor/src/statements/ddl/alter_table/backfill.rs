@@ -10,6 +10,7 @@ use kalam_link_core::quote;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
 use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
 use kalam_store::RowSearch;
@@ -118,6 +119,7 @@ async fn run_update(
     let env = StatementEnv {
         caller: &caller,
         sql,
+        routines: RoutineContext::WITHOUT_TRIGGERS,
         ..env.clone()
     };
     Box::pin(dml::run_one(&env, update, &update.parsed.statement, None)).await?;

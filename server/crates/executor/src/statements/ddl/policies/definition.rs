@@ -3,20 +3,28 @@
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
-use kalam_model::{ColumnId, Condition, MemberLookup, Policy, PolicyCommand, TableDef};
+use kalam_model::{
+    AccessLevel, ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion,
+    RoutineDef, TableDef,
+};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::ast::{self, Ident, ObjectNamePart};
+use kalam_sql::ast::{self, Ident, ObjectName, ObjectNamePart};
 use kalam_sql::parse::policy::{
-    AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, check_clauses, compile_condition,
+    AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, Scans, check_clauses,
+    compile_condition, compile_expanded,
 };
 use kalam_sql::walk;
 
-use crate::statements::ddl::show_create::sql_text::identifier;
+use super::expansion::Expander;
+use crate::statements::ddl::show_create::sql_text::{identifier, qualified};
 use crate::statements::ddl::tables;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
+
+/// The USING and WITH CHECK clauses of a statement.
+type Clauses<'a> = [Option<&'a ast::Expr>; 2];
 
 pub(super) fn created(
     env: &StatementEnv<'_>,
@@ -42,13 +50,16 @@ pub(super) fn created(
         check: None,
         created_at: env.now,
         is_restrictive: statement.is_restrictive,
+        expansion: PolicyExpansion {
+            security_invoker: statement.security_invoker,
+            ..PolicyExpansion::default()
+        },
     };
     with_conditions(
         env,
         table,
         policy,
-        statement.using.as_ref(),
-        statement.check.as_ref(),
+        [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
 
@@ -62,19 +73,47 @@ pub(super) fn altered(
     if let Some(name) = &statement.new_name {
         policy.name.clone_from(name);
     }
+    policy.expansion.security_invoker = statement
+        .security_invoker
+        .or(old.expansion.security_invoker);
     with_conditions(
         env,
         table,
         policy,
-        statement.using.as_ref(),
-        statement.check.as_ref(),
+        [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
 
-/// Returns a notice if a nested subquery of the policy has to scan its table.
-pub(super) fn scan_notice(catalog: &Catalog, policy: &Policy) -> Option<String> {
-    let advice = missing_index(catalog, policy, MemberLookup::Nested)?;
-    Some(format!("a subquery scans its table, because {advice}"))
+/// Compiles a policy again, with the functions and the other policies in `catalog`.
+pub(crate) fn recompiled(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    policy: &Policy,
+) -> Result<Policy, Error> {
+    checked(
+        env,
+        table,
+        expanded(env, catalog, table, policy.clone(), [None, None])?,
+    )
+}
+
+/// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
+/// the creating request.
+pub(crate) fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
+    if condition.needs_format_9 {
+        return Ok(condition.sql.clone());
+    }
+    let mut expr = kalam_sql::parse_expr(&condition.sql)?;
+    let mut queries = condition.member_queries();
+    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
+        if let Some(query) = queries.next() {
+            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
+            *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(kalam_sql::canonical(&expr))
 }
 
 /// Replaces the conditions for which a clause is given.
@@ -82,23 +121,112 @@ fn with_conditions(
     env: &StatementEnv<'_>,
     table: &TableDef,
     mut policy: Policy,
-    using: Option<&ast::Expr>,
-    check: Option<&ast::Expr>,
+    clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    if let Some(using) = using {
-        let usage = match policy.command {
-            PolicyCommand::All | PolicyCommand::Select => ConditionUse::Reads,
-            _ => ConditionUse::WritesOnly,
+    let has_default_mode = policy.expansion.is_empty();
+    if has_default_mode {
+        // The forms that older releases accept keep their meaning. The expansion reports the errors of all other forms.
+        if let Ok(policy) = unexpanded(env, table, policy.clone(), clauses) {
+            return checked(env, table, policy);
+        }
+        let is_new = policy.conditions().next().is_none();
+        policy.expansion.security_invoker = Some(is_new);
+    }
+    let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
+    if has_default_mode {
+        reject_negated_private_table(&env.catalog(), &policy)?;
+    }
+    checked(env, table, policy)
+}
+
+/// Rejects a subquery below NOT that can find no row, such as one on a private list of bans. It would allow every user.
+fn reject_negated_private_table(catalog: &Catalog, policy: &Policy) -> Result<(), Error> {
+    let negated = policy.member_queries().filter(|query| query.is_negated);
+    let mut tables = negated.filter_map(|query| Some(&catalog.table_by_number(query.table)?.def));
+    let Some(private) = tables.find(|def| {
+        def.policies.is_none()
+            && def.options.access_level != AccessLevel::Public
+            && policy.expansion.tables.contains(&def.id)
+    }) else {
+        return Ok(());
+    };
+    Err(kalam_sql::Error::invalid_with_hint(
+        format!(
+            "users cannot read `{}`, so the negated subquery on it would always be satisfied",
+            private.id
+        ),
+        "add WITH (security_invoker = false), or create the table's SELECT policy first",
+    )
+    .into())
+}
+
+/// Returns the USING and the WITH CHECK condition, each with the operations that it applies to.
+const fn conditions_of(policy: &mut Policy) -> [(&mut Option<Condition>, ConditionUse); 2] {
+    let usage = match policy.command {
+        PolicyCommand::All | PolicyCommand::Select => ConditionUse::Reads,
+        _ => ConditionUse::WritesOnly,
+    };
+    [
+        (&mut policy.using, usage),
+        (&mut policy.check, ConditionUse::WritesOnly),
+    ]
+}
+
+fn unexpanded(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    mut policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
+        let Some(written) = clause else { continue };
+        let mut condition = in_context(env, table, |context| {
+            compile_condition(written, usage, context)
+        })?;
+        if condition.needs_format_9 {
+            condition.sql = with_namespace(&condition.sql, env.namespace.as_str())?;
+        }
+        *stored = Some(condition);
+    }
+    Ok(policy)
+}
+
+/// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
+fn expanded(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    mut policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    let mut expander = Expander::new(env, catalog, policy.expansion.security_invoker);
+    let scans = if policy.expansion.is_invoker() {
+        Scans::Allowed
+    } else {
+        Scans::Rejected
+    };
+    for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
+        let written = match (clause, &stored) {
+            (Some(clause), _) => expander.qualified(table, clause.clone())?,
+            (None, Some(stored)) => kalam_sql::parse_expr(&with_qualified_tables(stored)?)?,
+            (None, None) => continue,
         };
-        policy.using = Some(condition(env, table, using, usage)?);
+        let full = expander.expanded(table, written.clone(), usage)?;
+        *stored = Some(in_context(env, table, |context| {
+            compile_expanded(&written, &full, usage, scans, context)
+        })?);
     }
-    if let Some(check) = check {
-        policy.check = Some(condition(env, table, check, ConditionUse::WritesOnly)?);
-    }
+    policy.expansion = expander.used;
+    Ok(policy)
+}
+
+fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<Policy, Error> {
     let (using, check) = (policy.using.as_ref(), policy.check.as_ref());
     check_clauses(policy.command, policy.is_restrictive, using, check)?;
     let engine = &env.state.engine;
-    if policy.needs_format_9() {
+    if !policy.expansion.is_empty() {
+        engine.require_level(RoutineDef::LEVEL, "this form of policy")?;
+    } else if policy.needs_format_9() {
         engine.require_level(4, "this form of policy")?;
     } else if kalam_sql::policy_is_extended(&policy, table) {
         engine.require_level(3, "this function in a policy")?;
@@ -109,11 +237,10 @@ fn with_conditions(
     }
 }
 
-fn condition(
+fn in_context(
     env: &StatementEnv<'_>,
     table: &TableDef,
-    written: &ast::Expr,
-    usage: ConditionUse,
+    compile: impl FnOnce(&ConditionContext<'_, Error>) -> Result<Condition, Error>,
 ) -> Result<Condition, Error> {
     let catalog = env.catalog();
     let is_indexed = |table: &TableDef, column: ColumnId| {
@@ -127,11 +254,7 @@ fn condition(
         find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),
         is_indexed: &is_indexed,
     };
-    let mut condition = compile_condition(written, usage, &context)?;
-    if condition.needs_format_9 {
-        condition.sql = with_namespace(&condition.sql, env.namespace.as_str())?;
-    }
-    Ok(condition)
+    compile(&context)
 }
 
 /// Returns the text of a condition with `namespace` before each unqualified table name.
@@ -149,7 +272,11 @@ fn with_namespace(condition: &str, namespace: &str) -> Result<String, Error> {
 }
 
 /// Returns advice if a subquery with this kind of lookup cannot find its rows through a key or an index.
-fn missing_index(catalog: &Catalog, policy: &Policy, lookup: MemberLookup) -> Option<String> {
+pub(super) fn missing_index(
+    catalog: &Catalog,
+    policy: &Policy,
+    lookup: MemberLookup,
+) -> Option<String> {
     let mut queries = policy
         .member_queries()
         .filter(|query| query.lookup == lookup);

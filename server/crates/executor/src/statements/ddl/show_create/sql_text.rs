@@ -12,7 +12,7 @@ pub(crate) fn identifier(name: &str) -> String {
     })
 }
 
-pub(super) fn qualified(id: &TableId) -> String {
+pub(crate) fn qualified(id: &TableId) -> String {
     let namespace = identifier(id.namespace.as_str());
     format!("{namespace}.{}", identifier(&id.name))
 }
@@ -23,12 +23,16 @@ pub(super) fn commented_out(text: &str) -> String {
 }
 
 /// Rewrites the strings that contain control characters as `E'…'`, so that they survive a change of line endings. NUL
-/// has no escape sequence.
+/// has no escape sequence, and a routine's dollar-quoted body keeps its lines.
 pub(super) fn escape_strings(sql: &str) -> String {
     let needs_escape = |c: char| c.is_control() && c != '\0';
     let mut escaped = String::with_capacity(sql.len());
     for (piece, text) in pieces(sql) {
-        if piece != Piece::String || !text.contains(needs_escape) || text.contains('\0') {
+        if piece != Piece::String
+            || text.starts_with('$')
+            || !text.contains(needs_escape)
+            || text.contains('\0')
+        {
             escaped.push_str(text);
             continue;
         }

@@ -1,19 +1,16 @@
 //! The statements that recreate one table, with its comments, indexes, constraints, privileges and policies.
 
-use std::ops::ControlFlow;
-
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote::literal;
 use kalam_model::{
-    AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
-    TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
+    AccessLevel, Caller, ColumnDef, ConstraintKind, IndexColumn, IndexDef, IndexOrigin, TableDef,
+    TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
 use kalam_planner::Error;
 use kalam_planner::system::constraints;
-use kalam_sql::ast::{Ident, ObjectName};
-use kalam_sql::walk;
 
 use super::sql_text::{identifier, qualified};
+use crate::statements::ddl::policies::definition::with_qualified_tables;
 use crate::statements::ddl::show_tables::shown_type;
 
 /// The statements of one table, without semicolons.
@@ -93,6 +90,9 @@ pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
             if let Some(condition) = condition {
                 sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
             }
+        }
+        if let Some(value) = policy.expansion.security_invoker {
+            sql += &format!("\n  WITH (security_invoker = {value})");
         }
         statements.push(sql);
     }
@@ -220,22 +220,4 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
         qualified(&def.id),
         columns.join(", ")
     )
-}
-
-/// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
-/// the creating request.
-fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
-    if condition.needs_format_9 {
-        return Ok(condition.sql.clone());
-    }
-    let mut expr = kalam_sql::parse_expr(&condition.sql)?;
-    let mut queries = condition.member_queries();
-    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
-        if let Some(query) = queries.next() {
-            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
-            *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);
-        }
-        ControlFlow::Continue(())
-    });
-    Ok(kalam_sql::canonical(&expr))
 }

@@ -1,0 +1,80 @@
+//! The notices about subqueries that are slow, or that see more or fewer rows than their author may expect.
+
+use std::collections::BTreeSet;
+
+use kalam_engine::Catalog;
+use kalam_model::{AccessLevel, MemberLookup, Policy, PolicyPurpose, TableDef};
+use kalam_sql::parse::policy::is_scan;
+
+use super::definition::missing_index;
+
+/// Returns the notices for a changed policy of `table`, and for the policies that read `table`. `changed` is `None` after a
+/// DROP, and `written_mode` is the statement's `security_invoker`.
+pub(super) fn after_change(
+    catalog: &Catalog,
+    table: &TableDef,
+    changed: Option<&Policy>,
+    written_mode: Option<bool>,
+) -> BTreeSet<String> {
+    let mut notices = BTreeSet::new();
+    let affects_reads =
+        changed.is_none_or(|policy| policy.condition(PolicyPurpose::Read).is_some());
+    for owner in catalog.tables().map(|owner| &*owner.def) {
+        for policy in owner.each_policy() {
+            let is_changed = owner.number == table.number && changed == Some(policy);
+            let read = policy
+                .member_queries()
+                .filter_map(|query| catalog.table_by_number(query.table));
+            let read = read
+                .filter(|inner| is_changed || (affects_reads && inner.def.number == table.number));
+            let mode = if is_changed {
+                written_mode
+            } else {
+                policy.expansion.security_invoker
+            };
+            for inner in read.map(|inner| &*inner.def) {
+                let subject = format!("a subquery of policy '{}' on `{}`", policy.name, owner.id);
+                if policy.expansion.is_invoker() {
+                    notices.extend(scan(catalog, policy));
+                    notices.extend(no_rows(&subject, policy, inner));
+                } else if mode.is_none()
+                    && !inner.read_policies().any(|own| std::ptr::eq(own, policy))
+                {
+                    notices.extend(bypass(&subject, inner));
+                }
+            }
+        }
+    }
+    notices.extend(changed.and_then(|policy| scan(catalog, policy)));
+    notices
+}
+
+fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
+    let reason = missing_index(catalog, policy, MemberLookup::Nested).or_else(|| {
+        let query = policy.member_queries().find(|query| is_scan(query))?;
+        Some(format!(
+            "it can find rows of `{}` that do not depend on the user",
+            query.table_id
+        ))
+    })?;
+    Some(format!("a subquery scans its table, because {reason}"))
+}
+
+fn no_rows(subject: &str, policy: &Policy, inner: &TableDef) -> Option<String> {
+    let is_closed = match inner.policies {
+        Some(_) => inner.read_policies().all(|one| one.is_restrictive),
+        None => inner.options.access_level != AccessLevel::Public,
+    };
+    (is_closed && policy.expansion.tables.contains(&inner.id)).then(|| {
+        format!("{subject} finds no rows, because users cannot read `{}`: add a SELECT policy, or use a SECURITY DEFINER function", inner.id)
+    })
+}
+
+fn bypass(subject: &str, inner: &TableDef) -> Option<String> {
+    let hides_rows = inner
+        .conditions(PolicyPurpose::Read)
+        .any(|condition| !condition.root.is_empty());
+    hides_rows.then(|| {
+        format!("{subject} bypasses the SELECT policies of `{}`: choose WITH (security_invoker = true) to apply them, or false to keep this", inner.id)
+    })
+}

@@ -1,0 +1,106 @@
+//! The statements that recreate a routine with its grants, and the triggers of a table.
+
+use kalam_model::routine::{ResultRow, ReturnType, RoutineArgument, RoutineKind, Security};
+use kalam_model::{RoutineDef, TableDef, TriggerDef, TriggerEvent};
+
+use super::sql_text::{identifier, qualified};
+
+pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
+    let name = format!("{} {}", def.kind, qualified(&def.id));
+    let clauses = [
+        Some(format!(
+            "CREATE {name}({})",
+            list(def.arguments.iter().map(argument))
+        )),
+        (def.kind == RoutineKind::Function)
+            .then(|| format!("RETURNS {}", return_type(&def.returns))),
+        Some(format!("LANGUAGE {}", def.language)),
+        (def.security == Security::Definer).then(|| "SECURITY DEFINER".to_owned()),
+        def.is_strict.then(|| "STRICT".to_owned()),
+        def.search_path
+            .as_ref()
+            .map(|name| format!("SET search_path = {}", identifier(name.as_str()))),
+    ];
+    let header = Vec::from_iter(clauses.into_iter().flatten()).join("\n  ");
+    let mut statements = vec![format!("{header}\nAS {}", dollar_quoted(&def.body))];
+    statements.extend(
+        def.grantees
+            .iter()
+            .map(|role| format!("GRANT EXECUTE ON {name} TO {role}")),
+    );
+    statements
+}
+
+pub(super) fn triggers(table: &TableDef) -> Vec<String> {
+    let statement = |trigger: &TriggerDef| {
+        let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
+        let columns = list(columns.map(|column| identifier(&column.name)));
+        let events = trigger.events.iter().map(|event| match event {
+            TriggerEvent::Update if !columns.is_empty() => format!("UPDATE OF {columns}"),
+            _ => event.to_string(),
+        });
+        let condition = trigger
+            .condition
+            .as_ref()
+            .map(|sql| format!(" WHEN ({sql})"));
+        format!(
+            "CREATE TRIGGER {} {} {} ON {}\n  FOR EACH ROW{} EXECUTE FUNCTION {}()",
+            identifier(&trigger.name),
+            trigger.timing,
+            Vec::from_iter(events).join(" OR "),
+            qualified(&table.id),
+            condition.unwrap_or_default(),
+            qualified(&trigger.function)
+        )
+    };
+    table.triggers.iter().map(statement).collect()
+}
+
+fn argument(argument: &RoutineArgument) -> String {
+    let name = argument.name.as_deref().map(|name| match name {
+        "out" | "inout" => format!("\"{name}\" "),
+        _ => identifier(name) + " ",
+    });
+    let default = argument
+        .default
+        .as_ref()
+        .map(|sql| format!(" DEFAULT {sql}"));
+    format!(
+        "{}{}{}",
+        name.unwrap_or_default(),
+        argument.value_type,
+        default.unwrap_or_default()
+    )
+}
+
+fn return_type(returns: &ReturnType) -> String {
+    let (prefix, row) = match returns {
+        ReturnType::Void => return "void".to_owned(),
+        ReturnType::Trigger => return "trigger".to_owned(),
+        ReturnType::One(row) => ("", row),
+        ReturnType::Set(row) => ("SETOF ", row),
+    };
+    match row {
+        ResultRow::Scalar(value_type) => format!("{prefix}{value_type}"),
+        ResultRow::Table(id) => format!("{prefix}{}", qualified(id)),
+        ResultRow::Columns(columns) => {
+            let columns = columns
+                .iter()
+                .map(|(name, value_type)| format!("{} {value_type}", identifier(name)));
+            format!("TABLE ({})", list(columns))
+        }
+    }
+}
+
+fn dollar_quoted(body: &str) -> String {
+    // The end of the body must not form the tag together with the first `$` of the closing tag.
+    let (mut tag, content) = ("$$".to_owned(), format!("{body}$"));
+    while content.contains(&tag) {
+        tag.insert(1, '_');
+    }
+    format!("{tag}{body}{tag}")
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    Vec::from_iter(items).join(", ")
+}

@@ -1,0 +1,41 @@
+//! An atomic change to routines and tables that depend on each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::object_name::TableId;
+use crate::routine::RoutineDef;
+use crate::table::{TableDef, TableNumber};
+
+/// New definitions, and the stored ones from which they were derived. The change is stale if a stored definition differs,
+/// or if a table that it does not list depends on a changed definition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DefinitionChange {
+    /// The next version of each changed table.
+    pub tables: Vec<TableDef>,
+    /// The new definition of each changed routine.
+    pub routines: Vec<RoutineDef>,
+    pub dropped_routines: BTreeSet<TableId>,
+    /// The schema version that each of these tables must have.
+    pub expected_tables: BTreeMap<TableNumber, u32>,
+    /// The definition that each of these routines must have, or `None` if it must not exist.
+    pub expected_routines: Vec<(TableId, Option<RoutineDef>)>,
+}
+
+impl DefinitionChange {
+    /// Returns the existing routines that get a new definition. A change of grants alone does not count.
+    #[must_use]
+    pub fn replaced_routines(&self) -> BTreeSet<TableId> {
+        let replaced = |new: &RoutineDef| {
+            let (_, old) = self
+                .expected_routines
+                .iter()
+                .find(|(id, _)| *id == new.id)?;
+            let mut old = old.clone()?;
+            old.grantees.clone_from(&new.grantees);
+            (old != *new).then_some(old.id)
+        };
+        self.routines.iter().filter_map(replaced).collect()
+    }
+}

@@ -1,0 +1,127 @@
+//! Definitions of routines: stored functions and procedures.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use kalam_link_core::{DataType, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::object_name::{Namespace, TableId};
+use crate::timestamp::Timestamp;
+
+/// The definition of a function or procedure. Routines have their own names, so a table may have the same one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutineDef {
+    pub id: TableId,
+    pub kind: RoutineKind,
+    pub arguments: Vec<RoutineArgument>,
+    /// `Void` for a procedure.
+    pub returns: ReturnType,
+    pub language: Language,
+    pub security: Security,
+    /// Whether a call with a NULL argument returns NULL without running the body.
+    pub is_strict: bool,
+    /// The namespace of the body's unqualified names, if it is not the routine's own.
+    pub search_path: Option<Namespace>,
+    /// The text between the quotes of AS.
+    pub body: String,
+    /// Whether `public` in the body means the default namespace, as it did when the routine was created.
+    pub has_public_alias: bool,
+    /// The roles with GRANT EXECUTE. Each includes the roles above it.
+    pub grantees: BTreeSet<Role>,
+    pub created_at: Timestamp,
+}
+
+impl RoutineDef {
+    /// The first cluster level that has routines and triggers.
+    pub const LEVEL: u32 = 13;
+    pub const BODY_BYTES_MAX: usize = 64 << 10;
+
+    /// Returns the namespace in which the body's unqualified names resolve.
+    #[must_use]
+    pub fn body_namespace(&self) -> &Namespace {
+        self.search_path.as_ref().unwrap_or(&self.id.namespace)
+    }
+
+    /// Returns the table whose rows the routine returns.
+    #[must_use]
+    pub const fn returned_table(&self) -> Option<&TableId> {
+        match &self.returns {
+            ReturnType::One(ResultRow::Table(id)) | ReturnType::Set(ResultRow::Table(id)) => {
+                Some(id)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The keyword with which a routine was created. SELECT cannot call a procedure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoutineKind {
+    Function,
+    Procedure,
+}
+
+/// The language of a routine's body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Language {
+    Sql,
+    PlPgSql,
+}
+
+/// The permissions with which a statement runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Security {
+    #[default]
+    Invoker,
+    /// Policies, access levels, write levels and column privileges are bypassed. The scope stays the caller's (I8).
+    Definer,
+}
+
+/// A declared argument of a routine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutineArgument {
+    /// Without a name, the body reads the argument as `$n`.
+    pub name: Option<String>,
+    pub value_type: ValueType,
+    /// The SQL text of the default.
+    pub default: Option<String>,
+}
+
+/// The type of an argument or a result. As in PostgreSQL, it has no length, precision or scale.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ValueType {
+    Fixed(DataType),
+    /// A decimal that keeps the scale of its value.
+    Numeric,
+}
+
+impl fmt::Display for ValueType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fixed(data_type) => write!(f, "{data_type}"),
+            Self::Numeric => f.write_str("NUMERIC"),
+        }
+    }
+}
+
+/// The RETURNS clause of a routine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReturnType {
+    Void,
+    Trigger,
+    One(ResultRow),
+    /// SETOF or TABLE.
+    Set(ResultRow),
+}
+
+/// The columns of a routine's result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResultRow {
+    /// One column, which is named after the routine.
+    Scalar(ValueType),
+    /// The current columns of a table.
+    Table(TableId),
+    /// The list of `RETURNS TABLE (…)`.
+    Columns(Vec<(String, ValueType)>),
+}
