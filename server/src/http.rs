@@ -88,6 +88,7 @@ pub(crate) fn dispatcher(
 ) -> Dispatcher {
     let description = Arc::new(OnceLock::new());
     let sql = sql::SqlState {
+        member_urls: Arc::default(),
         engine: Arc::clone(&dependencies.engine),
         statements: StatementRunner {
             executor: dependencies.executor.clone(),

@@ -31,7 +31,7 @@ use kalam_serving::response::{
 use kalam_serving::statement_runner::{StatementRunner, milliseconds, rows_bytes, take_unsent};
 
 use super::accept_header::bytes_encoding;
-use super::leader_hint::add_leader_hint;
+use super::leader_hint::{MemberUrls, add_leader_hint};
 use super::middleware::RequestId;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
@@ -48,6 +48,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 #[derive(Clone)]
 pub(crate) struct SqlState {
     pub engine: Arc<Engine>,
+    pub member_urls: Arc<MemberUrls>,
     pub statements: StatementRunner,
     pub auth: Arc<Auth>,
     pub body_limits: BodyLimits,
@@ -131,6 +132,7 @@ pub(super) async fn handle(
         }
     };
     let meta = RequestMeta {
+        writing_calls: kalam_executor::WritingCalls::Idempotent,
         is_committing: None,
         memory: None,
         is_long_poll: None,
@@ -152,7 +154,7 @@ pub(super) async fn handle(
         .await;
     }
     let response = statements.run(caller, sql, meta, running).await;
-    add_leader_hint(encode(response, admitted.staleness), &state.engine, caller)
+    add_leader_hint(encode(response, admitted.staleness), state, caller)
 }
 
 /// Returns the host at which the client can open a WebSocket, and whether the client uses TLS, to this server or to a

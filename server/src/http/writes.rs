@@ -136,7 +136,7 @@ pub(super) async fn handle(
     match ran {
         Ok((caller, numbers, outcome)) => add_leader_hint(
             encode(state, &numbers, outcome, milliseconds(&running)),
-            &state.engine,
+            state,
             &caller,
         ),
         Err(failure) => {

@@ -16,8 +16,8 @@ mod user_tokens;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
@@ -45,6 +45,9 @@ struct VerifiedToken {
     claims: Claims,
     /// The time until which this token does not update its account's `last_seen` again, in microseconds since 1970.
     seen_until: AtomicI64,
+    /// The cached account with which a cluster member last found the session valid. Revoking a session evicts its account
+    /// from the cache, so the session is valid while this is still the cached record.
+    confirmed_with: RwLock<Weak<UserRecord>>,
 }
 
 /// An authenticated account, and the method that authenticated it.
@@ -274,6 +277,7 @@ impl Auth {
         let verified = Arc::new(VerifiedToken {
             claims,
             seen_until: AtomicI64::new(0),
+            confirmed_with: RwLock::default(),
         });
         if verified.claims.kind == TokenKind::Access {
             self.verified

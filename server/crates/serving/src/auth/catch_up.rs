@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::DIAGNOSTIC_WAIT_MAX;
-use kalam_model::{Caller, UserId};
+use kalam_model::{Caller, UserId, UserRecord};
 
 use super::credentials::Authorization;
-use super::{Auth, AuthMethod, Authenticated, Grantor, auth_failure, session_revoked};
+use super::{
+    Auth, AuthMethod, Authenticated, Grantor, VerifiedToken, auth_failure, session_revoked,
+};
 use crate::response::RequestError;
 
 /// The credentials of a socket, which a cluster member checks before each statement.
@@ -43,6 +45,12 @@ impl Authenticated {
                 PERMISSIONS_AGE_MAX
             }
         }
+    }
+}
+
+impl VerifiedToken {
+    fn is_confirmed_with(&self, account: &Arc<UserRecord>) -> bool {
+        self.confirmed_with.read().as_ptr() == Arc::as_ptr(account)
     }
 }
 
@@ -96,8 +104,11 @@ impl Auth {
     pub(super) async fn confirm_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
         let authenticated = self.check_bearer(token).await?;
         // `revoked_sessions` lacks the sessions that were revoked on other nodes.
-        if let AuthMethod::Token { verified, .. } = &authenticated.method {
+        if let AuthMethod::Token { verified, .. } = &authenticated.method
+            && !verified.is_confirmed_with(&authenticated.user)
+        {
             self.check_family(&verified.claims)?;
+            *verified.confirmed_with.write() = Arc::downgrade(&authenticated.user);
         }
         Ok(authenticated)
     }
