@@ -29,6 +29,12 @@ pub struct ErrorFields {
     /// The message without its statement number and position, if it has either.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// PostgreSQL's code for an error in a routine, which `RAISE` can choose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sqlstate: Option<String>,
+    /// The routine and the line at which the error occurred, followed by one line for each of its callers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<String>,
 }
 
 /// A more specific cause than the error code, named after PostgreSQL's condition.
@@ -53,6 +59,7 @@ pub enum ErrorKind {
     DuplicateSchema,
     DuplicateTable,
     QueryCanceled,
+    DuplicateFunction,
     /// An unknown kind from a newer server.
     #[serde(other)]
     Unknown,
@@ -80,6 +87,7 @@ impl ErrorKind {
             Self::DuplicateSchema => "42P06",
             Self::DuplicateTable => "42P07",
             Self::QueryCanceled => "57014",
+            Self::DuplicateFunction => "42723",
             Self::Unknown => return None,
         })
     }

@@ -84,6 +84,7 @@ impl QueryJob {
             }
         };
         let meta = RequestMeta {
+            writing_calls: kalam_executor::WritingCalls::Idempotent,
             x_request_id: self.loggable_id(),
             client_ip: Some(self.client_ip),
             ws_origin: None,

@@ -13,13 +13,13 @@ mod slow_query_log;
 use std::borrow::Cow;
 use std::mem::take;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Engine, IdGenerator};
@@ -41,11 +41,13 @@ use kalam_query::request::arrow_input::ArrowInput;
 use kalam_query::request::impersonation_audit::RecentImpersonations;
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::long_polls;
+use kalam_query::request::routine_context::CatalogQueries;
 use kalam_query::request::statement_env::{
     ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
 };
 use kalam_query::request::transaction_counters::{TransactionCounters, TransactionUsage};
 use kalam_query::request::write_batch::NewWriters;
+use kalam_routines::cache::RoutineCache;
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
@@ -53,7 +55,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::session::{Autocommit, OpenTransactions, Session};
-use crate::statements::{all_users, read_barrier, users};
+use crate::statements::{all_users, read_barrier, routines, users};
 use slow_query_log::{SlowQueryLog, StatementTimer};
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -110,6 +112,8 @@ impl Executor {
                 planner,
                 ids,
                 exports: OnceLock::new(),
+                routines: RoutineCache::default(),
+                catalog_queries: OnceLock::new(),
                 user_restores: UserRestores::default(),
                 job_tasks: TaskTracker::new(),
                 unsent,
@@ -255,6 +259,11 @@ impl Executor {
     pub fn open_exports(&self, options: ExportOptions) -> Arc<Exports> {
         let open = || Exports::open(Arc::clone(&self.state.engine), options);
         Arc::clone(self.state.exports.get_or_init(open))
+    }
+
+    /// Enables conditions on `pg_catalog` in DO blocks. Call it once.
+    pub fn set_catalog_queries(&self, queries: Weak<dyn CatalogQueries>) {
+        self.state.catalog_queries.get_or_init(|| queries);
     }
 
     /// Starts the task that runs the jobs of EXECUTE FOR ALL USERS. Abort it before the engine closes: the jobs then
@@ -421,6 +430,7 @@ impl Executor {
         let selection = match statement {
             Statement::Select(query) => read::batches(&env, prepared, query).await?,
             Statement::Explain { .. } => read::explain::run(&env, prepared, statement).await?,
+            Statement::Call(call) => routines::batches(&env, prepared, call).boxed().await?,
             _ => return Err(Error::NotStreamable),
         };
         let QueryStream {

@@ -37,6 +37,7 @@ pub use kalam_planner::resources::spill_directory::clear_spill_directory;
 pub use kalam_planner::{Error, Limits};
 pub use kalam_query::request::input_rows::{InputRows, InputSize};
 pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};
+pub use kalam_query::request::routine_context::{CatalogQueries, WritingCalls};
 pub use kalam_query::request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use kalam_query::request::transaction_counters::TransactionUsage;
 pub use kalam_query::request::write_batch::{

@@ -14,6 +14,7 @@ pub(crate) mod forwarding;
 pub(crate) mod kill_query;
 pub(crate) mod live_queries;
 pub(crate) mod read_barrier;
+pub(crate) mod routines;
 pub(crate) mod routing;
 pub(crate) mod saved_queries;
 pub(crate) mod topics;

@@ -267,6 +267,13 @@ pub enum Error {
     /// The error of a statement that ran on another node of the cluster.
     #[error("{0}")]
     Forwarded(Box<ServerError>),
+    /// An error in a routine. It has a SQLSTATE, and a context once it has left a body.
+    #[error("{error}")]
+    Routine {
+        error: Box<ServerError>,
+        /// Whether the message can show values that the routine's author has not chosen to show.
+        may_reveal_values: bool,
+    },
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
     /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but it never
@@ -453,7 +460,7 @@ impl Error {
             Self::Store(error) => error.code(),
             Self::Backup(error) => error.code(),
             Self::Connector(error) => error.code(),
-            Self::Forwarded(error) => error.code,
+            Self::Forwarded(error) | Self::Routine { error, .. } => error.code,
             Self::File(error) => error.code(),
             Self::UserData(error) => error.code(),
             Self::Transaction(error) => error.code(),
@@ -542,12 +549,18 @@ impl Error {
             Self::Sql(error) => error.hint().map(str::to_owned),
             Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
-            Self::Forwarded(error) => error.hint.clone(),
+            Self::Forwarded(error) | Self::Routine { error, .. } => error.hint.clone(),
             Self::File(error) => error.hint().map(str::to_owned),
             Self::Constraint(error) => error.hint(),
             Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
                 format!("ALTER TABLE {table} DROP CONSTRAINT {} first", quote::identifier(constraint)),
             ),
+            Self::Engine(kalam_engine::Error::NeededByTrigger { trigger, table }) => {
+                Some(format!("DROP TRIGGER {} ON {table} first", quote::identifier(trigger)))
+            }
+            Self::Engine(kalam_engine::Error::NeededByFunction { function }) => {
+                Some(format!("DROP FUNCTION {function} first, or use CASCADE"))
+            }
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::ColumnNotFound {
                 column,
@@ -667,7 +680,7 @@ impl Error {
     fn details(&self) -> Option<String> {
         match self {
             Self::Statement { source, .. } => source.details(),
-            Self::Forwarded(error) => error.details.clone(),
+            Self::Forwarded(error) | Self::Routine { error, .. } => error.details.clone(),
             Self::Transaction(error) => error.details().map(str::to_owned),
             Self::Constraint(error) => Some(error.details()),
             Self::PrimaryKey {

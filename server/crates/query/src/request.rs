@@ -8,6 +8,7 @@ pub mod input_rows;
 pub mod journal;
 pub mod long_polls;
 pub mod rounded_parameters;
+pub mod routine_context;
 pub mod statement_env;
 pub mod transaction_counters;
 pub mod write_batch;

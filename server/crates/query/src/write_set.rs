@@ -10,6 +10,7 @@ mod fold;
 pub mod policy_checks;
 mod row_authors;
 mod seal;
+mod trigger_state;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub use dependencies::KeyDependency;
 pub use fold::FoldedWrites;
 use row_authors::Authors;
 pub use seal::{OldRows, SealedWrites};
+pub use trigger_state::{QueuedRow, TriggerState};
 
 const NO_READ_VIEW: Error = Error::internal("a write set without a read view tried to read");
 
@@ -39,6 +41,8 @@ pub struct WriteSet {
     budget: WriteBudget,
     /// The names of the unique indexes that ON CONFLICT has checked.
     pub arbiters: BTreeSet<String>,
+    /// `None` unless a written table has triggers.
+    pub triggers: Option<Box<TriggerState>>,
 }
 
 /// The pending writes to one slice.
@@ -136,6 +140,7 @@ impl WriteSet {
             read_view,
             slices: Vec::with_capacity(1),
             arbiters: BTreeSet::new(),
+            triggers: None,
             budget,
         }
     }

@@ -25,6 +25,7 @@ pub(crate) mod columns;
 pub(crate) mod compile;
 pub(crate) mod concat;
 pub(crate) mod conditions;
+pub(crate) mod inputs;
 mod interval;
 mod json_operands;
 pub(crate) mod literal;

@@ -2,4 +2,31 @@
 
 pub mod syntax;
 
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
 pub use kalam_functions::library::*;
+
+/// The functions that return a new value for each call.
+pub const VOLATILE_FUNCTIONS: [&str; 8] = [
+    "gen_random_uuid",
+    "rand",
+    "random",
+    "snowflake_id",
+    "ulid",
+    "uuid",
+    "uuid_v7",
+    "uuidv4",
+];
+
+/// Returns whether a lower-case name before `(` has a meaning of its own, as a function or as a keyword. Any other name calls
+/// a routine, which the parser can therefore recognize without the catalog and without starting the planner.
+#[must_use]
+pub fn is_built_in(name: &str) -> bool {
+    static NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+        include_str!("functions/built_in_names.txt")
+            .split_whitespace()
+            .collect()
+    });
+    NAMES.contains(name) || name.starts_with("pg_") || find(name).is_some()
+}

@@ -189,9 +189,11 @@ impl VisitorMut for AliasResolver {
             Expr::CompoundIdentifier(parts) if parts.len() > 2 => self.qualifier(&mut parts[0]),
             Expr::QualifiedWildcard(table, _) => self.table(table),
             Expr::Function(ast::Function {
+                name,
                 args: FunctionArguments::List(list),
                 ..
             }) => {
+                self.table(name);
                 for argument in &mut list.args {
                     if let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table)) =
                         argument

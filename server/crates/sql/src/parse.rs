@@ -3,6 +3,7 @@
 pub mod all_users;
 pub mod api_key;
 pub mod backup;
+pub mod call;
 pub mod cluster;
 pub mod cold_tier;
 pub mod connector;
@@ -13,6 +14,7 @@ pub(crate) mod dml;
 pub mod index;
 pub(crate) mod option_list;
 pub mod policy;
+pub mod routine;
 pub mod saved_query;
 pub mod session;
 pub(crate) mod show_and_describe;
@@ -147,10 +149,12 @@ fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Pars
     let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     let statement = statement(&mut input)?;
     input.expect_end()?;
+    // In a definition, `$1` is an argument of the routine.
+    let is_definition = matches!(statement.without_execute_as(), Statement::Routine(_));
     Ok(Parsed {
         statement,
         range: 0..text.len(),
-        parameters: tokens.parameters,
+        parameters: if is_definition { 0 } else { tokens.parameters },
         has_locking_clause: input.has_locking_clause,
         resolved_text: input.alias.resolved_text(text).map(Arc::from),
     })
@@ -267,6 +271,9 @@ pub(crate) fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, E
 
 fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let mut query = input.query()?;
+    if let Some(call) = call::of_query(&query) {
+        return Ok(call);
+    }
     input.has_locking_clause = transaction::take_locking_clauses(&mut query)?;
     check_query(&mut query)?;
     Ok(Statement::Select(query))
@@ -288,6 +295,8 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "UPDATE" => dml::write(input, Parser::parse_update),
         "DELETE" => dml::write(input, Parser::parse_delete),
         "TRUNCATE" => truncate::statement(input),
+        "CALL" => call::call(input),
+        "DO" => call::do_block(input),
         "EXPLAIN" => explain(input),
         "CREATE" => create(input),
         "ALTER" => alter(input),
@@ -356,6 +365,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Connector(Box::new(statement)))
     } else if let Some(statement) = index::statement(input)? {
         Some(Statement::Index(statement))
+    } else if let Some(statement) = routine::statement(input)? {
+        Some(Statement::Routine(Box::new(statement)))
     } else if let Some(statement) = policy::statement(input)? {
         Some(Statement::Policy(statement))
     } else if let Some(statement) = user_data::statement(input)? {

@@ -11,12 +11,14 @@ use sqlparser::ast;
 use crate::limit_clause::Limit;
 use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
+use crate::parse::call::Call;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
 use crate::parse::connector::ConnectorStatement;
 use crate::parse::constraint::{ConstraintChange, NewConstraint};
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
+use crate::parse::routine::RoutineStatement;
 use crate::parse::saved_query::SavedQueryStatement;
 use crate::parse::topic::TopicStatement;
 use crate::parse::transaction::{TransactionControl, TransactionModes};
@@ -61,6 +63,11 @@ pub enum Statement {
     CteWrites(CteWrites),
     Truncate {
         table: TableRef,
+    },
+    Call(Call),
+    /// A DO block that contains DDL, and therefore commits each statement separately.
+    DoWithDdl {
+        body: String,
     },
     Begin(TransactionModes),
     Commit,
@@ -120,6 +127,8 @@ pub enum Statement {
 
     Index(IndexStatement),
     Policy(PolicyStatement),
+    /// Functions, procedures and triggers.
+    Routine(Box<RoutineStatement>),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
     Cluster(ClusterStatement),
@@ -439,6 +448,7 @@ pub struct CreateView {
 pub enum ShowCreate {
     /// A table or a view.
     Relation(TableRef),
+    Routine(TableRef),
     /// Namespaces, with all objects in them.
     Namespaces(Vec<String>),
 }

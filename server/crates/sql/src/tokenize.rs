@@ -3,6 +3,7 @@
 //! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
 mod json_syntax;
+mod routine_syntax;
 pub(crate) mod standard_syntax;
 
 use kalam_functions::PARAMETERS_MAX;
@@ -48,6 +49,7 @@ impl Tokens {
         for token in &mut list {
             parameters = parameters.max(normalize(token)?);
         }
+        routine_syntax::rewrite(&mut list);
         standard_syntax::rewrite(&mut list)?;
         dialect.set_has_insert_alias(standard_syntax::has_insert_alias(&list));
         check_complexity(&list)?;
@@ -268,6 +270,10 @@ impl ComplexityCheck<'_> {
             Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT | Keyword::MINUS => {
                 self.set_operations += 1
             }
+            Keyword::TABLE
+                if self.levels.len() == 1
+                    && index > 0
+                    && standard_syntax::keyword(self.tokens, index - 1) == Keyword::RETURNS => {}
             Keyword::TABLE | Keyword::JSON_TABLE | Keyword::XMLTABLE | Keyword::OPENJSON
                 if self.token(index + 1) == Some(&Token::LParen) =>
             {

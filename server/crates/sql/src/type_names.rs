@@ -8,7 +8,7 @@ use crate::error::Error;
 
 /// A data type, with the maximum length of VARCHAR(n) and CHAR(n).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ColumnType {
+pub struct ColumnType {
     pub data_type: DataType,
     pub max_chars: Option<u32>,
 }
@@ -26,7 +26,7 @@ const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOA
                     TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
 
 /// Resolves the type of a column, a cast or a typed literal.
-pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
+pub fn column_type(written: &Written) -> Result<ColumnType, Error> {
     let data_type = match written {
         Written::Boolean | Written::Bool => DataType::Boolean,
         Written::SmallInt(None) | Written::Int2(None) => DataType::SmallInt,

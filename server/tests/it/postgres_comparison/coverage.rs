@@ -43,6 +43,14 @@ async fn every_function_and_operator_is_generated_or_listed() {
             "functions without a template",
             &exposed - &(&called | &skipped),
         ),
+        (
+            "functions that built_in_names.txt lacks",
+            exposed
+                .iter()
+                .filter(|name| !kalam_sql::functions::is_built_in(name))
+                .cloned()
+                .collect(),
+        ),
         ("listed functions that KalamDB lacks", &skipped - &exposed),
         ("listed functions that PostgreSQL has", &absent & &functions),
         (

@@ -12,7 +12,7 @@ use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
 
 use crate::statements::{
     all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
-    live_queries, routing, saved_queries, topics, user_data, users,
+    live_queries, routines, routing, saved_queries, topics, user_data, users,
 };
 
 /// Runs one statement that is not USE and not part of a transaction.
@@ -28,6 +28,14 @@ pub(super) async fn run(
         return Box::pin(run_as(env, user, prepared, statement, key)).await;
     }
     run_plain(env, prepared, statement, key).await
+}
+
+/// Runs a statement of a DO block.
+fn run_boxed<'a>(
+    env: &'a StatementEnv<'a>,
+    prepared: &'a Prepared,
+) -> BoxFuture<'a, Result<StatementResult, Error>> {
+    Box::pin(run(env, prepared, None))
 }
 
 async fn run_as(
@@ -64,6 +72,15 @@ async fn run_plain(
         (StatementKind::Query(_), _) => {
             prepared.check_params(env.params)?;
             read::run(env, prepared, statement).await
+        }
+        (_, Statement::Call(call)) => {
+            prepared.check_params(env.params)?;
+            let running: BoxFuture<'_, _> = Box::pin(routines::run_alone(
+                dml::Step::new(env.clone(), prepared),
+                call,
+                key,
+            ));
+            long_polls::write(env.input_bytes(), running).await
         }
         (StatementKind::Write(_), _) => {
             prepared.check_params(env.params)?;
@@ -135,6 +152,10 @@ async fn run_utility(
         Statement::ShowStats { table } => ddl::show_tables::stats(env, table).await,
         Statement::Index(statement) => ddl::indexes::run(env, statement).await,
         Statement::Policy(statement) => ddl::policies::run(env, statement).await,
+        Statement::Routine(statement) => Box::pin(ddl::routines::run(env, statement)).await,
+        Statement::DoWithDdl { body } => {
+            Box::pin(routines::run_with_ddl(env, body, run_boxed)).await
+        }
         Statement::Storage(statement) => cold_tier::run(env, statement).await,
         Statement::Cluster(statement) => Box::pin(cluster::run(env, statement)).await,
         Statement::Backup(statement) => Box::pin(backups::run(env, statement)).await,
@@ -166,6 +187,7 @@ async fn run_utility(
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::CteWrites(_)
+        | Statement::Call(_)
         | Statement::Truncate { .. }
         | Statement::ExecuteForAllUsers(_)
         | Statement::Subscribe(_) => Err(Error::internal(

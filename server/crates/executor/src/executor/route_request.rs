@@ -15,6 +15,7 @@ use kalam_planner::output::result;
 use kalam_planner::{Error, system};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::forwarded_call::ForwardedResponse;
+use kalam_query::request::routine_context::WritingCalls;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::RoundedParams;
 use kalam_sql::statement::{Statement, Write};
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::{Executor, Outcome};
+use crate::statements::routines::Reach;
 use crate::statements::users;
 
 /// A request that its first node has authenticated.
@@ -33,6 +35,8 @@ struct RoutedRequest {
     x_request_id: Option<String>,
     client_ip: Option<IpAddr>,
     bytes: BytesEncoding,
+    #[serde(default)]
+    writing_calls: WritingCalls,
 }
 
 impl Call for RoutedRequest {
@@ -116,6 +120,7 @@ impl Executor {
             x_request_id: meta.x_request_id.map(str::to_owned),
             client_ip: meta.client_ip,
             bytes: meta.bytes,
+            writing_calls: meta.writing_calls,
         };
         if !route.is_read_only {
             meta.mark_committing();
@@ -151,6 +156,7 @@ impl Executor {
             client_ip: routed.client_ip,
             rounded: routed.rounded.as_ref(),
             bytes: routed.bytes,
+            writing_calls: routed.writing_calls,
             ..RequestMeta::default()
         };
         self.run_request(None, &routed.caller, &routed.request, meta)
@@ -168,9 +174,16 @@ fn only_user(env: &StatementEnv<'_>, script: &Script) -> Option<(UserId, bool)> 
             None => env.caller.user.clone(),
         };
         let statement = prepared.parsed.statement.without_execute_as();
-        let writes = statement.as_write().is_some();
+        let reach = Reach::of(env, prepared);
+        let writes = statement.as_write().is_some() && !reach.is_read_only_call();
         is_read_only &= !writes;
-        for id in tables_of(env, prepared, statement)? {
+        let reached = reach.accesses().flat_map(|access| access.tables());
+        let reached = reached
+            .filter(|id| catalog.table(id).is_some() || system::is_reserved(id.namespace.as_str()));
+        for id in tables_of(env, prepared, statement)?
+            .into_iter()
+            .chain(reached.cloned())
+        {
             let def = catalog.table(&id).map(|table| &table.def);
             if system::is_reserved(id.namespace.as_str())
                 || (writes && def?.options.deletes_on_disconnect)
@@ -198,7 +211,7 @@ fn tables_of(
 ) -> Option<Vec<TableId>> {
     use kalam_sql::statement::StatementKind as K;
     match statement.kind() {
-        K::Begin | K::End => Some(Vec::new()),
+        K::Begin | K::End | K::Write(Write::Call(_)) => Some(Vec::new()),
         K::Control | K::Use | K::Utility => None,
         K::Query(_) if matches!(statement, Statement::Explain { .. }) => None,
         K::Query(query) => match prepared.sources(&env.catalog(), &env.namespace, query) {

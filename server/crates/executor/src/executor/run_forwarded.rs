@@ -8,6 +8,7 @@ use kalam_planner::output::result::StatementResult;
 use kalam_query::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };
+use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::PublicSchema;
 use tokio::runtime::Handle;
@@ -114,6 +115,7 @@ impl Executor {
             pending_audit: None,
             is_forwarded: true,
             fallback_note: None,
+            routines: RoutineContext::default(),
         }
     }
 }

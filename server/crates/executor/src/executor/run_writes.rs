@@ -15,6 +15,7 @@ use kalam_query::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch,
 use kalam_sql::statement::{Statement, StatementKind};
 
 use super::Executor;
+use crate::statements::routines::Reach;
 use crate::statements::users;
 use records::Records;
 
@@ -236,7 +237,11 @@ impl BatchRun<'_> {
         });
         let first = users.next();
         let has_one_user = users.all(|user| Some(user) == first);
-        shape.may_be_unrecorded |= first.is_none();
+        shape.may_be_unrecorded |= first.is_none()
+            || script
+                .statements
+                .iter()
+                .any(|one| Reach::of(&env, one).is_read_only_call());
         shape.user = first.flatten().unwrap_or(shape.user);
         let invalid = (!is_valid || !has_one_user).then(|| Error::Unsupported {
             what: "this SQL in a batch of writes".to_owned(),

@@ -116,7 +116,7 @@ impl InteractiveTransaction {
         let Some(kept) = self.transaction.kept_catalog() else {
             return read_barrier::before_snapshot(env).await;
         };
-        if schema_changes::affect(kept, &env.state.engine.catalog(), env.caller, env.sql) {
+        if schema_changes::affect(kept, &env.state.engine.catalog(), env) {
             env.state.transactions.count_replay();
             self.transaction = Box::pin(replay::replay(env, &self.journal, cache)).await?;
         }

@@ -18,6 +18,7 @@ use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{WriteBudget, WriteSet};
 use kalam_sql::ast;
@@ -130,6 +131,7 @@ async fn dry_run(
         env: StatementEnv {
             caller: &caller,
             read_view: Some(read_view),
+            routines: RoutineContext::WITHOUT_TRIGGERS,
             ..env.clone()
         },
         prepared,
@@ -148,12 +150,16 @@ async fn dry_run(
         let mut tables = catalog.tables();
         tables.any(|table| table.def.id.to_string() == name)
     };
+    // A trigger may supply the value that a constraint needs.
+    let has_triggers = write.written_table().is_some_and(|name| {
+        dml::target(&step, name).is_ok_and(|(table, _)| !table.def.triggers.is_empty())
+    });
     let depends_on_data = matches!(
         error.code(),
         ErrorCode::ConstraintViolation | ErrorCode::SqlExecutionError
     );
     match error {
-        _ if depends_on_data && computes_rows(write) => Ok(()),
+        _ if depends_on_data && (computes_rows(write) || has_triggers) => Ok(()),
         Error::PermissionDenied { action } => Err(denied(action)),
         Error::TableNotFound { name, .. } if exists(&name) => Err(denied(format!("read `{name}`"))),
         error => Err(error),
@@ -209,7 +215,9 @@ fn outcome(
         Some(Write::Insert(_)) => "Inserted",
         Some(Write::Update(_)) => "Updated",
         Some(Write::Delete(_) | Write::Truncate(_)) => "Deleted",
-        Some(Write::Ctes(_)) | None => return Err(Error::internal("expected a single write")),
+        Some(Write::Ctes(_) | Write::Call(_)) | None => {
+            return Err(Error::internal("expected a single write"));
+        }
     };
     let (id, progress) = (job.id.clone(), &job.progress);
     let changes = format!(

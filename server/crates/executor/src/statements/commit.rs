@@ -115,7 +115,9 @@ pub(crate) async fn run(
         let arbiters = std::mem::take(&mut attempt.write_set.arbiters);
         let sealed = attempt.write_set.seal();
         let results = unit.write_results(attempt.results, &sealed)?;
-        single_group::check(env, unit, &sealed.writes, retries.rejections)?;
+        if attempt.has_run_routines || !unit.is_single_write() {
+            single_group::check(env, unit, &sealed.writes, retries.rejections)?;
+        }
         if sealed.writes.is_empty() && key.is_none() && unit.source_step().is_none() {
             return Ok(finish(results, SeqId::ZERO));
         }
@@ -147,6 +149,11 @@ pub(crate) async fn run(
                     .check_reads(env, &attempt.as_of, &attempt.reads)
                     .await?;
             }
+            ApplyResult::Rejected(
+                Rejection::DuplicateKey { .. }
+                | Rejection::DuplicateValues { .. }
+                | Rejection::ForeignKey { .. },
+            ) if attempt.has_run_routines && number + 1 < attempts_max => {}
             // The next attempt finds the conflicting row. ON CONFLICT then handles it, or a statement that looked for
             // the row returns another result.
             ApplyResult::Rejected(Rejection::DuplicateValues { index, .. })

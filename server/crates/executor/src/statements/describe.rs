@@ -11,7 +11,7 @@ use kalam_planner::output::result;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
-use super::{api_keys, backups, cluster, cold_tier, live_queries, topics, user_data};
+use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
 pub(crate) use parameter_types::ParameterTypes;
 use write_probe::WriteProbe;
 
@@ -52,6 +52,9 @@ pub(crate) async fn parameters(
                 }
             }
         }
+        K::Write(Write::Call(call)) => {
+            Box::pin(routines::describe::parameters(env, call, types)).await?
+        }
         K::Write(_) => {
             if let Some(write) = WriteProbe::of(env, statement.without_execute_as())? {
                 write.infer(env, types).await?;
@@ -89,6 +92,7 @@ pub(crate) async fn columns(
             }
             Ok(fields)
         }
+        Statement::Call(call) => Box::pin(routines::describe::columns(env, call)).await,
         other => match WriteProbe::of(env, other)? {
             Some(write) => write.columns(env).await,
             None => Ok(result::fields(fixed_columns(other))),

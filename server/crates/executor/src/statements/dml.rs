@@ -1,5 +1,6 @@
 //! Evaluates an INSERT, UPDATE, DELETE or TRUNCATE into a [`WriteSet`]. The module `commit` proposes the write set.
 
+mod assignments;
 mod cascade;
 mod column_reads;
 mod cte_writes;
@@ -16,19 +17,16 @@ mod update_delete;
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::{DataType, Value};
-use kalam_model::{Row, Scope};
+use kalam_model::Scope;
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
-use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_planner::output::result::StatementResult;
-use kalam_query::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
+use kalam_query::prepared::dml_plan::{self, PlanKind, TablePlan};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_query::write_set::{WriteBudget, WriteSet, constraint_checks};
+use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::{Statement, TableRef, Write};
-use kalam_sql::{Expr, RowValues};
 
 use super::commit::{self, CommitUnit};
 pub(crate) use pending_result::PendingResult;
@@ -126,7 +124,7 @@ fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error
         Some(Write::Insert(insert)) => dml_plan::insert(insert, table),
         Some(Write::Update(update)) => dml_plan::update(update, table),
         Some(Write::Delete(delete)) => dml_plan::delete(delete, table),
-        Some(Write::Truncate(_) | Write::Ctes(_)) | None => {
+        Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => {
             Err(Error::internal("the statement has no plan"))
         }
     }
@@ -147,75 +145,4 @@ pub(crate) fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table
     };
     let scope = table_lookup::write_scope(&catalog, env.caller, table)?;
     Ok((Arc::clone(table), scope))
-}
-
-/// The SET values that a scan computed, in the order of the assignments.
-#[derive(Clone, Copy)]
-pub(crate) enum ComputedValues<'a> {
-    None,
-    /// Values for the assignments that need the planner.
-    PlannedOnly(&'a [Value]),
-    /// Values for all assignments except those of DEFAULT.
-    All(&'a [Value]),
-}
-
-/// Applies a SET list and returns the new row.
-pub(crate) fn apply_assignments(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    assignments: &[(usize, ValueSource)],
-    defaults: &[Option<Expr>],
-    values: &RowValues<'_>,
-    planned: ComputedValues<'_>,
-    budget: &mut WriteBudget,
-) -> Result<Row, Error> {
-    let context = env.eval();
-    let (mut computed, all) = match planned {
-        ComputedValues::None => ([].iter(), false),
-        ComputedValues::PlannedOnly(values) => (values.iter(), false),
-        ComputedValues::All(values) => (values.iter(), true),
-    };
-    let mut row = values.current.to_vec();
-    let mut new_bytes = 0;
-    for (index, source) in assignments {
-        let column = &table.def.columns[*index];
-        let mut value = match source {
-            ValueSource::Default => match &defaults[*index] {
-                Some(default) => default.assign(&RowValues::NONE, &context, column)?,
-                None if column.is_serial() => return Err(serials::default_in_update(column)),
-                None => Value::Null,
-            },
-            ValueSource::Expr(expr) if !all => expr.write(values, &context, column)?,
-            ValueSource::Expr(_) | ValueSource::Planned => match computed.next() {
-                Some(value) => coerce_computed(value.clone(), column)?,
-                None => return Err(Error::internal("a scan returned too few values")),
-            },
-        };
-        if column.data_type == DataType::File && value != row[*index] {
-            value = file_values::resolve(env, &table.def, column, &value)?;
-        }
-        // Generated upserts assign every column, including those of the key.
-        if table.def.is_key(column.id)
-            && value != row[*index]
-            && !(values.outer.is_empty() && update_delete::may_change_key(env, table))
-        {
-            return Err(Error::KeyColumn {
-                column: column.name.clone(),
-            });
-        }
-        if value.is_null() && !table.def.accepts_null(column) {
-            return Err(Error::NullColumn {
-                column: column.name.clone(),
-                row: None,
-            });
-        }
-        new_bytes += value.heap_bytes();
-        budget.check(new_bytes)?;
-        row[*index] = value;
-    }
-    env.check_time_after(&context)?;
-    let row = Row(row);
-    constraint_checks::check_row(table, &row, None)?;
-    budget.add(row.encoded_bytes())?;
-    Ok(row)
 }

@@ -20,6 +20,7 @@ use kalam_sql::statement::{
     Write,
 };
 
+use super::routines::Reach;
 use super::users;
 
 /// How long a diagnostic request waits for the leader before it runs with the state that this node has.
@@ -44,17 +45,19 @@ pub(crate) async fn pass(
 ) -> Result<Freshness, Error> {
     let statement = &prepared.parsed.statement;
     // The caller's role is ignored, because EXECUTE AS USER changes it.
-    let has_policies = |table: &TableRef| {
+    let reads_on_insert = |table: &TableRef| {
         let (catalog, id) = (env.catalog(), prepared.table_id(&env.namespace, table));
-        id.and_then(|id| catalog.table(id))
-            .is_some_and(|table| table.def.policies.is_some())
+        id.and_then(|id| catalog.table(id)).is_some_and(|table| {
+            table.def.policies.is_some()
+                || (!table.def.triggers.is_empty() && Reach::of(env, prepared).uses_tables())
+        })
     };
     if freshness == Freshness::Stale {
         return Ok(freshness);
     }
     let engine = &env.state.engine;
     let mut is_current = is_current(engine, freshness);
-    if !is_current && reads(statement, has_policies) {
+    if !is_current && reads(statement, reads_on_insert) {
         let may_skip = || is_diagnostic(env.caller, &env.namespace, statement);
         let rows = user_rows(env, statement);
         // The next statement may read the rows of another user group.
@@ -150,7 +153,8 @@ pub(crate) fn check_read_only(
             && (matches!(
                 statement.kind(),
                 StatementKind::Query(_) | StatementKind::Use
-            ) || is_diagnostic(env.caller, &env.namespace, statement))
+            ) || Reach::of(env, prepared).is_read_only_call()
+                || is_diagnostic(env.caller, &env.namespace, statement))
     };
     if statements.iter().all(is_read_only) {
         Ok(())
@@ -160,9 +164,9 @@ pub(crate) fn check_read_only(
 }
 
 /// Returns whether the statement's result depends on replicated state other than the catalog and the accounts.
-fn reads(statement: &Statement, has_policies: impl FnOnce(&TableRef) -> bool) -> bool {
+fn reads(statement: &Statement, reads_on_insert: impl FnOnce(&TableRef) -> bool) -> bool {
     if let Some(Write::Insert(insert)) = statement.as_write() {
-        return has_policies(&insert.table) || !is_plain(insert);
+        return reads_on_insert(&insert.table) || !is_plain(insert);
     }
     statement.properties().barrier != ReadBarrier::None
 }

@@ -9,12 +9,13 @@ pub(crate) mod one_request;
 pub(crate) mod replay;
 pub(crate) mod schema_changes;
 
+use kalam_engine::cluster::BoxFuture;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay};
 use kalam_link_core::{Role, SeqId};
 use kalam_model::{OnDelete, Policy, TableWrite};
-use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
+use kalam_planner::{Error, OutputMemory};
 use kalam_query::read;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{FoldedWrites, WriteBudget, WriteSet};
@@ -27,6 +28,7 @@ use kalam_store::LastSeqs;
 use super::commit::{self, Attempt};
 use super::ddl;
 use super::dml::{self, PendingResult, Step};
+use super::routines::{self, triggers};
 use kept_view::KeptView;
 
 /// The memory that a savepoint can pin in the overlay.
@@ -50,6 +52,10 @@ pub(crate) struct Transaction {
     has_run_query: bool,
     /// Whether the client sees results between the statements.
     is_interactive: bool,
+    /// Whether the transaction is one statement, whose result the client sees only if it commits.
+    is_autocommit: bool,
+    /// The reservation for the writes, while routines add to them.
+    pub routine_memory: Option<OutputMemory>,
 }
 
 /// The result of one statement of a transaction.
@@ -76,11 +82,17 @@ struct StatementWrites {
 /// The state to which ROLLBACK TO returns.
 struct Savepoint {
     name: String,
+    checkpoint: Checkpoint,
+    access: AccessMode,
+}
+
+/// The writes of a transaction at one point.
+#[derive(Clone)]
+pub(crate) struct Checkpoint {
     /// The overlay, or `None` if no view was kept yet.
     overlay: Option<Overlay>,
     /// The length of `Transaction::writes`.
     writes: usize,
-    access: AccessMode,
 }
 
 impl Transaction {
@@ -96,6 +108,8 @@ impl Transaction {
             steps: 0,
             has_run_query: false,
             is_interactive: false,
+            is_autocommit: false,
+            routine_memory: None,
         }
     }
 
@@ -105,6 +119,18 @@ impl Transaction {
             is_interactive: true,
             ..Self::new(modes, ConstraintChecks::Immediate)
         }
+    }
+
+    /// Begins a transaction for one statement that runs routines.
+    pub fn autocommit() -> Self {
+        Self {
+            is_autocommit: true,
+            ..Self::new(TransactionModes::default(), ConstraintChecks::Immediate)
+        }
+    }
+
+    pub const fn is_autocommit(&self) -> bool {
+        self.is_autocommit
     }
 
     /// Returns the catalog of the kept view, or `None` if the next statement takes a new snapshot.
@@ -149,13 +175,15 @@ impl Transaction {
         }
         let is_write = step.statement.as_write().is_some();
         let is_locking = step.prepared.parsed.has_locking_clause;
-        if self.access == AccessMode::ReadOnly && (is_write || is_locking) {
+        if self.access == AccessMode::ReadOnly && is_locking {
             return Err(TransactionError::ReadOnly.into());
         }
         self.has_run_query = true;
+        // A call reads as a query with FOR UPDATE does.
+        let is_locking = is_locking || matches!(step.statement, Statement::Call(_));
         let keeps_view =
             self.view.is_some() || is_locking || self.isolation > IsolationLevel::ReadCommitted;
-        let mut view = self.view.take().unwrap_or_else(|| {
+        let view = self.view.get_or_insert_with(|| {
             let view = KeptView::now(&step.env.state.engine);
             if self.is_interactive && self.isolation > IsolationLevel::ReadCommitted {
                 view.pin_remote_rows(&step.env);
@@ -165,18 +193,45 @@ impl Transaction {
         if is_locking || self.isolation == IsolationLevel::Serializable {
             view.validate_all_reads();
         }
-        step.env.read_view = Some(view.read_view());
-        step.env.has_pending_writes = self.has_writes();
+        self.pin_view(&mut step.env);
         let result = if is_write {
-            self.write(&mut view, &step).await.map(StepResult::Pending)
+            self.write_atomically(&step).await.map(StepResult::Pending)
         } else {
             let read = read::run(&step.env, step.prepared, step.statement);
             read.await.map(StepResult::Finished)
         };
-        if keeps_view || self.has_writes() {
-            self.view = Some(view);
+        if !keeps_view && !self.has_writes() {
+            self.view = None;
         }
         result
+    }
+
+    /// Makes a statement read the kept view, with the writes so far.
+    pub fn pin_view(&self, env: &mut StatementEnv<'_>) {
+        env.read_view = self.view.as_ref().map(KeptView::read_view);
+        env.has_pending_writes = self.has_writes();
+    }
+
+    pub fn checkpoint(&self) -> Checkpoint {
+        Checkpoint {
+            overlay: self.view.as_ref().map(|view| view.overlay.clone()),
+            writes: self.writes.len(),
+        }
+    }
+
+    pub fn roll_back_to(&mut self, checkpoint: Checkpoint) {
+        self.writes.truncate(checkpoint.writes);
+        if let Some(view) = &mut self.view {
+            view.roll_back_to(checkpoint.overlay);
+        }
+    }
+
+    /// Runs a write of a routine's body. It can fire triggers, whose bodies call this function again.
+    pub fn write_nested<'a>(
+        &'a mut self,
+        step: &'a Step<'_>,
+    ) -> BoxFuture<'a, Result<PendingResult, Error>> {
+        Box::pin(self.write(step))
     }
 
     /// Folds the writes into one write set, and links the placeholders in the results of the steps to it.
@@ -192,11 +247,14 @@ impl Transaction {
                 results,
                 reads: Vec::new(),
                 as_of: LastSeqs::default(),
+                has_run_routines: self.is_autocommit,
             });
         };
         let committed = match self.checks {
-            ConstraintChecks::Immediate => view.newest_committed(&env.state.engine),
-            ConstraintChecks::Deferred => view.committed(),
+            ConstraintChecks::Immediate if !self.is_autocommit => {
+                view.newest_committed(&env.state.engine)
+            }
+            _ => view.committed(),
         };
         let mut folded = FoldedWrites::new(committed, budget);
         for statement in self.writes {
@@ -211,26 +269,56 @@ impl Transaction {
             results,
             reads,
             as_of,
+            has_run_routines: self.is_autocommit,
         })
     }
 
-    async fn write(
-        &mut self,
-        view: &mut KeptView,
-        step: &Step<'_>,
-    ) -> Result<PendingResult, Error> {
+    /// Runs a call or a write, and undoes the statements of its routines if it fails.
+    async fn write_atomically(&mut self, step: &Step<'_>) -> Result<PendingResult, Error> {
+        let checkpoint = self.checkpoint();
+        let result = match step.statement {
+            Statement::Call(call) => Box::pin(routines::evaluate(step, call, self)).await,
+            _ => self.write(step).await,
+        };
+        self.routine_memory = None;
+        result.inspect_err(|_| self.roll_back_to(checkpoint))
+    }
+
+    async fn write(&mut self, step: &Step<'_>) -> Result<PendingResult, Error> {
+        if self.access == AccessMode::ReadOnly {
+            return Err(TransactionError::ReadOnly.into());
+        }
         let env = &step.env;
-        let (budget, earlier_mutations) = match self.writes.last() {
-            Some(last) => (last.budget, last.mutations),
-            None => (WriteBudget::new(env.state.limits.command_bytes_max), 0),
+        let budget = match self.writes.last() {
+            Some(last) => last.budget,
+            None => WriteBudget::new(env.state.limits.command_bytes_max),
         };
         let mut write_set = WriteSet::new(env.read_view.clone(), budget);
         let mut result = dml::evaluate_step(step, &mut write_set).await?;
+        let fired = write_set.triggers.take();
+        self.apply(env, write_set, &mut result)?;
+        if let Some(fired) = fired {
+            result.notices = Box::pin(triggers::run_queued(env, self, *fired)).await?;
+        }
+        Ok(result)
+    }
+
+    /// Adds the write set of a statement to the overlay.
+    fn apply(
+        &mut self,
+        env: &StatementEnv<'_>,
+        mut write_set: WriteSet,
+        result: &mut PendingResult,
+    ) -> Result<(), Error> {
+        let view = self
+            .view
+            .as_mut()
+            .ok_or(Error::internal("a write has no view"))?;
         let budget = write_set.budget();
         let arbiters = Vec::from_iter(std::mem::take(&mut write_set.arbiters));
         let sealed = write_set.seal_for_overlay();
         if sealed.writes.is_empty() {
-            return Ok(result);
+            return Ok(());
         }
         let checks = match self.checks {
             ConstraintChecks::Deferred
@@ -251,7 +339,8 @@ impl Transaction {
         };
         result.link_to_overlay(&sealed, outcome.first_seq);
         let mutations = sealed.writes.iter().map(|write| write.mutations.len());
-        let mutations = earlier_mutations + mutations.sum::<usize>();
+        let mutations =
+            self.writes.last().map_or(0, |last| last.mutations) + mutations.sum::<usize>();
         self.writes.push(StatementWrites {
             step: self.steps - 1,
             first_seq: outcome.first_seq,
@@ -260,7 +349,7 @@ impl Transaction {
             budget,
             mutations,
         });
-        Ok(result)
+        Ok(())
     }
 
     /// Runs SET TRANSACTION or a savepoint statement, and returns its message.
@@ -273,8 +362,7 @@ impl Transaction {
             TransactionControl::Savepoint(name) => {
                 self.savepoints.push(Savepoint {
                     name: name.clone(),
-                    overlay: self.view.as_ref().map(|view| view.overlay.clone()),
-                    writes: self.writes.len(),
+                    checkpoint: self.checkpoint(),
                     access: self.access,
                 });
                 Ok(format!("Savepoint '{name}' created"))
@@ -288,11 +376,8 @@ impl Transaction {
                 let index = self.find_savepoint(name)?;
                 self.savepoints.truncate(index + 1);
                 let savepoint = &self.savepoints[index];
-                self.writes.truncate(savepoint.writes);
                 self.access = savepoint.access;
-                if let Some(view) = &mut self.view {
-                    view.roll_back_to(savepoint.overlay.clone());
-                }
+                self.roll_back_to(savepoint.checkpoint.clone());
                 Ok(format!("Rolled back to savepoint '{name}'"))
             }
         }
@@ -363,7 +448,7 @@ pub(crate) fn check_kind(statement: &Statement) -> Result<(), Error> {
         K::End | K::Utility => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
             hint: Some(
-                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE, DELETE and TRUNCATE"
+                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE, DELETE, TRUNCATE and CALL"
                     .to_owned(),
             ),
         }),

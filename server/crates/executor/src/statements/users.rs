@@ -198,6 +198,16 @@ fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> 
                 .flat_map(|part| audited_tables(env, part))
                 .collect();
         }
+        K::Write(Write::Call(call)) => {
+            let compiled = env
+                .state
+                .routines
+                .compile_call(&env.catalog(), &env.namespace, call);
+            compiled
+                .iter()
+                .flat_map(|compiled| compiled.access.tables().cloned())
+                .collect()
+        }
         K::Query(query) => visibility::named_relations(query, &env.namespace),
         K::Write(_) => statement
             .written_table()

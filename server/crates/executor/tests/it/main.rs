@@ -9,5 +9,6 @@ mod histories;
 mod offline;
 mod planner;
 mod random_queries;
+mod routine_fuzz;
 mod search;
 mod support;

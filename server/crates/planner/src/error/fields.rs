@@ -7,6 +7,8 @@ use super::Error;
 use super::constraint::ConstraintError;
 use super::transaction::TransactionError;
 
+const DEPENDENT_OBJECTS_STILL_EXIST: &str = "2BP01";
+
 impl Error {
     pub(crate) fn fields(&self) -> ErrorFields {
         let mut fields = ErrorFields::default();
@@ -18,6 +20,12 @@ impl Error {
                 fields = source.fields();
                 fields.statement = Some(*statement);
                 fields.reason.get_or_insert_with(|| source.to_string());
+            }
+            Self::Routine { error, .. } => fields = (*error.fields).clone(),
+            Self::Engine(
+                EngineError::NeededByTrigger { .. } | EngineError::NeededByFunction { .. },
+            ) => {
+                fields.sqlstate = Some(DEPENDENT_OBJECTS_STILL_EXIST.to_owned());
             }
             Self::Forwarded(error) => {
                 fields = (*error.fields).clone();
@@ -54,6 +62,7 @@ impl Error {
                 match *kind {
                     "namespace" => K::DuplicateSchema,
                     "table" | "view" | "index" => K::DuplicateTable,
+                    "routine" => K::DuplicateFunction,
                     "column" => K::DuplicateColumn,
                     _ => return None,
                 }

@@ -218,7 +218,23 @@ impl<'a> NameScope<'a> {
 
     /// Converts a DataFusion planning error to the error that the caller receives.
     pub fn convert_error(&self, error: DataFusionError) -> Error {
-        planning_error(error, self.state)
+        let is_routine = |name: &str| {
+            let mut callable = self
+                .catalog
+                .routines()
+                .filter(|def| self.caller.may_call(def));
+            callable.any(|def| name.replace('"', "").rsplit('.').next() == Some(&def.id.name))
+        };
+        match planning_error(error, self.state) {
+            Error::FunctionNotFound { name, .. } if is_routine(&name) => Error::Unsupported {
+                what: format!("calling the stored function `{name}` here"),
+                hint: Some(
+                    "only CALL, a SELECT statement, a policy or another routine can call it"
+                        .to_owned(),
+                ),
+            },
+            other => other,
+        }
     }
 
     /// Returns the columns of a view.

@@ -39,7 +39,15 @@ impl Output {
         let required = [
             (b'S', name.clone()),
             (b'V', name),
-            (b'C', error.code.to_owned()),
+            (
+                b'C',
+                error
+                    .details
+                    .raised_code
+                    .as_deref()
+                    .unwrap_or(error.code)
+                    .to_owned(),
+            ),
             (b'M', error.message),
         ];
         let fields = required

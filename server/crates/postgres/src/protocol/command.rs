@@ -4,7 +4,7 @@ use kalam_link_core::statements::parameter_number;
 use kalam_model::DataType;
 use kalam_sql::parse::session::{self, SessionStatement};
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
-use kalam_sql::statement::{ResultColumns, Statement};
+use kalam_sql::statement::{ResultColumns, Statement, Write};
 use kalam_sql::{PARAMETERS_MAX, ParameterType, code_pieces};
 
 use crate::protocol::error::Error;
@@ -30,6 +30,8 @@ pub(crate) enum Effect {
     Read,
     /// A write, or a query with FOR UPDATE or FOR SHARE.
     Write,
+    /// A statement that runs routines, which may write.
+    Call,
     /// A statement such as SHOW TABLES or CONSUME, which runs beside the transaction.
     Independent,
     /// ACK or EXECUTE FOR ALL USERS. A client would lose data if it expected a rollback to undo them.
@@ -92,18 +94,27 @@ impl Command {
             _ if effect == Effect::Definition => {
                 parse_action(sql).unwrap_or(Action::Execute(effect))
             }
+            _ if keywords == "SELECT" && calls_routine(sql, inner) => Action::Execute(Effect::Call),
             _ => Action::Execute(effect),
         };
         Ok(Self {
             action,
+            // In a definition, `$1` is an argument of the function.
+            parameters: if keywords == "CREATE FUNCTION" {
+                0
+            } else {
+                parameters
+            },
             keywords,
-            parameters,
         })
     }
 
     /// Returns whether the statement is a query or a write.
     pub(crate) const fn is_dml(&self) -> bool {
-        matches!(self.action, Action::Execute(Effect::Read | Effect::Write))
+        matches!(
+            self.action,
+            Action::Execute(Effect::Read | Effect::Write | Effect::Call)
+        )
     }
 
     /// Returns whether the main statement is an INSERT, UPDATE or DELETE.
@@ -153,6 +164,17 @@ impl Command {
     }
 }
 
+/// Returns whether a query calls a stored function. It is parsed only if it has an unknown name before a parenthesis.
+fn calls_routine(sql: &str, code: &[&str]) -> bool {
+    let is_unknown = |name: &str| {
+        name.starts_with(|c: char| c.is_alphabetic() || c == '_' || c == '"')
+            && !kalam_sql::functions::is_built_in(&name.to_ascii_lowercase())
+    };
+    code.windows(2)
+        .any(|pair| pair[1] == "(" && is_unknown(pair[0]))
+        && parse_action(sql) == Ok(Action::Execute(Effect::Call))
+}
+
 fn parse_action(sql: &str) -> Result<Action, Error> {
     let parsed = kalam_sql::parse(sql)?.pop();
     Ok(match parsed.ok_or(kalam_sql::Error::Empty)?.statement {
@@ -170,6 +192,7 @@ fn effect_of(statement: &Statement) -> Effect {
     use kalam_sql::statement::StatementKind as K;
     match statement.kind() {
         K::Query(_) => Effect::Read,
+        K::Write(Write::Call(_)) => Effect::Call,
         K::Write(_) => Effect::Write,
         K::Utility if statement.properties().columns == ResultColumns::Listing => {
             Effect::Independent
@@ -184,6 +207,7 @@ fn classify(code: &[&str]) -> (Effect, String) {
         "SELECT" | "VALUES" | "WITH" | "(" => classify_query(code),
         "EXPLAIN" => (Effect::Read, first),
         "INSERT" | "UPDATE" | "DELETE" => (Effect::Write, first),
+        "CALL" => (Effect::Call, first),
         "TRUNCATE" => (Effect::Write, "TRUNCATE TABLE".to_owned()),
         "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE" | "KILL" => {
             (Effect::Independent, first)

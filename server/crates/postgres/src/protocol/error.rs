@@ -2,9 +2,9 @@
 
 mod from_server;
 mod position;
-pub(crate) mod sqlstate;
 
 use kalam_link_core::diagnostics::Position;
+pub(crate) use kalam_model::sqlstate;
 
 /// The fields of an ErrorResponse.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +26,8 @@ pub(crate) struct ErrorDetails {
     pub position: Option<Position>,
     /// The 1-based number of the rejected row.
     pub row: Option<u64>,
+    /// The SQLSTATE of an error in a routine, which the client receives instead of the constant.
+    pub raised_code: Option<String>,
 }
 
 impl Error {
@@ -68,7 +70,10 @@ impl Error {
     /// Adds the place of the error, such as a line of COPY data.
     #[must_use]
     pub(crate) fn with_context(mut self, context: String) -> Self {
-        self.details.fields.push((b'W', context));
+        match self.details.fields.iter_mut().find(|field| field.0 == b'W') {
+            Some((_, inner)) => *inner = format!("{inner}\n{context}"),
+            None => self.details.fields.push((b'W', context)),
+        }
         self
     }
 }

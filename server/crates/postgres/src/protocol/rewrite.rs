@@ -3,6 +3,7 @@
 //! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
 
 use kalam_sql::code_pieces;
+use kalam_sql::parse::call::is_definition;
 
 use crate::protocol::command::is_any;
 
@@ -123,9 +124,33 @@ fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
         .then(|| (pieces, name.to_owned()))
 }
 
-/// Calls `rule` at each position. It returns the number of pieces to replace, and their replacement.
-fn replace(sql: &str, rule: impl Fn(Cursor<'_>) -> Option<(usize, String)>) -> String {
+/// A function that returns the number of pieces to replace at a position, and their replacement.
+type Rule = fn(Cursor<'_>) -> Option<(usize, String)>;
+
+/// Applies `rule` to the DDL in the body of a DO block, so that it creates the same objects as outside the block.
+fn replace_in_definitions(body: &str, rule: Rule) -> String {
+    let (starts, code) = code_pieces(body);
+    let (mut text, mut copied, mut first) = (String::new(), 0, None);
+    for (at, start) in starts.into_iter().enumerate() {
+        first = first.or(is_definition(&code[at..]).then_some(start));
+        if let Some(first) = first.take_if(|_| code[at] == ";") {
+            text.extend([&body[copied..first], &replace(&body[first..start], rule)]);
+            copied = start;
+        }
+    }
+    text + &body[copied..]
+}
+
+/// Calls `rule` at each position.
+fn replace(sql: &str, rule: Rule) -> String {
     let (starts, code) = code_pieces(sql);
+    if code.first().is_some_and(|first| is_any(first, &["DO"]))
+        && let Some(at) = code.iter().position(|piece| piece.starts_with('$'))
+        && let Some(tag_end) = code[at][1..].find('$')
+    {
+        let (before, body) = sql.split_at(starts[at] + tag_end + 2);
+        return before.to_owned() + &replace_in_definitions(body, rule);
+    }
     let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
     let mut parentheses = Vec::new();
     for (at, start) in starts.iter().enumerate() {
@@ -147,4 +172,24 @@ fn replace(sql: &str, rule: impl Fn(Cursor<'_>) -> Option<(usize, String)>) -> S
         }
     }
     text + &sql[copied..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ddl_in_a_do_block_is_rewritten() {
+        let block = |ddl: &str| {
+            format!(
+                "DO $x$ BEGIN IF true THEN {ddl}; END IF; RAISE NOTICE 'CREATE TABLE;'; END $x$"
+            )
+        };
+        let rewritten = shared_by_default(&postgres_syntax(&block("CREATE TABLE t (a FLOAT)")));
+        assert_eq!(
+            rewritten,
+            block(&postgres_syntax("CREATE SHARED TABLE t (a FLOAT)"))
+        );
+        assert!(!rewritten.contains("FLOAT)"));
+    }
 }

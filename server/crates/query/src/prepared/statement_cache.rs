@@ -12,6 +12,9 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_planner::names::{query_sources, table_lookup};
 use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
+use kalam_routines::cache::{CompiledCall, RoutineCache};
+use kalam_routines::fragment::Binding;
+use kalam_sql::parse::call::Call;
 use kalam_sql::plain_query::QueryShape;
 use kalam_sql::statement::{Statement, StatementKind, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
@@ -74,10 +77,12 @@ pub struct Prepared {
     sources: RwLock<(Weak<Catalog>, Option<Arc<QuerySources>>)>,
     /// The parts of a statement with writes inside WITH.
     cte_parts: OnceLock<Vec<Prepared>>,
+    /// The program of a call, for one version of the catalog.
+    call: RwLock<Option<Arc<CompiledCall>>>,
 }
 
 impl Prepared {
-    fn new(parsed: Parsed) -> Self {
+    pub fn new(parsed: Parsed) -> Self {
         Self {
             parsed,
             table: OnceLock::new(),
@@ -85,6 +90,7 @@ impl Prepared {
             direct: RwLock::new(None),
             sources: RwLock::default(),
             cte_parts: OnceLock::new(),
+            call: RwLock::new(None),
         }
     }
 
@@ -94,6 +100,41 @@ impl Prepared {
         parsed
             .map(Self::new)
             .ok_or_else(|| Error::internal("a generated statement is empty"))
+    }
+
+    /// Returns the statement of a routine's body, which is parsed on first use.
+    pub fn of_binding(binding: &Binding, public: PublicSchema) -> Result<&Self, Error> {
+        if binding.prepared.get().is_none() {
+            let parsed = kalam_sql::parse_with(&binding.sql, &[], public)?
+                .pop()
+                .ok_or(kalam_sql::Error::Empty)?;
+            binding.prepared.get_or_init(|| Box::new(Self::new(parsed)));
+        }
+        let prepared = binding
+            .prepared
+            .get()
+            .and_then(|prepared| prepared.downcast_ref());
+        prepared.ok_or(Error::internal(
+            "a binding holds something other than its statement",
+        ))
+    }
+
+    /// Returns the program of CALL, DO or a SELECT with calls, recompiling it if the catalog has changed.
+    pub fn call(
+        &self,
+        routines: &RoutineCache,
+        catalog: &Catalog,
+        namespace: &Namespace,
+        call: &Call,
+    ) -> Result<Arc<CompiledCall>, Error> {
+        if let Some(compiled) = &*self.call.read()
+            && compiled.catalog_version == catalog.version()
+        {
+            return Ok(Arc::clone(compiled));
+        }
+        let compiled = routines.compile_call(catalog, namespace, call)?;
+        *self.call.write() = Some(Arc::clone(&compiled));
+        Ok(compiled)
     }
 
     /// Returns the parts of `statement` if it has writes inside WITH. It is this statement without EXECUTE AS USER.

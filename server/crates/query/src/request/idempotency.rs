@@ -214,6 +214,9 @@ pub struct WriteResult {
     /// row, for example because the transaction deleted it again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<Option<u64>>,
+    /// The notices that routines have raised.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Notice>,
 }
 
 impl WriteResult {
@@ -245,7 +248,7 @@ impl WriteResult {
         } else {
             Some(json_encoding::raw_rows(fill(self.rows, &self.holes, first_seq)).into())
         };
-        StatementResult {
+        let mut result = StatementResult {
             schema: self.schema.into(),
             rows,
             row_count: self.row_count,
@@ -253,7 +256,11 @@ impl WriteResult {
             notices,
             as_user: self.as_user,
             truncated: false,
+        };
+        for notice in self.notices {
+            result.notify(notice.severity, notice.message);
         }
+        result
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -23,6 +23,7 @@ use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::output::unsent_responses::UnsentResponses;
 use kalam_planner::resources::fair_budget::RequestReservation;
 use kalam_planner::{Error, Limits, Planner, ResultBudget};
+use kalam_routines::cache::RoutineCache;
 use kalam_sql::statement::IfExists;
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 use serde_json::Value as Json;
@@ -31,6 +32,7 @@ use tokio_util::task::TaskTracker;
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use super::input_rows::InputRows;
+use super::routine_context::{CatalogQueries, RoutineContext, WritingCalls};
 use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
@@ -53,6 +55,7 @@ pub struct RequestMeta<'a> {
     /// The client's chosen encoding for BYTES values.
     pub bytes: BytesEncoding,
     pub freshness: Freshness,
+    pub writing_calls: WritingCalls,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
     /// The memory of the request's syntax trees and plans. The executor sets it.
@@ -132,6 +135,9 @@ pub struct ExecutorState {
     pub transactions: TransactionCounters,
     pub impersonations: RecentImpersonations,
     pub new_writers: NewWriters,
+    pub routines: RoutineCache,
+    /// Unset until the server has supplied the interpreter, which in turn needs the executor.
+    pub catalog_queries: OnceLock<Weak<dyn CatalogQueries>>,
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.
@@ -159,6 +165,7 @@ pub struct StatementEnv<'a> {
     /// Whether another node of the cluster sent the statement, which is then not forwarded again.
     pub is_forwarded: bool,
     pub fallback_note: Option<&'a FallbackNote>,
+    pub routines: RoutineContext,
 }
 
 /// The reason why the current statement's last query has needed the planner, for the slow-query log.
@@ -190,6 +197,7 @@ impl<'a> StatementEnv<'a> {
             pending_audit: None,
             is_forwarded: false,
             fallback_note: None,
+            routines: RoutineContext::default(),
         }
     }
 

@@ -68,7 +68,10 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
         Some("INSERT" | "UPDATE" | "DELETE" | "WITH") => super::statement(input)?,
         _ => return Err(not_a_write()),
     };
-    if matches!(inner.as_write(), None | Some(Write::Ctes(_))) {
+    if matches!(
+        inner.as_write(),
+        None | Some(Write::Ctes(_) | Write::Call(_))
+    ) {
         return Err(not_a_write());
     }
     if !inner.returning().is_empty() {

@@ -51,6 +51,9 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         read_returning_after_limit(input, write)?;
         input.alias.tree(write);
     } else if !has_cte_writes(&query) {
+        if let Some(call) = super::call::of_query(&query) {
+            return Ok(call);
+        }
         input.has_locking_clause = super::transaction::take_locking_clauses(&mut query)?;
     }
     if has_cte_writes(&query)
@@ -413,7 +416,7 @@ fn convert_limit(
 
 /// Parses a RETURNING clause after the ORDER BY and LIMIT of an UPDATE or DELETE, where MariaDB and CockroachDB have it.
 /// sqlparser expects it before them, as SQLite does.
-fn read_returning_after_limit(
+pub(super) fn read_returning_after_limit(
     input: &mut TokenReader<'_>,
     write: &mut ast::Statement,
 ) -> Result<(), Error> {

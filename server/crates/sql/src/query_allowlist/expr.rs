@@ -10,6 +10,7 @@ use sqlparser::ast::{
 use super::{check_order_list, reject_if, single_part};
 use crate::error::Error;
 use crate::functions::syntax::interval_arguments;
+use crate::parse::call;
 use crate::token_reader::fold;
 
 /// The column that marked deleted rows in earlier versions.
@@ -226,6 +227,13 @@ fn check_function(function: &Function) -> Result<(), Error> {
         *parameters != FunctionArguments::None,
         "a second argument list",
     )?;
+    // A policy inlines such a call. Everywhere else, the planner does not find the function.
+    if call::is_plain(function)
+        && name.to_string().len() <= 2 * IDENTIFIER_BYTES_MAX
+        && call::routine_name(name).is_some()
+    {
+        return Ok(());
+    }
     // Reject long names early, because the planner compares an unknown name with every function to suggest one.
     let is_known = single_part(name).is_some_and(|name| name.value.len() <= IDENTIFIER_BYTES_MAX);
     if !is_known {

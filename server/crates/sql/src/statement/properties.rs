@@ -13,6 +13,7 @@ use sqlparser::ast;
 use super::{CteWrites, Delete, ImpersonatedUser, Insert, Statement, TableRef, Update, WriteLimit};
 use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
+use crate::parse::call::Call;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
 use crate::parse::connector::ConnectorAction;
@@ -54,7 +55,7 @@ pub enum StatementKind<'a> {
     Utility,
 }
 
-/// A statement that changes rows.
+/// A statement that can change rows.
 #[derive(Clone, Copy, Debug)]
 pub enum Write<'a> {
     Insert(&'a Insert),
@@ -62,6 +63,7 @@ pub enum Write<'a> {
     Delete(&'a Delete),
     Truncate(&'a TableRef),
     Ctes(&'a CteWrites),
+    Call(&'a Call),
 }
 
 /// The columns of a statement's result. Each variant after `Listing` names a fixed list.
@@ -123,6 +125,8 @@ impl Statement {
             Self::Delete(delete) => write(Write::Delete(delete)),
             Self::Truncate { table } => write(Write::Truncate(table)),
             Self::CteWrites(writes) => write(Write::Ctes(writes)),
+            Self::Call(call) => write(Write::Call(call)),
+            Self::DoWithDdl { .. } => COMMAND.secret(),
             Self::Begin(_) => COMMAND.kind(K::Begin).top_level(),
             Self::Commit | Self::Rollback => COMMAND.kind(K::End).top_level(),
             Self::TransactionControl(_) => COMMAND.kind(K::Control).top_level(),
@@ -146,6 +150,7 @@ impl Statement {
             | Self::Index(IndexStatement::Drop { .. } | IndexStatement::DropVector { .. })
             | Self::Policy(PolicyStatement::Create(_) | PolicyStatement::Alter(_))
             | Self::Policy(PolicyStatement::Drop { .. } | PolicyStatement::UpdatePrivilege(_))
+            | Self::Routine(_)
             | Self::DropUser { .. }
             | Self::RestoreUser { .. }
             | Self::SavedQuery(Q::Save { .. } | Q::Drop { .. } | Q::ClearHistory) => COMMAND,
@@ -202,7 +207,7 @@ impl Statement {
         Some(write)
     }
 
-    /// Returns the first table that the statement writes, or `None` if it is not a write.
+    /// Returns the first table that the statement writes, or `None` if it names none.
     #[inline]
     #[must_use]
     pub fn written_table(&self) -> Option<&TableRef> {
@@ -212,6 +217,7 @@ impl Statement {
             | Write::Delete(Delete { table, .. })
             | Write::Truncate(table) => Some(table),
             Write::Ctes(writes) => writes.parts.first()?.written_table(),
+            Write::Call(_) => None,
         }
     }
 
@@ -222,7 +228,7 @@ impl Statement {
         match self.as_write()? {
             Write::Update(update) => update.limit.as_ref(),
             Write::Delete(delete) => delete.limit.as_ref(),
-            Write::Insert(_) | Write::Truncate(_) | Write::Ctes(_) => None,
+            Write::Insert(_) | Write::Truncate(_) | Write::Ctes(_) | Write::Call(_) => None,
         }
     }
 
@@ -233,7 +239,7 @@ impl Statement {
             Some(Write::Insert(insert)) => &insert.returning,
             Some(Write::Update(update)) => &update.returning,
             Some(Write::Delete(delete)) => &delete.returning,
-            Some(Write::Truncate(_) | Write::Ctes(_)) | None => &[],
+            Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => &[],
         }
     }
 }

@@ -8,21 +8,10 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
 
 use crate::error::Error;
-
-/// The functions that return a new value for each call.
-const VOLATILE_FUNCTIONS: [&str; 8] = [
-    "gen_random_uuid",
-    "rand",
-    "random",
-    "snowflake_id",
-    "ulid",
-    "uuid",
-    "uuid_v7",
-    "uuidv4",
-];
+use crate::functions::VOLATILE_FUNCTIONS;
 
 /// The mark of a token that is removed at the end.
-const REMOVED: Token = Token::Whitespace(Whitespace::Space);
+pub(super) const REMOVED: Token = Token::Whitespace(Whitespace::Space);
 
 /// Rewrites a list of tokens that has no whitespace.
 pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kalam_model::topic::Author;
 use kalam_model::{
     ColumnId, ConstraintRule, ForeignKeyViolation, Mutation, OnDelete, Rejection, RowKey, Scope,
-    SeqId, SeqRange, TableWrite, UserId, Value,
+    SeqId, SeqRange, TableWrite, TriggerEvent, UserId, Value,
 };
 use kalam_store::{KeyRange, Layouts, Reader, Slice, hot_tier, row_codec};
 
@@ -211,8 +211,8 @@ impl ParentKeys {
         Ok(children)
     }
 
-    /// Returns the write that deletes or updates late children. If that needs a segment file or a CHECK, the command is
-    /// rejected, and the executor repeats it.
+    /// Returns the write that deletes or updates late children. If that needs a segment file, a CHECK or a trigger, the
+    /// command is rejected, and the executor repeats it.
     fn cascade(
         &self,
         reader: &impl Reader,
@@ -220,6 +220,13 @@ impl ParentKeys {
         author: &UserId,
     ) -> Result<TableWrite, ApplyError> {
         let layouts = &self.link.child;
+        let event = match self.link.on_delete {
+            OnDelete::SetNull(_) => TriggerEvent::Update,
+            _ => TriggerEvent::Delete,
+        };
+        if layouts.current().has_trigger(event) {
+            return Err(self.still_referenced());
+        }
         let mut mutations = Vec::with_capacity(orphans.len());
         for &(_, old_seq) in orphans {
             let stored = hot_tier::get(reader, &self.children, old_seq)?;

@@ -29,8 +29,9 @@ connectors   | model segment store engine | futures kafka-protocol reqwest tokio
 backup       | model sql segment store engine | arrow futures tokio
 dialect      | link-core search model sql store | arrow datafusion futures
 planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio
-query        | link-core search model sql store engine backup dialect planner | arrow futures sqlparser tokio
-executor     | link-core model sql segment store engine connectors backup dialect planner query | arrow futures tokio
+routines     | link-core model functions sql engine planner |
+query        | link-core search model sql store engine backup dialect planner routines | arrow futures sqlparser tokio
+executor     | link-core model sql segment store engine connectors backup dialect planner routines query | arrow futures tokio
 serving      | link-core model segment store engine raft backup executor | axum futures reqwest tokio
 postgres     | link-core model sql engine executor serving | futures sqlparser tokio
 server       | link-core model segment store engine raft connectors backup executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http

@@ -8,7 +8,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 13] = [
+const LAYERED_CRATES: [&str; 14] = [
     "backup",
     "connectors",
     "dialect",
@@ -20,6 +20,7 @@ const LAYERED_CRATES: [&str; 13] = [
     "postgres",
     "query",
     "raft",
+    "routines",
     "serving",
     "state",
 ];

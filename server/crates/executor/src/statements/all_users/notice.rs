@@ -158,6 +158,7 @@ impl<'a> AccessedTables<'a> {
             Write::Truncate(table) => self
                 .changed
                 .extend(table_lookup::table_id(self.namespace, table)),
+            Write::Call(_) => {}
             Write::Ctes(writes) => writes.parts.iter().for_each(|part| self.add(part)),
         }
     }

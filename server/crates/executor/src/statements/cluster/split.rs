@@ -15,6 +15,7 @@ pub(super) async fn run(
     let (engine, count) = (&env.state.engine, layout.user_groups().len());
     engine.cluster().ok_or(Error::SingleNode)?;
     engine.require_level(GroupLayout::LEVEL, "CLUSTER SPLIT")?;
+    crate::statements::routines::check_split(env)?;
     let split = MemberCommand::Split {
         user_groups: count as u16,
     };

@@ -1,5 +1,6 @@
 //! Chooses the idempotency key of a write, and the slots in which its response is stored.
 
+use kalam_model::Scope;
 use kalam_planner::Error;
 use kalam_query::request::idempotency::{RequestKey, RequestSlots};
 use kalam_query::request::statement_env::StatementEnv;
@@ -7,6 +8,7 @@ use kalam_sql::statement::Statement;
 
 use super::CommitUnit;
 use crate::statements::dml::{Step, target};
+use crate::statements::routines::Reach;
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.
 pub(super) fn request_slots(
@@ -19,6 +21,11 @@ pub(super) fn request_slots(
             let (table, scope) =
                 target(step, reference).map_err(|error| unit.with_step_number(error, index))?;
             return Ok(RequestSlots::new(engine, Some((table.def.number, &scope))));
+        }
+        // The slot of a call depends only on the scope, so that it outlasts most changes of the routine.
+        let slices = Reach::of(&step.env, step.prepared).written_slices(&step.env);
+        if let Some((table, scope)) = slices.iter().find(|(_, scope)| *scope != Scope::Shared) {
+            return Ok(RequestSlots::new(engine, Some((*table, scope))));
         }
     }
     Ok(RequestSlots::new(engine, None))
@@ -33,9 +40,11 @@ pub(super) fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Op
     let (key, presence) = (key?, steps.first()?.env.meta.presence?);
     let is_insert = |part: &Step<'_>| matches!(part.statement, Statement::Insert(_));
     let writes_other_table = |part: &Step<'_>| {
-        part.statement.written_table().is_some_and(|reference| {
-            !target(part, reference).is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
-        })
+        Reach::of(&part.env, part.prepared).uses_tables()
+            || part.statement.written_table().is_some_and(|reference| {
+                !target(part, reference)
+                    .is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
+            })
     };
     (any_part(steps, is_insert) && !any_part(steps, writes_other_table))
         .then(|| key.for_socket(presence.id()))

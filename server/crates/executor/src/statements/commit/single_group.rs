@@ -6,11 +6,11 @@
 use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
 use super::CommitUnit;
 use crate::statements::dml::target;
+use crate::statements::routines::Reach;
 
 /// Counts a unit that writes to several scopes, and rejects it if the cluster is split. A statement counts even if it
 /// changes no row, because its table can determine the slot of the request's record.
@@ -20,14 +20,17 @@ pub(super) fn check(
     writes: &[TableWrite],
     earlier_rejections: u32,
 ) -> Result<(), Error> {
-    if matches!(unit.steps(), [step] if !matches!(step.statement, Statement::CteWrites(_))) {
-        return Ok(());
-    }
     let named = unit
         .steps()
         .iter()
         .filter_map(|step| Some(target(step, step.statement.written_table()?).ok()?.1));
-    let mut scopes = named.chain(writes.iter().map(|write| write.scope.clone()));
+    let reached = unit
+        .steps()
+        .iter()
+        .flat_map(|step| Reach::of(&step.env, step.prepared).written_slices(&step.env));
+    let mut scopes = named
+        .chain(reached.map(|(_, scope)| scope))
+        .chain(writes.iter().map(|write| write.scope.clone()));
     let first = scopes.next();
     if scopes.all(|scope| Some(scope) == first) {
         return Ok(());

@@ -10,6 +10,7 @@ use kalam_sql::statement::{Statement, Write};
 
 use super::CommitUnit;
 use crate::statements::dml::Step;
+use crate::statements::routines::Reach;
 
 const NOTICE: &str =
     "Notice: the request was applied earlier, and the STREAM rows of its result have expired";
@@ -49,6 +50,13 @@ fn shortest_ttl_seconds(step: &Step<'_>, result: &WriteResult) -> Option<u32> {
     }
     let catalog = step.env.catalog();
     let (mut pending, mut seen) = (sources(&step.env, step.statement), BTreeSet::new());
+    if let Statement::Call(_) = step.statement {
+        pending.extend(
+            Reach::of(&step.env, step.prepared)
+                .accesses()
+                .flat_map(|access| access.tables().cloned()),
+        );
+    }
     while let Some(id) = pending.pop() {
         if seen.insert(id.clone())
             && let Some(view) = catalog.view(&id)
@@ -74,7 +82,7 @@ fn sources(env: &StatementEnv<'_>, statement: &Statement) -> Vec<TableId> {
         }
         Some(Write::Update(update)) => Some(&update.sources),
         Some(Write::Delete(delete)) => Some(&delete.sources),
-        Some(Write::Insert(_) | Write::Truncate(_)) | None => None,
+        Some(Write::Insert(_) | Write::Truncate(_) | Write::Call(_)) | None => None,
     };
     let names = joined.into_iter().flat_map(|joined| {
         [
@@ -104,5 +112,6 @@ fn without_rows(result: &WriteResult) -> WriteResult {
         schema: result.schema.clone(),
         rows: String::new(),
         holes: Vec::new(),
+        notices: Vec::new(),
     }
 }

@@ -16,7 +16,7 @@ use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
 use crate::statements::dml::{self, PendingResult, Step};
-use crate::statements::transaction::{merged, one_request, replay};
+use crate::statements::transaction::{StepResult, Transaction, merged, one_request, replay};
 
 /// The statements that commit atomically.
 #[derive(Clone, Copy)]
@@ -57,6 +57,9 @@ pub(crate) struct Attempt {
     /// The reads that must be unchanged since `as_of`.
     pub reads: Vec<Read>,
     pub as_of: LastSeqs,
+    /// Whether an autocommit statement has run routines in a transaction. It has then checked its constraints, so only a
+    /// concurrent write can make it violate one, and a routine may handle that in the next attempt.
+    pub has_run_routines: bool,
 }
 
 impl<'a> CommitUnit<'a> {
@@ -67,6 +70,11 @@ impl<'a> CommitUnit<'a> {
             Self::Request { steps, .. } | Self::Source { steps, .. } | Self::Merged(steps) => steps,
             Self::Session { .. } => &[],
         }
+    }
+
+    /// Returns whether the unit is an autocommit statement without writes in WITH.
+    pub(super) fn is_single_write(self) -> bool {
+        matches!(self, Self::Statement(step) | Self::ForAllUsers { step, .. } if !matches!(step.statement, Statement::CteWrites(_)))
     }
 
     pub(super) fn is_transaction(self) -> bool {
@@ -209,6 +217,9 @@ impl<'a> CommitUnit<'a> {
 /// when it applies the command.
 #[inline]
 async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
+    if let Statement::Call(_) = step.statement {
+        return Box::pin(evaluate_with_routines(step)).await;
+    }
     let state = step.env.state;
     let is_plain = matches!(step.statement, Statement::Insert(insert) if insert.conflict.is_none());
     let read_view = (!is_plain).then(|| ReadView::now(&state.engine));
@@ -218,11 +229,28 @@ async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
         read_view,
         ..step.env.clone()
     };
-    let result = dml::evaluate_step(&Step { env, ..*step }, &mut write_set).await?;
+    let result = dml::evaluate_step(&Step { env, ..*step }, &mut write_set).await;
+    let notices = match write_set.triggers.take() {
+        Some(fired) if fired.needs_transaction => {
+            return Box::pin(evaluate_with_routines(step)).await;
+        }
+        fired => fired.map(|fired| fired.notices).unwrap_or_default(),
+    };
+    let mut result = result?;
+    result.notices = notices;
     Ok(Attempt {
         write_set,
         results: vec![result],
         reads: Vec::new(),
         as_of: LastSeqs::default(),
+        has_run_routines: false,
     })
+}
+
+async fn evaluate_with_routines(step: &Step<'_>) -> Result<Attempt, Error> {
+    let (mut transaction, env) = (Transaction::autocommit(), step.env.clone());
+    let StepResult::Pending(result) = transaction.run(Step { env, ..*step }).await? else {
+        return Err(Error::internal("expected a write statement"));
+    };
+    transaction.into_attempt(&step.env, vec![result])
 }

@@ -18,7 +18,7 @@ const ANY_VECTOR: DataType = DataType::Embedding(1);
 pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
 
 impl ParameterTypes {
-    pub(super) fn set(&mut self, index: usize, data_type: DataType) {
+    pub(crate) fn set(&mut self, index: usize, data_type: DataType) {
         if let Some(slot) = self.0.get_mut(index) {
             slot.get_or_insert(ParameterType::Scalar(data_type));
         }

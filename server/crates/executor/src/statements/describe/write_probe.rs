@@ -46,7 +46,7 @@ impl<'a> WriteProbe<'a> {
                 &write.sources.with,
                 &write.sources.from,
             ),
-            Some(Write::Truncate(_) | Write::Ctes(_)) | None => return Ok(None),
+            Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => return Ok(None),
         };
         let catalog = env.catalog();
         let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, name)
@@ -97,7 +97,7 @@ impl<'a> WriteProbe<'a> {
             }
             Some(Write::Update(update)) => (&update.assignments, update.filter.as_ref()),
             Some(Write::Delete(delete)) => (&[], delete.filter.as_ref()),
-            Some(Write::Truncate(_) | Write::Ctes(_)) | None => (&[], None),
+            Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => (&[], None),
         };
         let mut cells = self.inserted_cells(env, types).await?;
         for assignment in assignments {

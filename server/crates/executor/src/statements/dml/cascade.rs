@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber};
+use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber, TriggerEvent};
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
-use kalam_query::write_set::{SliceId, WriteBudget, WriteSet};
+use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet};
 use kalam_store::Slice;
+
+use super::assignments::fire_update;
+use crate::statements::routines::triggers::RowTriggers;
 
 /// The number of index lookups and child rows after which other tasks get the thread.
 const STEP_ROWS: usize = 1_024;
@@ -70,12 +73,23 @@ impl Cascade<'_, '_> {
         link: &ForeignKeyLink,
         parents: &[RowKey],
     ) -> Result<Vec<RowKey>, Error> {
-        let (id, mut deleted) = (self.open(link.child_number())?.1, Vec::new());
-        for (key, seq) in self.children(link, parents).await? {
-            if !self.write_set.is_deleted(id, &key) {
-                self.write_set.put(id, key.clone(), Some(seq), None)?;
-                deleted.push(key);
+        let (env, (table, id)) = (self.env, self.open(link.child_number())?);
+        let mut children = self.children(link, parents).await?;
+        children.retain(|(key, _)| !self.write_set.is_deleted(id, key));
+        let deleted = Vec::from_iter(children.iter().map(|child| child.0.clone()));
+        if !children.is_empty()
+            && let Some(mut triggers) =
+                RowTriggers::open(env, &table, TriggerEvent::Delete, |_| true, self.write_set)?
+        {
+            let keys = in_commit_order(children.clone());
+            for index in 0..keys.len() {
+                if let Some(found) = self.find(id, &keys[index..]).await? {
+                    check_not_skipped(triggers.delete(env, self.write_set, &found.row).await?)?;
+                }
             }
+        }
+        for (key, seq) in children {
+            self.write_set.put(id, key, Some(seq), None)?;
         }
         Ok(deleted)
     }
@@ -88,25 +102,52 @@ impl Cascade<'_, '_> {
         parents: &[RowKey],
     ) -> Result<(), Error> {
         let (env, (table, id)) = (self.env, self.open(link.child_number())?);
-        let mut children = self.children(link, parents).await?;
-        // In this order, each page of a segment is decoded once.
-        children.sort_unstable_by_key(|child| child.1);
-        let keys = Vec::from_iter(children.into_iter().map(|child| child.0));
+        let keys = in_commit_order(self.children(link, parents).await?);
+        let mut triggers = RowTriggers::open(
+            env,
+            &table,
+            TriggerEvent::Update,
+            |id| columns.contains(&id),
+            self.write_set,
+        )?;
         for (index, key) in keys.iter().enumerate() {
-            self.pause(1).await?;
-            let finding = self.write_set.find(id, key, &keys[index + 1..]);
-            let Some(found) = env.read_with_deadline(finding).await? else {
+            let Some(found) = self.find(id, &keys[index..]).await? else {
                 continue;
             };
-            let row = match with_nulls(&table, found.row, columns) {
+            let mut row = found.row.clone();
+            for position in columns.iter().filter_map(|id| table.def.position_of(*id)) {
+                row.0[position] = Value::Null;
+            }
+            let checked = match &mut triggers {
+                Some(triggers) => fire_update(
+                    env,
+                    &table,
+                    triggers,
+                    self.write_set,
+                    (&found.row, &mut row),
+                )
+                .await
+                .and_then(check_not_skipped),
+                None => check_detached(&table, &row, columns),
+            };
+            match checked {
+                Err(Error::Routine { .. }) | Ok(()) => checked?,
                 Err(_) if !env.caller.can_see(&table.def) => {
                     return Err(ConstraintError::HiddenTable.into());
                 }
-                row => row?,
-            };
+                Err(error) => return Err(error),
+            }
             self.write_set.put(id, key.clone(), found.seq, Some(row))?;
         }
         Ok(())
+    }
+
+    /// Returns the row with the first of these keys. The others are looked up next.
+    async fn find(&mut self, id: SliceId, keys: &[RowKey]) -> Result<Option<FoundRow>, Error> {
+        self.pause(1).await?;
+        self.env
+            .read_with_deadline(self.write_set.find(id, &keys[0], &keys[1..]))
+            .await
     }
 
     /// Returns the rows in the read view that reference one of `parents`. Fails if they are too many for one write.
@@ -153,19 +194,32 @@ impl Cascade<'_, '_> {
     }
 }
 
-fn with_nulls(table: &Table, mut row: Row, columns: &[ColumnId]) -> Result<Row, Error> {
-    for (value, column) in row.0.iter_mut().zip(&table.def.columns) {
-        if !columns.contains(&column.id) {
-            continue;
-        }
-        if !table.def.accepts_null(column) {
-            return Err(Error::NullColumn {
-                column: column.name.clone(),
-                row: None,
-            });
-        }
-        *value = Value::Null;
+/// Returns the keys in the order in which each page of a segment is decoded once.
+fn in_commit_order(mut children: Vec<(RowKey, SeqId)>) -> Vec<RowKey> {
+    children.sort_unstable_by_key(|child| child.1);
+    children.into_iter().map(|child| child.0).collect()
+}
+
+fn check_not_skipped(is_written: bool) -> Result<(), Error> {
+    let hint = "the row would lose its parent: return the row, or use RAISE EXCEPTION";
+    let error = || {
+        kalam_sql::Error::unsupported_with_hint("a trigger that skips a row of a cascade", hint)
+            .into()
+    };
+    is_written.then_some(()).ok_or_else(error)
+}
+
+fn check_detached(table: &Table, row: &Row, columns: &[ColumnId]) -> Result<(), Error> {
+    let mut detached = table
+        .def
+        .columns
+        .iter()
+        .filter(|column| columns.contains(&column.id));
+    match detached.find(|column| !table.def.accepts_null(column)) {
+        Some(column) => Err(Error::NullColumn {
+            column: column.name.clone(),
+            row: None,
+        }),
+        None => check_row(table, row, None),
     }
-    check_row(table, &row, None)?;
-    Ok(row)
 }

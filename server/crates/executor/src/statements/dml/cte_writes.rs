@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use kalam_engine::{Catalog, Table};
-use kalam_link_core::cell::value_from_cell;
-use kalam_link_core::{BytesEncoding, Field, Value};
+use kalam_link_core::BytesEncoding;
 use kalam_model::{Scope, TableNumber};
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
@@ -20,6 +19,7 @@ use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
+use super::pending_result::decode;
 use super::{PendingResult, Step, cascade, evaluate_write, target};
 
 /// The number of returned rows that are converted at a time.
@@ -141,18 +141,4 @@ async fn returned_rows(
         tokio::task::yield_now().await;
     }
     CteResult::new(fields, batches)
-}
-
-fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
-    let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
-    let values = cells.iter().zip(fields).map(|(cell, field)| {
-        value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {
-            kind: None,
-            message: format!(
-                "the type of `{}` in RETURNING is not known: add a cast",
-                field.name
-            ),
-        })
-    });
-    values.collect()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
-use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row};
+use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row, TriggerEvent};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
@@ -22,8 +22,10 @@ use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
+use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::generated_query::{numbered, select_from};
-use super::{ComputedValues, PendingResult, apply_assignments, file_values, serials};
+use super::{PendingResult, file_values, serials};
+use crate::statements::routines::triggers::RowTriggers;
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;
@@ -46,7 +48,12 @@ pub(crate) async fn evaluate(
             hint: Some("send it over the WebSocket: `client.presence` in kalam-link".to_owned()),
         });
     }
+    let mut triggers = InsertTriggers {
+        insert: RowTriggers::open(env, table, TriggerEvent::Insert, |_| true, write_set)?,
+        update: None,
+    };
     if let Some(Conflict::Update { assignments, .. }) = &plan.conflict {
+        triggers.update = update_triggers(env, table, assignments, write_set)?;
         check_updatable(env, &table.def, assignments)?;
         if file_values::is_assigned(&table.def, assignments) {
             Box::pin(file_values::catch_up(env)).await?;
@@ -72,6 +79,9 @@ pub(crate) async fn evaluate(
     if table.def.has_serial_column() {
         Box::pin(serials::fill(env, &table.def, plan, &mut rows)).await?;
     }
+    if let Some(triggers) = &mut triggers.insert {
+        rows = Box::pin(fire_before(env, triggers, write_set, rows)).await?;
+    }
     if table.def.has_file_column() {
         Box::pin(file_values::resolve_rows(env, &table.def, &mut rows)).await?;
     }
@@ -90,6 +100,7 @@ pub(crate) async fn evaluate(
     match &plan.conflict {
         None => {
             for (index, row) in rows.into_iter().enumerate() {
+                triggers.queue_insert(env, write_set, &row)?;
                 insert(env, plan, write_set, id, &mut pending, row)
                     .map_err(|error| with_row_number(error, index))?;
             }
@@ -104,6 +115,7 @@ pub(crate) async fn evaluate(
                 id,
                 rows,
                 &mut pending,
+                triggers,
             ))
             .await?
         }
@@ -111,9 +123,53 @@ pub(crate) async fn evaluate(
     Ok(pending)
 }
 
+/// The triggers of an INSERT, and those of its ON CONFLICT DO UPDATE.
+struct InsertTriggers {
+    insert: Option<Box<RowTriggers>>,
+    update: Option<Box<RowTriggers>>,
+}
+
+impl InsertTriggers {
+    #[inline]
+    fn queue_insert(
+        &self,
+        env: &StatementEnv<'_>,
+        write_set: &mut WriteSet,
+        row: &Row,
+    ) -> Result<(), Error> {
+        self.insert
+            .iter()
+            .try_for_each(|triggers| triggers.queue(env, write_set, None, Some(row)))
+    }
+}
+
+/// Returns the rows as the BEFORE triggers have changed them, without those that they have skipped.
+async fn fire_before(
+    env: &StatementEnv<'_>,
+    triggers: &mut RowTriggers,
+    write_set: &mut WriteSet,
+    rows: Vec<Row>,
+) -> Result<Vec<Row>, Error> {
+    let (mut kept, mut budget) = (Vec::with_capacity(rows.len()), write_set.budget());
+    for (index, mut row) in rows.into_iter().enumerate() {
+        let firing = triggers.before(env, write_set, None, Some(&mut row));
+        if firing
+            .await
+            .map_err(|error| with_row_number(error, index))?
+        {
+            budget.add(row.encoded_bytes())?;
+            kept.push(row);
+        }
+    }
+    Ok(kept)
+}
+
 fn with_row_number(mut error: Error, index: usize) -> Error {
-    if let Error::PrimaryKey { row, .. } = &mut error {
-        row.get_or_insert(index as u64 + 1);
+    let number = Some(index as u64 + 1);
+    match &mut error {
+        Error::PrimaryKey { row, .. } => *row = row.or(number),
+        Error::Routine { error, .. } => error.fields.row = number,
+        _ => {}
     }
     error
 }
@@ -151,6 +207,7 @@ async fn upsert(
     id: SliceId,
     rows: Vec<Row>,
     pending: &mut PendingResult,
+    mut triggers: InsertTriggers,
 ) -> Result<(), Error> {
     let mut policies = match conflict {
         Conflict::Nothing => UpdatePolicies::default(),
@@ -184,7 +241,10 @@ async fn upsert(
             }
         };
         let (base, new) = match found {
-            None => (None, Some(row)),
+            None => {
+                triggers.queue_insert(env, write_set, &row)?;
+                (None, Some(row))
+            }
             Some(_) if touched.contains(key) => {
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
@@ -197,11 +257,16 @@ async fn upsert(
                 };
                 check(PolicyPurpose::Read)?;
                 let (base, may_update) = (found.seq, check(PolicyPurpose::Update));
-                let new = merged(env, table, plan, conflict, found, &row, write_set.budget());
+                let new = merged(env, table, plan, conflict, &found, &row, write_set.budget());
                 if !matches!(new, Ok(None)) {
                     may_update?;
                 }
-                let new = new?;
+                let mut new = new?;
+                if let (Some(triggers), Some(new)) = (&mut triggers.update, &mut new)
+                    && !fire_update(env, table, triggers, write_set, (&found.row, new)).await?
+                {
+                    continue;
+                }
                 new.iter()
                     .try_for_each(|new| policies.after.check_new(table, new, NewRow::Updated))?;
                 (base, new)
@@ -224,7 +289,7 @@ fn merged(
     table: &Table,
     plan: &Insert,
     conflict: &Conflict,
-    found: FoundRow,
+    found: &FoundRow,
     excluded: &Row,
     mut budget: WriteBudget,
 ) -> Result<Option<Row>, Error> {

@@ -1,6 +1,8 @@
 //! The result of a write statement before the commit has assigned sequence numbers to its rows.
 
-use kalam_link_core::{SeqId, UserId};
+use kalam_link_core::cell::value_from_cell;
+use kalam_link_core::diagnostics::Notice;
+use kalam_link_core::{Field, SeqId, UserId, Value};
 use kalam_model::{Row, is_provisional};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, ResultBudget};
@@ -8,15 +10,19 @@ use kalam_query::prepared::row_projection::{RowProjection, RowSeq};
 use kalam_query::request::idempotency::WriteResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{FoldedWrites, PendingRowId, SealedWrites};
+use kalam_routines::values::{Column, Rows};
+use serde_json::value::RawValue;
 
 /// The result of a step, before its rows have sequence numbers.
 pub(crate) struct PendingResult {
     verb: &'static str,
-    schema: Vec<kalam_link_core::Field>,
+    schema: Vec<Field>,
     pub row_count: u64,
     rows: Vec<u8>,
     placeholders: Vec<Placeholder>,
     message: Option<String>,
+    /// The notices that routines have raised.
+    pub notices: Vec<Notice>,
 }
 
 /// The row version whose sequence number belongs into one placeholder of RETURNING.
@@ -41,6 +47,7 @@ impl PendingResult {
             rows: Vec::new(),
             placeholders: Vec::new(),
             message: None,
+            notices: Vec::new(),
         }
     }
 
@@ -57,6 +64,7 @@ impl PendingResult {
             rows,
             placeholders: Vec::new(),
             message: result.message,
+            notices: Vec::new(),
         }
     }
 
@@ -98,8 +106,29 @@ impl PendingResult {
     }
 
     /// Returns the columns of RETURNING, and its rows as a JSON array.
-    pub fn returned(&self) -> (&[kalam_link_core::Field], Vec<u8>) {
+    pub fn returned(&self) -> (&[Field], Vec<u8>) {
         (&self.schema, [b"[".as_slice(), &self.rows, b"]"].concat())
+    }
+
+    /// Decodes the rows of RETURNING for a routine.
+    pub fn returned_values(&self) -> Result<Rows, Error> {
+        if self.has_placeholders() {
+            return Err(Error::pending_seq());
+        }
+        let mut result = Rows {
+            count: self.row_count,
+            ..Rows::default()
+        };
+        if !self.schema.is_empty() {
+            let (fields, encoded) = self.returned();
+            let rows: Vec<&RawValue> = serde_json::from_slice(&encoded).map_err(Error::library)?;
+            result.columns = Column::of_fields(fields);
+            result.rows = rows
+                .iter()
+                .map(|row| decode(fields, row))
+                .collect::<Result<_, _>>()?;
+        }
+        Ok(result)
     }
 
     pub fn has_placeholders(&self) -> bool {
@@ -146,6 +175,7 @@ impl PendingResult {
             row_count: self.row_count,
             as_user: as_user.clone(),
             schema: self.schema,
+            notices: self.notices,
             rows: String::from_utf8(self.rows).map_err(Error::library)?,
             holes: self
                 .placeholders
@@ -157,4 +187,18 @@ impl PendingResult {
                 .collect(),
         })
     }
+}
+
+pub(super) fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
+    let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
+    let values = cells.iter().zip(fields).map(|(cell, field)| {
+        value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {
+            kind: None,
+            message: format!(
+                "the type of `{}` in RETURNING is not known: add a cast",
+                field.name
+            ),
+        })
+    });
+    values.collect()
 }

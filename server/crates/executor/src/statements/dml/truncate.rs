@@ -1,6 +1,7 @@
 //! Evaluates TRUNCATE. It reads no rows, so it is rejected wherever a delete depends on the row.
 
 use kalam_engine::Table;
+use kalam_model::TriggerEvent;
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SliceId, WriteSet};
@@ -23,6 +24,12 @@ pub(super) fn evaluate(
         return Err(Error::Unsupported {
             what: format!("TRUNCATE of `{name}`, whose deletes a topic captures,"),
             hint: Some("repeat DELETE … LIMIT, which publishes each deleted row".to_owned()),
+        });
+    }
+    if table.def.has_trigger(TriggerEvent::Delete) {
+        return Err(Error::Unsupported {
+            what: format!("TRUNCATE of `{name}`, which has a DELETE trigger,"),
+            hint: Some("repeat DELETE … LIMIT, which fires the trigger for each row".to_owned()),
         });
     }
     env.state.engine.require_level(2, "TRUNCATE")?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, is_provisional};
+use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, TriggerEvent, is_provisional};
 use kalam_planner::Error;
 use kalam_query::prepared::dml_plan::{Delete, Update, ValueSource};
 use kalam_query::prepared::primary_key_filter::KeyFilter;
@@ -17,10 +17,12 @@ use kalam_query::write_set::{FoundRow, PendingRowId, SliceId, WriteSet, key_of};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
+use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
-use super::{ComputedValues, PendingResult, apply_assignments, file_values};
+use super::{PendingResult, file_values};
+use crate::statements::routines::triggers::{RowTriggers, can_fire};
 
 #[inline]
 pub(crate) async fn update(
@@ -32,6 +34,7 @@ pub(crate) async fn update(
     id: SliceId,
 ) -> Result<PendingResult, Error> {
     check_updatable(env, &table.def, &plan.assignments)?;
+    let mut triggers = update_triggers(env, table, &plan.assignments, write_set)?;
     if file_values::is_assigned(&table.def, &plan.assignments) {
         Box::pin(file_values::catch_up(env)).await?;
     }
@@ -64,10 +67,16 @@ pub(crate) async fn update(
     for Change {
         key,
         base,
+        old,
         mut new,
         mut joined,
     } in changes
     {
+        if let (Some(triggers), Some(old)) = (&mut triggers, &old)
+            && !fire_update(env, table, triggers, write_set, (old, &mut new)).await?
+        {
+            continue;
+        }
         after.check_new(table, &new, NewRow::Updated)?;
         new.0.append(&mut joined);
         let count = pending.append(returning, env, &new, None)?;
@@ -115,6 +124,8 @@ fn move_row(
 struct Change {
     key: RowKey,
     base: Option<SeqId>,
+    /// The replaced row, if the table has triggers.
+    old: Option<Row>,
     new: Row,
     /// The values of the joined columns that RETURNING reads.
     joined: Vec<Value>,
@@ -161,6 +172,7 @@ async fn changes_by_key(
             Ok(Change {
                 key,
                 base: found.seq,
+                old: can_fire(env, table, TriggerEvent::Update).then_some(found.row),
                 new,
                 joined: Vec::new(),
             })
@@ -233,6 +245,7 @@ async fn changes_by_scan(
             changes.push(Change {
                 key: key_of(table, &scanned.row)?,
                 base: Some(scanned.seq),
+                old: can_fire(env, table, TriggerEvent::Update).then_some(scanned.row),
                 new,
                 joined: scanned.joined,
             });
@@ -256,7 +269,8 @@ pub(crate) async fn delete(
     )
     .await?;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
-    let mut bytes = 0;
+    let mut triggers = RowTriggers::open(env, table, TriggerEvent::Delete, |_| true, write_set)?;
+    let (mut bytes, needs_rows) = (0, triggers.is_some() || !statement.returning.is_empty());
     let deleted = by_key(
         env,
         plan.key.as_ref(),
@@ -265,7 +279,7 @@ pub(crate) async fn delete(
         write_set,
         id,
         |key, mut found| {
-            if plan.returning.is_empty() {
+            if !needs_rows {
                 found.row = Row::default();
             }
             bytes += found.row.encoded_bytes() as u64;
@@ -280,6 +294,11 @@ pub(crate) async fn delete(
     if let Some(deleted) = deleted {
         let mut pending = PendingResult::new("Deleted", &plan.returning);
         for (key, found) in deleted {
+            if let Some(triggers) = &mut triggers
+                && !triggers.delete(env, write_set, &found.row).await?
+            {
+                continue;
+            }
             let count = pending.append(&plan.returning, env, &found.row, found.seq)?;
             let row_id = write_set.put(id, key, found.seq, None)?;
             pending.count(count, row_id);
@@ -296,16 +315,16 @@ pub(crate) async fn delete(
         filter: statement.filter.as_ref(),
         limit,
         required,
-        needed: if statement.returning.is_empty() {
-            NeededColumns::Keys
-        } else {
+        needed: if needs_rows {
             NeededColumns::Rows
+        } else {
+            NeededColumns::Keys
         },
         extra: Vec::new(),
         returning: returning.as_ref(),
         cache: &plan.target,
     };
-    Box::pin(delete_by_scan(env, scan, plan, write_set, id)).await
+    Box::pin(delete_by_scan(env, scan, plan, triggers, write_set, id)).await
 }
 
 /// Deletes the rows that a query finds. They are added to the write set, where they take several times the memory, only
@@ -314,6 +333,7 @@ async fn delete_by_scan(
     env: &StatementEnv<'_>,
     scan: TargetQuery<'_>,
     plan: &Delete,
+    mut triggers: Option<Box<RowTriggers>>,
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<PendingResult, Error> {
@@ -325,6 +345,11 @@ async fn delete_by_scan(
     let (mut deleted, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
         for mut scanned in batch {
+            if let Some(triggers) = &mut triggers
+                && !triggers.delete(env, write_set, &scanned.row).await?
+            {
+                continue;
+            }
             budget.add_delete()?;
             let key = (table.def.kind != TableKind::Stream).then(|| key_of(table, &scanned.row));
             scanned.row.0.append(&mut scanned.joined);

@@ -38,6 +38,14 @@ pub(crate) async fn evaluate(
             Err(error) if results.is_empty() => return Err(error),
             _ => break,
         };
+        // A statement whose triggers have written commits alone.
+        if transaction.writes.len() > earlier + 1 {
+            match earlier {
+                0 => results.push(result),
+                _ => transaction.writes.truncate(earlier),
+            }
+            break;
+        }
         if let Some(statement) = transaction.writes.get(earlier) {
             let last = earlier
                 .checked_sub(1)

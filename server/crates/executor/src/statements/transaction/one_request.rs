@@ -16,6 +16,7 @@ use kalam_sql::statement::Statement;
 use super::{StepResult, Transaction, check_kind};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::{PendingResult, Step};
+use crate::statements::routines::Reach;
 use crate::statements::{ddl, users};
 
 /// The maximum number of statements between BEGIN and COMMIT.
@@ -101,7 +102,16 @@ pub(crate) async fn evaluate(
     steps: &[Step<'_>],
     modes: TransactionModes,
 ) -> Result<(Transaction, Vec<PendingResult>), Error> {
-    let mut transaction = Transaction::new(modes, ConstraintChecks::Deferred);
+    // A routine must not see rows that violate a constraint, and can handle its own violations.
+    let has_routines = steps
+        .iter()
+        .any(|step| Reach::of(&step.env, step.prepared).uses_tables());
+    let checks = if has_routines {
+        ConstraintChecks::Immediate
+    } else {
+        ConstraintChecks::Deferred
+    };
+    let mut transaction = Transaction::new(modes, checks);
     let (mut results, mut result_budget) = (Vec::with_capacity(steps.len()), env.result_budget);
     for (index, step) in steps.iter().enumerate() {
         let env = StatementEnv {

@@ -85,7 +85,7 @@ struct CallReplacer<'a> {
 impl CallReplacer<'_> {
     fn resolve(&self, reference: &TableRef) -> Result<TableId, Error> {
         let scope = self.scope;
-        if !scope.caller.role.is_admin() {
+        if !scope.caller.role.is_admin() || scope.caller.routine.is_some() {
             return Err(Error::PermissionDenied {
                 action: "`all_users` requires the role dba or system".to_owned(),
             });

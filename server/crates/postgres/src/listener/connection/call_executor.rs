@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
-use kalam_executor::{Freshness, InputRows, RequestMeta, RowStream, StatementResult};
+use kalam_executor::{Freshness, InputRows, RequestMeta, RowStream, StatementResult, WritingCalls};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
@@ -108,7 +108,7 @@ impl Connection {
         // A client may declare more parameters than the statement uses.
         params.truncate(statement.command.parameters);
         let sql = match statement.command.keywords.as_str() {
-            "CREATE TABLE" if self.settings.creates_shared_tables() => {
+            "CREATE TABLE" | "DO" if self.settings.creates_shared_tables() => {
                 rewrite::shared_by_default(&statement.sql)
             }
             _ => parameters::with_casts(&statement.sql, &statement.parameters, &params),
@@ -131,7 +131,7 @@ impl Connection {
         let sql = enclosable(&request.sql).ok_or_else(|| {
             Error::new(sqlstate::SYNTAX_ERROR, "unbalanced parentheses or quotes")
         })?;
-        request.sql = if matches!(effect, Effect::Read | Effect::Write) {
+        request.sql = if matches!(effect, Effect::Read | Effect::Write | Effect::Call) {
             // With a parameter, all users share one cached statement.
             let params = request.params.get_or_insert_default();
             params.push(role.into());
@@ -231,6 +231,11 @@ impl Connection {
         RequestMeta {
             client_ip: Some(self.address),
             bytes: BytesEncoding::Base64,
+            writing_calls: if self.settings.is_read_only() {
+                WritingCalls::Forbidden
+            } else {
+                WritingCalls::Allowed
+            },
             freshness: std::mem::take(&mut self.freshness),
             ..RequestMeta::default()
         }

@@ -105,7 +105,7 @@ impl Connection {
         // The command tag replaces the usual message of a write or of DDL.
         if let Some(message) = &result.message
             && result.rows.is_some()
-            && !matches!(effect, Effect::Read | Effect::Write)
+            && !matches!(effect, Effect::Read | Effect::Write | Effect::Call)
         {
             self.notify(Severity::Notice, sqlstate::SUCCESS, message);
         } else {
@@ -182,8 +182,9 @@ impl Connection {
             _ if transaction.session.is_some() => Unit::Transaction,
             // Before its first write, READ COMMITTED takes a new snapshot for each query, so it needs no state.
             Effect::Read if is_alone || isolation == IsolationLevel::ReadCommitted => Unit::Alone,
+            Effect::Call if is_alone => Unit::Alone,
             Effect::Write if is_alone && isolation != IsolationLevel::Serializable => Unit::Alone,
-            Effect::Read | Effect::Write => Unit::Transaction,
+            Effect::Read | Effect::Write | Effect::Call => Unit::Transaction,
         })
     }
 

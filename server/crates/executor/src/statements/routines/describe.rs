@@ -1,0 +1,105 @@
+//! Finds the parameter types and the result columns of a call without running it.
+
+use kalam_link_core::Field;
+use kalam_model::routine::ValueType;
+use kalam_planner::Error;
+use kalam_planner::context::statement_context::CteResult;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_routines::fragment::{CallSite, Fragment, FragmentKind, RoutineCall};
+use kalam_routines::frame::Frame;
+use kalam_routines::program::Program;
+use kalam_routines::values::Rows;
+use kalam_sql::parse::call::Call;
+use kalam_sql::statement::Statement;
+
+use super::calls::{find, match_arguments, result_columns};
+use super::host::{Host, Writes};
+use super::interpreter::Interpreter;
+use crate::statements::describe::{self, ParameterTypes};
+
+pub(crate) async fn parameters(
+    env: &StatementEnv<'_>,
+    call: &Call,
+    types: &mut ParameterTypes,
+) -> Result<(), Error> {
+    let program = &super::compile(env, None, call).await?.program;
+    let mut pending = Vec::from_iter(program.client_statement());
+    while let Some(fragment) = pending.pop() {
+        for call in fragment.calls() {
+            let def = &find(env, call)?.def;
+            for (given, declared) in match_arguments(def, call)?.into_iter().zip(&def.arguments) {
+                match (
+                    given.filter(|given| given.kind == FragmentKind::Parameter),
+                    declared.value_type,
+                ) {
+                    (Some(given), ValueType::Fixed(data_type)) => {
+                        types.set(given.parameters - 1, data_type)
+                    }
+                    (Some(given), ValueType::Numeric) => types.set(
+                        given.parameters - 1,
+                        kalam_sql::unconstrained_decimal(None, None),
+                    ),
+                    (None, _) => pending.extend(given),
+                }
+            }
+        }
+        if fragment.parameters > 0 {
+            let (query, cte_results) = &without_calls(env, program, fragment)?;
+            describe::parameters(
+                &StatementEnv {
+                    cte_results,
+                    ..env.clone()
+                },
+                query,
+                types,
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn columns(env: &StatementEnv<'_>, call: &Call) -> Result<Vec<Field>, Error> {
+    let program = &super::compile(env, None, call).await?.program;
+    let Some(statement) = program.client_statement() else {
+        return Ok(Vec::new());
+    };
+    if let Some(call) = statement.only_call() {
+        return fields(env, call);
+    }
+    let (query, cte_results) = &without_calls(env, program, statement)?;
+    describe::columns(
+        &StatementEnv {
+            cte_results,
+            ..env.clone()
+        },
+        query,
+    )
+    .await
+}
+
+fn fields(env: &StatementEnv<'_>, call: &RoutineCall) -> Result<Vec<Field>, Error> {
+    Ok(Rows::new(result_columns(&*find(env, call)?, call), Vec::new()).fields())
+}
+
+/// Replaces each call with a NULL or an empty table of its result type.
+fn without_calls(
+    env: &StatementEnv<'_>,
+    program: &Program,
+    fragment: &Fragment,
+) -> Result<(Statement, Vec<CteResult>), Error> {
+    let inputs = Interpreter::new(env, Frame::new(program), &mut Host::new(Writes::Forbidden))
+        .inputs(fragment)?;
+    let query = Prepared::of(&fragment.to_sql(&inputs, |_| "NULL".to_owned()))?
+        .parsed
+        .statement;
+    if let Statement::Call(_) = query {
+        return Err(Error::unsupported(
+            "a stored function in this part of a query",
+        ));
+    }
+    let tables = fragment.calls().filter(|call| call.site == CallSite::From);
+    let tables = tables.map(|call| CteResult::new(&fields(env, call)?, Vec::new()));
+    Ok((query, tables.collect::<Result<_, _>>()?))
+}

@@ -1,0 +1,311 @@
+//! Evaluates a fragment: as a compiled expression if possible, and otherwise as a statement with parameters.
+
+use std::sync::{Arc, Weak};
+
+use arrow::array::RecordBatch;
+use kalam_link_core::{BytesEncoding, DataType, Field, Value, quote};
+use kalam_model::routine::ValueType;
+use kalam_planner::Error;
+use kalam_planner::context::statement_context::CteResult;
+use kalam_planner::output::arrow_conversion::batch_of;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_routines::conditions::error;
+use kalam_routines::fragment::{Fragment, FragmentKind, Inputs, RoutineCall, Source, parameter};
+use kalam_routines::values::{Column, Datum, Rows, convert_row, not_a_record, row_bytes};
+use kalam_sql::{EvalContext, RowValues, ScanBudget};
+use serde_json::Value as Json;
+
+use super::host::Wanted;
+use super::interpreter::Interpreter;
+
+/// The memory that a transaction needs for a statement, apart from its values.
+const STATEMENT_BYTES: usize = 1 << 10;
+
+/// The result of a fragment or of a program.
+pub(super) enum Output {
+    Value(Datum),
+    Rows(Rows),
+}
+
+impl Interpreter<'_, '_> {
+    pub(super) async fn value_as(
+        &mut self,
+        fragment: &Fragment,
+        data_type: DataType,
+    ) -> Result<Value, Error> {
+        Column::new("", Some(ValueType::Fixed(data_type)))
+            .convert(self.datum(fragment).await?.into_scalar()?)
+    }
+
+    /// Evaluates an expression.
+    pub(super) async fn datum(&mut self, fragment: &Fragment) -> Result<Datum, Error> {
+        let mut datum = match (fragment.only_variable(), fragment.only_call()) {
+            (Some(slot), _) => self.frame.slots[slot].clone(),
+            (_, Some(call)) => self.call_for_datum(call).await?,
+            _ => match self.output(fragment, Wanted::First(2)).await? {
+                Output::Value(datum) => datum,
+                Output::Rows(rows) => Datum::Scalar(single_value(rows)?),
+            },
+        };
+        if fragment.kind == FragmentKind::RecordChoice
+            && !matches!(datum, Datum::Scalar(Value::Null))
+        {
+            let chosen = fragment
+                .holes
+                .iter()
+                .find_map(|hole| match (&hole.source, &datum) {
+                    (Source::RecordSlot(slot), Datum::Scalar(Value::BigInt(number)))
+                        if *slot as i64 == *number =>
+                    {
+                        Some(*slot)
+                    }
+                    _ => None,
+                });
+            datum = self.frame.slots[chosen.ok_or_else(not_a_record)?].clone();
+        }
+        self.unmeasured_bytes += datum.memory_bytes();
+        Ok(datum)
+    }
+
+    /// Runs a statement.
+    pub(super) async fn rows(
+        &mut self,
+        fragment: &Fragment,
+        wanted: Wanted,
+    ) -> Result<Rows, Error> {
+        let rows = match fragment.only_call() {
+            Some(call) => self.call(call).await?,
+            None => match self.output(fragment, wanted).await? {
+                Output::Rows(rows) => rows,
+                Output::Value(datum) => Rows::new(
+                    Arc::new([Column::new("?column?", None)]),
+                    vec![vec![datum.into_scalar()?]],
+                ),
+            },
+        };
+        self.unmeasured_bytes += rows.rows.iter().map(|row| row_bytes(row)).sum::<usize>();
+        Ok(rows)
+    }
+
+    async fn output(&mut self, fragment: &Fragment, wanted: Wanted) -> Result<Output, Error> {
+        let mut inputs = self.inputs(fragment)?;
+        // Each round computes the call whose result the expression has needed.
+        while fragment.may_be_expression()
+            && let Some(expr) = &fragment.bind(&inputs).expr
+        {
+            let row = RowValues {
+                current: &inputs.values,
+                ..RowValues::NONE
+            };
+            let params = self.request_params(fragment)?;
+            let outcome = expr.eval(
+                &row,
+                &EvalContext {
+                    params,
+                    ..self.env.eval_within(ScanBudget::SMALL)
+                },
+            );
+            match outcome {
+                Ok(value) => return Ok(Output::Value(Datum::Scalar(value))),
+                Err(kalam_sql::Error::MissingParameter { index }) => {
+                    self.resolve(fragment, &mut inputs, index - 1).await?
+                }
+                // The planner has its own threads for long computations.
+                Err(error) if error.needs_planner() => break,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Box::pin(self.run_as_statement(fragment, inputs, wanted)).await
+    }
+
+    /// Reads the variables of a fragment. Its calls are pending.
+    pub(super) fn inputs(&mut self, fragment: &Fragment) -> Result<Inputs, Error> {
+        let (mut inputs, mut bytes) = (Inputs::default(), 0);
+        for (number, hole) in fragment
+            .holes
+            .iter()
+            .enumerate()
+            .filter(|(_, hole)| !hole.is_table())
+        {
+            let start = inputs.values.len();
+            match &hole.source {
+                Source::Call(call) => inputs.push_pending(number, self.value_type_of(call)?),
+                source => self
+                    .frame
+                    .read(number, source, &self.env.eval(), &mut inputs)?,
+            }
+            bytes += row_bytes(&inputs.values[start..]);
+            self.check_memory(bytes)?;
+        }
+        Ok(inputs)
+    }
+
+    async fn resolve(
+        &mut self,
+        fragment: &Fragment,
+        inputs: &mut Inputs,
+        index: usize,
+    ) -> Result<(), Error> {
+        let call = pending_call(fragment, inputs, index)
+            .ok_or(Error::internal("an expression has read a missing input"))?;
+        let value = match self.call_for_datum(call).await? {
+            Datum::Scalar(value) => value,
+            Datum::Record(columns, values) => kalam_sql::row_to_json(
+                columns.iter().map(|column| &*column.name),
+                &values,
+                &self.env.eval(),
+            )?,
+        };
+        inputs.resolve(index, value);
+        self.check_memory(row_bytes(&inputs.values))
+    }
+
+    /// Runs every remaining call once, and then the statement.
+    async fn run_as_statement(
+        &mut self,
+        fragment: &Fragment,
+        mut inputs: Inputs,
+        wanted: Wanted,
+    ) -> Result<Output, Error> {
+        for index in 0..inputs.values.len() {
+            if let Some(call) = pending_call(fragment, &inputs, index) {
+                self.check_can_run_once(fragment, call)?;
+                self.resolve(fragment, &mut inputs, index).await?;
+            }
+        }
+        if fragment.kind == FragmentKind::CatalogCondition {
+            return self.catalog_condition(fragment, &inputs).await;
+        }
+        let (mut tables, mut bytes) = (Vec::new(), row_bytes(&inputs.values));
+        for hole in &fragment.holes {
+            if let (Source::Call(call), true) = (&hole.source, hole.is_table()) {
+                let (fields, batch) = to_batch(self.call(call).await?)?;
+                bytes += batch.get_array_memory_size();
+                self.check_memory(bytes)?;
+                tables.push(CteResult::new(&fields, vec![batch])?);
+            }
+        }
+        self.unmeasured_bytes += STATEMENT_BYTES + bytes;
+        let (binding, mut params) = (
+            fragment.bind(&inputs),
+            self.request_params(fragment)?.to_vec(),
+        );
+        for value in inputs.values {
+            params.push(parameter(value)?);
+        }
+        let prepared = Prepared::of_binding(&binding, self.frame.program.public)?;
+        let env = StatementEnv {
+            cte_results: &tables,
+            ..statement_env(self.env, prepared, &binding.sql, &params)
+        };
+        self.host.run(env, prepared, wanted).await.map(Output::Rows)
+    }
+
+    /// Runs a statement that is not a fragment.
+    pub(super) async fn run_text(&mut self, sql: &str, params: &[Json]) -> Result<Rows, Error> {
+        let parsed = kalam_sql::parse_with(sql, &[], self.env.catalog().public_schema())?.pop();
+        let prepared = Prepared::new(parsed.ok_or(kalam_sql::Error::Empty)?);
+        self.host
+            .run(
+                statement_env(self.env, &prepared, sql, params),
+                &prepared,
+                Wanted::Count,
+            )
+            .await
+    }
+
+    async fn catalog_condition(
+        &mut self,
+        fragment: &Fragment,
+        inputs: &Inputs,
+    ) -> Result<Output, Error> {
+        let literal = |value: &Value| match parameter(value.clone())? {
+            Json::String(text) => Ok(quote::literal(&text)),
+            other => Ok(other.to_string()),
+        };
+        let literals: Vec<String> = inputs
+            .values
+            .iter()
+            .map(literal)
+            .collect::<Result<_, Error>>()?;
+        let (env, sql) = (
+            self.env,
+            fragment.to_sql(inputs, |index| literals[index].clone()),
+        );
+        let catalog = env.state.catalog_queries.get().and_then(Weak::upgrade);
+        let catalog = catalog.ok_or_else(|| Error::unsupported("pg_catalog on this server"))?;
+        let outcome = env
+            .with_deadline(catalog.is_true(env.caller, &env.namespace, &sql))
+            .await?;
+        let is_true = outcome.map_err(|error| Error::Forwarded(Box::new(error)))?;
+        Ok(Output::Value(Datum::Scalar(Value::Boolean(is_true))))
+    }
+
+    pub(super) fn request_params(&self, fragment: &Fragment) -> Result<&[Json], Error> {
+        let index = fragment.parameters;
+        self.env
+            .params
+            .get(..index)
+            .ok_or_else(|| kalam_sql::Error::MissingParameter { index }.into())
+    }
+}
+
+/// Returns the environment for a statement of a body. `system.queries` keeps showing the client's statement, because users
+/// may not read bodies. Only a statement that commits by itself needs its own text, with which it can be forwarded.
+fn statement_env<'e>(
+    outer: &StatementEnv<'e>,
+    prepared: &'e Prepared,
+    sql: &'e str,
+    params: &'e [Json],
+) -> StatementEnv<'e> {
+    let mut env = StatementEnv {
+        params,
+        cte_results: &[],
+        ..outer.clone()
+    };
+    if env.read_view.is_none() && env.caller.routine.is_none() {
+        env.sql = prepared.parsed.text(sql);
+    }
+    (env.meta.bytes, env.meta.input_rows) = (BytesEncoding::default(), None);
+    env
+}
+
+fn pending_call<'f>(
+    fragment: &'f Fragment,
+    inputs: &Inputs,
+    index: usize,
+) -> Option<&'f RoutineCall> {
+    let (hole, input) = inputs.types.get(index)?;
+    match &fragment.holes[*hole].source {
+        Source::Call(call) if input.is_pending => Some(call),
+        _ => None,
+    }
+}
+
+pub(super) fn single_value(mut rows: Rows) -> Result<Value, Error> {
+    if rows.columns.len() > 1 {
+        return Err(error("syntax_error", "an expression must have one column"));
+    }
+    if rows.count > 1 {
+        return Err(kalam_sql::Error::SeveralRows.into());
+    }
+    Ok(rows
+        .rows
+        .pop()
+        .and_then(|mut row| row.pop())
+        .unwrap_or(Value::Null))
+}
+
+/// Converts rows to Arrow, in which all decimals of a column have the same scale.
+pub(super) fn to_batch(rows: Rows) -> Result<(Vec<Field>, RecordBatch), Error> {
+    let fields = rows.fields();
+    let columns = Column::of_fields(&fields);
+    let rows: Result<Vec<_>, _> = rows
+        .rows
+        .into_iter()
+        .map(|row| convert_row(&columns, row))
+        .collect();
+    let (_, batch) = batch_of(&fields, &rows?)?;
+    Ok((fields, batch))
+}

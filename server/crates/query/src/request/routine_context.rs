@@ -1,0 +1,45 @@
+//! The parts of a statement's environment that concern routines and triggers.
+
+use kalam_engine::cluster::BoxFuture;
+use kalam_model::{Caller, Namespace, ServerError};
+use serde::{Deserialize, Serialize};
+
+/// The position of a statement among nested calls and triggers.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RoutineContext {
+    /// The number of calls and triggers around the statement.
+    pub depth: u8,
+    /// Whether one of them is a trigger, whose calls need no grant.
+    pub is_in_trigger: bool,
+    pub skips_triggers: bool,
+}
+
+impl RoutineContext {
+    /// The context of a write that is not a change by an application, such as a backfill.
+    pub const WITHOUT_TRIGGERS: Self = Self {
+        depth: 0,
+        is_in_trigger: false,
+        skips_triggers: true,
+    };
+}
+
+/// The condition under which a request may call a routine that writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WritingCalls {
+    /// A SELECT needs a request id, because KalamDB's clients resend queries.
+    #[default]
+    Idempotent,
+    Allowed,
+    Forbidden,
+}
+
+/// The interpreter of PostgreSQL's catalog, with which a DO block tests whether an object exists.
+pub trait CatalogQueries: Send + Sync {
+    /// Runs `SELECT condition`. NULL counts as false.
+    fn is_true<'a>(
+        &'a self,
+        caller: &'a Caller,
+        namespace: &'a Namespace,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<bool, ServerError>>;
+}

@@ -1,0 +1,364 @@
+//! The compiler's entry points and its state. The submodules add the grammar of PL/pgSQL and the search for holes.
+
+mod blocks;
+mod column_scopes;
+mod control_flow;
+mod cursor;
+mod holes;
+mod raise;
+mod statements;
+
+use std::sync::Arc;
+
+use kalam_engine::Catalog;
+use kalam_link_core::DataType;
+use kalam_model::routine::{Language, ResultRow, ReturnType};
+use kalam_model::{Namespace, RoutineDef, TableDef, TableId, TriggerDef};
+use kalam_planner::Error;
+use kalam_sql::parse::call::{Call, CallForm, parse_unchecked};
+use kalam_sql::{PublicSchema, ast};
+
+use crate::conditions::Failure;
+use crate::fragment::{SELECT, Slot};
+use crate::program::{
+    Address, Destination, Instruction, Program, ResultShape, TRIGGER_VARIABLES, Uses, Variable,
+    VariableKind,
+};
+use crate::values::{Column, Columns};
+use cursor::Cursor;
+
+/// The maximum nesting depth of blocks, loops, conditions and the arguments of calls.
+const NESTING_MAX: usize = 32;
+
+/// Compiles the body of a function or procedure.
+pub fn routine(catalog: &Catalog, def: &RoutineDef) -> Result<Program, Error> {
+    let name = format!("{} {}", def.kind.as_str().to_ascii_lowercase(), def.id);
+    let mut compiler = Compiler::new(catalog, Origin::Routine, def.body_namespace(), &def.body);
+    compiler.program.public = if def.has_public_alias {
+        PublicSchema::Alias
+    } else {
+        PublicSchema::Literal
+    };
+    compiler.finish(name, |compiler| {
+        compiler.signature(def)?;
+        match def.language {
+            Language::Sql => compiler.sql_body(),
+            Language::PlPgSql => compiler.plpgsql_body(),
+        }
+    })
+}
+
+/// Compiles a client's CALL, SELECT or DO.
+pub fn statement(catalog: &Catalog, namespace: &Namespace, call: &Call) -> Result<Program, Error> {
+    if call.form == CallForm::Do {
+        return do_block(catalog, namespace, &call.text);
+    }
+    let mut compiler = Compiler::new(catalog, Origin::Client, namespace, "");
+    compiler.program.public = PublicSchema::Literal;
+    compiler.scopes.clear();
+    let (statement, _) = compiler.sql(call.text.clone())?;
+    compiler.emit(Instruction::Run(statement, Destination::Result));
+    Ok(compiler.program)
+}
+
+pub fn do_block(catalog: &Catalog, namespace: &Namespace, body: &str) -> Result<Program, Error> {
+    Compiler::new(catalog, Origin::Do, namespace, body)
+        .finish("DO block".to_owned(), Compiler::plpgsql_body)
+}
+
+/// Compiles the WHEN clause of a trigger to a trigger function that returns a boolean.
+pub fn trigger_condition(
+    catalog: &Catalog,
+    table: &TableDef,
+    trigger: &TriggerDef,
+) -> Result<Option<Program>, Error> {
+    let compile = |condition: &String| {
+        let compiler = Compiler::new(catalog, Origin::Routine, &table.id.namespace, "");
+        compiler.finish(format!("WHEN of trigger {}", trigger.name), |compiler| {
+            compiler.declare_trigger_variables();
+            compiler.program.result.columns = Arc::new([Column::typed("when", DataType::Boolean)]);
+            let condition = compiler.expression(condition)?;
+            compiler.emit(Instruction::Return(Some(condition)));
+            Ok(())
+        })
+    };
+    trigger.condition.as_ref().map(compile).transpose()
+}
+
+/// Returns the body as an expression, if it is one SELECT or one RETURN. Its names are not resolved.
+pub fn single_expression(def: &RoutineDef) -> Option<ast::Expr> {
+    let mut cursor = Cursor::new(&def.body);
+    let is_block = def.language == Language::PlPgSql;
+    let prefix = match is_block {
+        false => "",
+        true if cursor.eat("BEGIN RETURN QUERY") => "",
+        true => cursor.eat("BEGIN RETURN").then_some(SELECT)?,
+    };
+    let sql = format!("{prefix}{}", cursor.until(&[]).ok()?);
+    let has_end = !is_block || cursor.eat("; END");
+    cursor.eat(";");
+    let ast::Statement::Query(query) = parse_unchecked(&sql)
+        .ok()
+        .filter(|_| has_end && cursor.is_at_end())?
+    else {
+        return None;
+    };
+    if let Some([item]) = query.body.as_select().map(|select| &select.projection[..])
+        && let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } =
+            item
+        && query.to_string() == format!("{SELECT}{item}")
+    {
+        return Some(expr.clone());
+    }
+    Some(ast::Expr::Subquery(query))
+}
+
+/// The source of the text that is compiled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Routine,
+    Do,
+    /// A client's CALL or SELECT, which has parameters instead of variables.
+    Client,
+}
+
+/// The meaning of a name that belongs to both a variable and a column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VariableConflict {
+    Error,
+    UseColumn,
+    UseVariable,
+}
+
+/// A block or a loop, with its variables.
+#[derive(Default)]
+struct Scope {
+    label: Option<String>,
+    names: Vec<(String, Slot)>,
+    /// The target of CONTINUE, which only a loop has.
+    loop_start: Option<Address>,
+    /// The jumps to the end.
+    exits: Vec<Address>,
+}
+
+/// The state of compiling one body.
+struct Compiler<'a> {
+    catalog: &'a Catalog,
+    origin: Origin,
+    cursor: Cursor<'a>,
+    program: Program,
+    scopes: Vec<Scope>,
+    conflict: VariableConflict,
+    /// The line of the current statement.
+    line: u64,
+    depth: usize,
+    /// The names of the variables of `RETURNS TABLE`.
+    output_variables: Vec<String>,
+}
+
+impl<'a> Compiler<'a> {
+    fn new(catalog: &'a Catalog, origin: Origin, namespace: &Namespace, body: &'a str) -> Self {
+        let mut compiler = Self {
+            catalog,
+            origin,
+            cursor: Cursor::new(body),
+            program: Program {
+                name: None,
+                namespace: namespace.clone(),
+                public: catalog.public_schema(),
+                variables: Vec::new(),
+                defaults: Vec::new(),
+                instructions: Vec::new(),
+                result: ResultShape::default(),
+                uses: Uses::default(),
+            },
+            scopes: vec![Scope::default()],
+            conflict: VariableConflict::Error,
+            line: 1,
+            depth: 0,
+            output_variables: Vec::new(),
+        };
+        compiler.declare_scalar(Column::typed("found", DataType::Boolean));
+        compiler.declare_scalar(Column::typed("_row_count", DataType::BigInt));
+        compiler
+    }
+
+    /// Runs `compile`, and adds the line in the body to its error.
+    fn finish(
+        mut self,
+        name: String,
+        compile: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<Program, Error> {
+        let Err(error) = compile(&mut self) else {
+            self.program.name = Some(name);
+            return Ok(self.program);
+        };
+        let line = match &error {
+            Error::Sql(kalam_sql::Error::Syntax { line, .. }) => *line,
+            _ => self.line,
+        };
+        let mut failure = Failure::at(error, &name, line);
+        let reason = failure.error.fields.reason.take();
+        failure.error.message = format!(
+            "{} (line {line} of the body)",
+            reason.as_ref().unwrap_or(&failure.error.message)
+        );
+        Err(failure.into())
+    }
+
+    /// Declares the arguments and the result.
+    fn signature(&mut self, def: &RoutineDef) -> Result<(), Error> {
+        let defaults = def.arguments.iter().map(|argument| {
+            argument
+                .default
+                .as_ref()
+                .map(|sql| self.expression(sql))
+                .transpose()
+        });
+        self.program.defaults = defaults.collect::<Result<_, _>>()?;
+        self.scope().label = Some(def.id.name.to_string());
+        for (argument, number) in def.arguments.iter().zip(1..) {
+            let name = argument.name.clone().unwrap_or_default();
+            let slot = self.declare_scalar(Column::new(name, Some(argument.value_type)));
+            self.scope().names.push((format!("${number}"), slot));
+        }
+        let row = match &def.returns {
+            ReturnType::Void => return Ok(()),
+            ReturnType::Trigger => {
+                self.declare_trigger_variables();
+                self.program.result.is_record = true;
+                return Ok(());
+            }
+            ReturnType::One(row) | ReturnType::Set(row) => row,
+        };
+        let columns: Columns = match row {
+            ResultRow::Scalar(value_type) => {
+                Arc::new([Column::new(&*def.id.name, Some(*value_type))])
+            }
+            ResultRow::Table(table) => self.columns_of(table)?,
+            ResultRow::Columns(list) => list
+                .iter()
+                .map(|(name, value_type)| Column::new(name, Some(*value_type)))
+                .collect(),
+        };
+        if matches!(row, ResultRow::Columns(_)) && def.language == Language::PlPgSql {
+            for column in &*columns {
+                self.declare_scalar(column.clone());
+                self.output_variables.push(column.name.clone());
+            }
+        }
+        self.program.result = ResultShape {
+            columns,
+            is_record: !matches!(row, ResultRow::Scalar(_)),
+            is_set: matches!(def.returns, ReturnType::Set(_)),
+        };
+        Ok(())
+    }
+
+    fn declare_trigger_variables(&mut self) {
+        for name in ["new", "old"] {
+            self.declare(Variable::new(Column::new(name, None), VariableKind::Record));
+        }
+        for name in TRIGGER_VARIABLES {
+            self.declare_scalar(Column::typed(name, DataType::Text));
+        }
+    }
+
+    fn declare_scalar(&mut self, column: Column) -> Slot {
+        self.declare(Variable::new(column, VariableKind::Scalar))
+    }
+
+    fn declare(&mut self, variable: Variable) -> Slot {
+        let slot = self.program.variables.len();
+        self.scope()
+            .names
+            .push((variable.column.name.clone(), slot));
+        self.program.variables.push(variable);
+        slot
+    }
+
+    /// Resolves `[label.]variable[.field]`, innermost scope first.
+    fn resolve<'n>(&self, parts: &'n [String]) -> Option<(Slot, Option<&'n String>)> {
+        self.scopes.iter().rev().find_map(|scope| {
+            let find = |parts: &'n [String]| {
+                let (_, slot) = scope
+                    .names
+                    .iter()
+                    .rfind(|(name, _)| Some(name) == parts.first())?;
+                let is_field = parts.len() == 2 && self.program.variables[*slot].is_record();
+                (parts.len() == 1 || is_field).then(|| (*slot, parts.get(1)))
+            };
+            find(parts).or_else(|| {
+                find(
+                    parts
+                        .get(1..)
+                        .filter(|_| scope.label.as_ref() == parts.first())?,
+                )
+            })
+        })
+    }
+
+    fn scope(&mut self) -> &mut Scope {
+        self.scopes
+            .last_mut()
+            .expect("a body's outermost scope is never closed")
+    }
+
+    /// Resolves `[namespace.]name`.
+    fn object_id(&self, parts: &[String]) -> Option<TableId> {
+        match parts {
+            [name] => TableId::new(self.program.namespace.clone(), name).ok(),
+            [namespace, name] => TableId::new(
+                Namespace::new(self.program.public.resolve(namespace)).ok()?,
+                name,
+            )
+            .ok(),
+            _ => None,
+        }
+    }
+
+    fn columns_of(&self, table: &TableId) -> Result<Columns, Error> {
+        let missing = || Error::TableNotFound {
+            name: table.to_string(),
+            hint: None,
+        };
+        Ok(Column::of_table(
+            &self.catalog.table(table).ok_or_else(missing)?.def,
+        ))
+    }
+
+    fn nested<T>(
+        &mut self,
+        compile: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        if self.depth == NESTING_MAX {
+            return Err(kalam_sql::Error::TooDeep { max: NESTING_MAX }.into());
+        }
+        self.depth += 1;
+        let compiled = compile(self);
+        self.depth -= 1;
+        compiled
+    }
+
+    fn next_address(&self) -> Address {
+        self.program.instructions.len()
+    }
+
+    fn emit(&mut self, instruction: Instruction) -> Address {
+        self.program.instructions.push((self.line, instruction));
+        self.next_address() - 1
+    }
+
+    /// Makes the next instruction the target of these jumps.
+    fn patch(&mut self, jumps: impl IntoIterator<Item = Address>) {
+        let next = self.next_address();
+        for jump in jumps {
+            if let Instruction::Jump(end)
+            | Instruction::JumpUnless(_, end)
+            | Instruction::Fetch { end, .. } = &mut self.program.instructions[jump].1
+            {
+                *end = next;
+            }
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! Compiles an expression or a SQL statement to a fragment, by turning its variables and calls into holes.
+
+use kalam_link_core::Value;
+use kalam_model::TriggerEvent;
+use kalam_planner::names::table_lookup;
+use kalam_planner::{Error, system};
+use kalam_sql::functions::VOLATILE_FUNCTIONS;
+use kalam_sql::parse::call::parse_unchecked;
+use kalam_sql::statement::Statement;
+
+use super::column_scopes::{self, Findings, Reference, ReferenceKind};
+use super::cursor::Cursor;
+use super::{Compiler, Origin, VariableConflict};
+use crate::conditions::error;
+use crate::fragment::{
+    CallSite, Fragment, FragmentKind, Hole, Inputs, RoutineCall, SELECT, Source,
+};
+
+/// The maximum number of calls in a fragment. An expression is compiled again after each of its calls.
+const CALLS_MAX: usize = 100;
+
+/// The properties of a statement that determine where its rows can go.
+#[derive(Default)]
+pub(super) struct StatementFacts {
+    pub returns_rows: bool,
+    pub is_write: bool,
+}
+
+impl Compiler<'_> {
+    pub(super) fn expression(&mut self, text: &str) -> Result<Fragment, Error> {
+        self.expression_as(text, FragmentKind::Expression)
+    }
+
+    pub(super) fn record_expression(&mut self, text: &str) -> Result<Fragment, Error> {
+        self.expression_as(text, FragmentKind::RecordChoice)
+    }
+
+    pub(super) fn condition(&mut self, text: &str) -> Result<Fragment, Error> {
+        if self.origin == Origin::Do && catalog_name(&Cursor::new(text)).is_some() {
+            return self.fragment(format!("{SELECT}{text}"), FragmentKind::CatalogCondition);
+        }
+        self.expression(text)
+    }
+
+    fn expression_as(&mut self, text: &str, kind: FragmentKind) -> Result<Fragment, Error> {
+        let fragment = self.fragment(format!("{SELECT}{text}"), kind)?;
+        self.validate(&fragment)?;
+        Ok(fragment)
+    }
+
+    /// Compiles a query, a write or CALL.
+    pub(super) fn sql(&mut self, mut text: String) -> Result<(Fragment, StatementFacts), Error> {
+        let starts_with = |text: &str, keyword: &str| {
+            text.get(..keyword.len())
+                .is_some_and(|own| own.eq_ignore_ascii_case(keyword))
+        };
+        let is_call = starts_with(&text, "CALL");
+        if is_call {
+            text.replace_range(.."CALL".len(), SELECT);
+        }
+        let mut fragment = self.fragment(text, FragmentKind::Statement)?;
+        let facts = self.validate(&fragment)?;
+        match (
+            fragment.kind,
+            fragment.holes.first_mut().map(|hole| &mut hole.source),
+        ) {
+            (FragmentKind::Hole, Some(Source::Call(call))) if is_call => {
+                call.site = CallSite::CallStatement
+            }
+            _ if is_call => {
+                return Err(error(
+                    "syntax_error",
+                    "CALL needs the name of a routine, and its arguments in parentheses",
+                ));
+            }
+            // A client gets the column names and types of a query.
+            (FragmentKind::Statement, _)
+                if self.origin != Origin::Client && starts_with(&fragment.text, "SELECT") =>
+            {
+                fragment.kind = FragmentKind::Expression;
+            }
+            _ => {}
+        }
+        Ok((fragment, facts))
+    }
+
+    /// Makes the line of a syntax error relative to the body.
+    pub(super) fn in_body(&self, mut error: kalam_sql::Error) -> Error {
+        if let kalam_sql::Error::Syntax { line, .. } = &mut error {
+            *line += self.line - 1;
+        }
+        error.into()
+    }
+
+    /// Checks the syntax and the clauses of a body's statement, so that CREATE rejects what could never run.
+    fn validate(&mut self, fragment: &Fragment) -> Result<StatementFacts, Error> {
+        if self.origin == Origin::Client {
+            return Ok(StatementFacts::default());
+        }
+        let mut inputs = Inputs::default();
+        for (number, _) in fragment
+            .holes
+            .iter()
+            .enumerate()
+            .filter(|(_, hole)| !hole.is_table())
+        {
+            inputs.push(number, Value::Null, None);
+        }
+        let sql = fragment.to_sql(&inputs, |index| format!("${}", index + 1));
+        let parsed = kalam_sql::parse_with(&sql, &[], self.program.public)
+            .map_err(|error| self.in_body(error))?;
+        let mut main = &parsed.first().ok_or(kalam_sql::Error::Empty)?.statement;
+        match main {
+            Statement::CteWrites(_) if fragment.holes.iter().any(Hole::is_table) => {
+                return Err(Error::unsupported(
+                    "a function in FROM together with a write in WITH",
+                ));
+            }
+            Statement::CteWrites(writes) => main = writes.parts.last().unwrap_or(main),
+            Statement::Truncate { table } => {
+                let id = table_lookup::table_id(&self.program.namespace, table);
+                self.program
+                    .uses
+                    .writes
+                    .extend(id.map(|id| (id, TriggerEvent::Delete)));
+            }
+            _ => {}
+        }
+        let is_write = main.written_table().is_some();
+        Ok(StatementFacts {
+            returns_rows: !is_write || !main.returning().is_empty(),
+            is_write,
+        })
+    }
+
+    fn fragment(&mut self, text: String, mut kind: FragmentKind) -> Result<Fragment, Error> {
+        let text = fill_select_lists(text);
+        let mut cursor = Cursor::new(&text);
+        let references = self.find_references(&cursor, kind)?;
+        let (mut holes, mut parameters) = (Vec::new(), 0);
+        // The name and the depth of the last call. The references before the cursor are in its arguments.
+        let (mut last_call, mut first_piece) = ((String::new(), 0), 0);
+        for reference in references {
+            let Some(start) = cursor.index_at(reference.line, reference.column) else {
+                continue;
+            };
+            if start < cursor.at {
+                self.check_argument(&reference, &last_call)?;
+                continue;
+            }
+            cursor.at = start + 2 * reference.parts.len() - 1;
+            let source = match &reference.kind {
+                ReferenceKind::Name { is_column } => {
+                    self.variable(&reference.parts, *is_column, kind, &mut cursor)
+                }
+                ReferenceKind::Call { .. } if kind == FragmentKind::CatalogCondition => None,
+                ReferenceKind::Call { site, alias } => {
+                    last_call = (reference.parts.join("."), reference.depth);
+                    Some(self.call(&reference.parts, *site, alias.clone(), &mut cursor)?)
+                }
+            };
+            if let Some(source) = source {
+                let has_name = reference.needs_alias && !matches!(source, Source::Fields(_));
+                let alias = reference.parts.last().filter(|_| has_name).cloned();
+                holes.push(Hole {
+                    range: cursor.bytes(start..cursor.at),
+                    source,
+                    alias,
+                });
+                first_piece = start;
+            } else if let Some(Ok(number)) = reference.parts[0].strip_prefix('$').map(str::parse) {
+                if self.origin != Origin::Client {
+                    return Err(error(
+                        "undefined_parameter",
+                        format!("there is no argument ${number}"),
+                    ));
+                }
+                parameters = parameters.max(number);
+            }
+        }
+        if let [hole] = &mut holes[..]
+            && is_whole_fragment(hole, first_piece, kind, &cursor)
+        {
+            kind = FragmentKind::Hole;
+            if let Source::RecordSlot(slot) = hole.source {
+                hole.source = Source::Variable(slot);
+            }
+        } else if parameters > 0 && cursor.pieces.len() == 2 {
+            kind = FragmentKind::Parameter;
+        } else if parameters > 0 && !holes.is_empty() {
+            // A compiled expression uses parameters for its pending calls.
+            kind = FragmentKind::Statement;
+        }
+        let is_volatile = calls_volatile_function(&cursor);
+        self.program.uses.is_volatile |= is_volatile;
+        Ok(Fragment {
+            is_volatile,
+            has_row_source: cursor.contains("FROM") || cursor.contains("UPDATE"),
+            text,
+            holes,
+            kind,
+            parameters,
+            bindings: Default::default(),
+        })
+    }
+
+    /// Parses a fragment, records its tables, and returns its references in the order of the text.
+    fn find_references(
+        &mut self,
+        cursor: &Cursor<'_>,
+        kind: FragmentKind,
+    ) -> Result<Vec<Reference>, Error> {
+        if cursor.has(0, "TRUNCATE") {
+            return Ok(Vec::new());
+        }
+        // The parser sees `record.*` as `record`.
+        let mut text = cursor.text.to_owned();
+        for index in (1..cursor.pieces.len()).filter(|index| cursor.has(*index, ". *")) {
+            let variable = self
+                .resolve(cursor.name_at(index - 1).as_slice())
+                .map(|(slot, _)| &self.program.variables[slot]);
+            if variable.is_some_and(|variable| variable.is_record()) {
+                text.replace_range(cursor.bytes(index..index + 1), " ");
+                text.replace_range(cursor.bytes(index + 1..index + 2), " ");
+            }
+        }
+        let statement = parse_unchecked(&text).map_err(|error| self.in_body(error))?;
+        let Findings {
+            references,
+            relations,
+            writes,
+        } = column_scopes::find(self, &statement);
+        let reads = Vec::from_iter(relations.iter().filter_map(|parts| self.object_id(parts)));
+        let system_table = reads
+            .iter()
+            .find(|id| system::is_reserved(id.namespace.as_str()));
+        let forbidden = match self.origin {
+            Origin::Routine if cursor.contains("all_users (") => Some("all_users".to_owned()),
+            Origin::Routine => system_table
+                .map(ToString::to_string)
+                .or_else(|| catalog_name(cursor)),
+            Origin::Do if kind != FragmentKind::CatalogCondition && system_table.is_none() => {
+                catalog_name(cursor)
+            }
+            Origin::Do | Origin::Client => None,
+        };
+        if let Some(name) = forbidden {
+            let hint = "only a condition in a DO block can read the catalog; write built-in functions and types without `pg_catalog.`";
+            return Err(kalam_sql::Error::unsupported_with_hint(
+                format!("`{name}` in a body"),
+                hint,
+            )
+            .into());
+        }
+        let calls = references
+            .iter()
+            .filter(|one| matches!(one.kind, ReferenceKind::Call { .. }));
+        kalam_sql::Error::check_count(
+            calls.count(),
+            CALLS_MAX,
+            "calls of routines in one statement",
+        )?;
+        self.program.uses.reads.extend(reads);
+        self.program.uses.writes.extend(writes);
+        Ok(references)
+    }
+
+    /// Returns the source for a name that ends at the cursor, or `None` if it is not a variable.
+    fn variable(
+        &mut self,
+        parts: &[String],
+        is_column: bool,
+        kind: FragmentKind,
+        cursor: &mut Cursor<'_>,
+    ) -> Option<Source> {
+        let (slot, field) = self.resolve(parts)?;
+        match self.conflict {
+            _ if !is_column || cursor.is(". *") => {}
+            VariableConflict::Error => return Some(Source::Ambiguous(parts.join("."))),
+            VariableConflict::UseColumn => return None,
+            VariableConflict::UseVariable => {}
+        }
+        let variable = &mut self.program.variables[slot];
+        variable.is_used = true;
+        if let Some(field) = field {
+            return Some(Source::Field(slot, field.clone()));
+        }
+        if !variable.is_record() {
+            return Some(Source::Variable(slot));
+        }
+        let before = cursor.at.wrapping_sub(2 * parts.len());
+        let function = cursor
+            .name_at(before.wrapping_sub(1))
+            .filter(|_| cursor.has(before, "("));
+        let is_argument = function.is_some_and(|name| kalam_sql::functions::find(&name).is_some());
+        let is_expanded = cursor.eat(". *") && kind == FragmentKind::Statement && !is_argument;
+        let is_result = ["SELECT", "THEN", "ELSE", "(", ","]
+            .iter()
+            .any(|piece| cursor.has(before, piece))
+            && cursor.is_any(&["WHEN", "ELSE", "END", ")", ",", ""]);
+        let is_null = cursor.eat("IS NULL");
+        Some(if is_null || cursor.eat("IS NOT NULL") {
+            Source::NullTest {
+                record: slot,
+                is_null,
+            }
+        } else if is_expanded {
+            Source::Fields(slot)
+        } else if kind == FragmentKind::RecordChoice && is_result && !is_argument {
+            Source::RecordSlot(slot)
+        } else {
+            Source::Variable(slot)
+        })
+    }
+
+    /// Compiles the argument list at the cursor.
+    fn call(
+        &mut self,
+        name: &[String],
+        site: CallSite,
+        column_name: Option<String>,
+        cursor: &mut Cursor<'_>,
+    ) -> Result<Source, Error> {
+        let unknown = || kalam_sql::Error::UnknownFunction {
+            function: format!("{:.64}", name.join(".")),
+        };
+        let routine = self.object_id(name).ok_or_else(unknown)?;
+        if self.origin == Origin::Client && self.catalog.routine(&routine).is_none() {
+            return Err(unknown().into());
+        }
+        self.program.uses.calls.insert(routine.clone());
+        let mut arguments: Vec<(Option<String>, _)> = Vec::new();
+        cursor.expect("(")?;
+        while !cursor.eat(")") {
+            let is_named = cursor.has(cursor.at + 1, "= >") || cursor.has(cursor.at + 1, ": =");
+            let name = cursor.name_at(cursor.at).filter(|_| is_named);
+            if is_named {
+                cursor.at += 3;
+            } else if arguments.last().is_some_and(|(name, _)| name.is_some()) {
+                return Err(error(
+                    "syntax_error",
+                    "a positional argument cannot follow a named argument",
+                ));
+            }
+            let text = cursor.until(&[",", ")"])?;
+            arguments.push((name, self.nested(|compiler| compiler.expression(text))?));
+            cursor.eat(",");
+        }
+        Ok(Source::Call(Box::new(RoutineCall {
+            routine,
+            arguments,
+            site,
+            column_name,
+        })))
+    }
+
+    /// Rejects a column in the arguments of a call, because a call runs once, before its statement.
+    fn check_argument(
+        &self,
+        reference: &Reference,
+        (name, call_depth): &(String, usize),
+    ) -> Result<(), Error> {
+        let ReferenceKind::Name { is_column } = reference.kind else {
+            return Ok(());
+        };
+        let is_variable = self.resolve(&reference.parts).is_some()
+            && (!is_column || self.conflict == VariableConflict::UseVariable);
+        if is_variable || reference.depth > *call_depth || reference.parts[0].starts_with('$') {
+            return Ok(());
+        }
+        let what = format!(
+            "the column `{}` as an argument of the stored function `{name}`",
+            reference.parts.join(".")
+        );
+        Err(kalam_sql::Error::unsupported_with_hint(
+            what,
+            "call the function in a FOR loop, or write its expression in the query",
+        )
+        .into())
+    }
+}
+
+fn calls_volatile_function(cursor: &Cursor<'_>) -> bool {
+    let is_volatile = |name: &str| {
+        VOLATILE_FUNCTIONS
+            .iter()
+            .any(|own| own.eq_ignore_ascii_case(name))
+    };
+    cursor
+        .pieces
+        .windows(2)
+        .any(|pair| pair[1] == "(" && is_volatile(pair[0]))
+}
+
+/// Gives a column to `PERFORM FROM t` and `EXISTS (SELECT FROM t)`, because the parser needs one.
+fn fill_select_lists(mut text: String) -> String {
+    let cursor = Cursor::new(&text);
+    let empty = (0..cursor.pieces.len())
+        .rev()
+        .filter(|index| cursor.has(*index, "SELECT FROM"));
+    for end in Vec::from_iter(empty.map(|index| cursor.bytes(index..index + 1).end)) {
+        text.insert_str(end, " 1");
+    }
+    text
+}
+
+/// Returns whether a fragment is `SELECT hole [AS name]` or `SELECT * FROM hole [AS name]`.
+fn is_whole_fragment(
+    hole: &Hole,
+    first_piece: usize,
+    kind: FragmentKind,
+    cursor: &Cursor<'_>,
+) -> bool {
+    let rest = Cursor::new(&cursor.text[hole.range.end..]);
+    match &hole.source {
+        Source::Call(call) => {
+            let has_alias =
+                call.column_name.is_some() && rest.pieces.len() == 1 + usize::from(rest.is("AS"));
+            let is_first = first_piece == 1 || (first_piece == 3 && cursor.has(1, "* FROM"));
+            cursor.has(0, "SELECT") && is_first && (rest.is_at_end() || has_alias)
+        }
+        Source::Variable(_) | Source::RecordSlot(_) => {
+            kind != FragmentKind::Statement && first_piece == 1 && rest.is_at_end()
+        }
+        _ => false,
+    }
+}
+
+/// Returns a schema, relation or function in the text that only PostgreSQL's catalog has.
+fn catalog_name(cursor: &Cursor<'_>) -> Option<String> {
+    (0..cursor.pieces.len()).find_map(|index| {
+        let name = cursor.name_at(index)?;
+        let is_relation = ["FROM", "JOIN"]
+            .iter()
+            .any(|keyword| cursor.has(index.wrapping_sub(1), keyword));
+        let is_catalog = match name.as_str() {
+            "pg_catalog" | "information_schema" | "to_regclass" | "to_regtype"
+            | "current_setting" | "set_config" => true,
+            name => name.starts_with("pg_") && (is_relation || cursor.has(index + 1, "(")),
+        };
+        is_catalog.then_some(name)
+    })
+}

@@ -1,0 +1,239 @@
+//! The values of a running routine, and the conversions that an assignment applies to them.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use kalam_functions::cast::{OnFailure, cast, completed_time, is_castable, local_date, to_text};
+use kalam_link_core::cell::append_cell;
+use kalam_link_core::{DataType, Decimal, Field, Value};
+use kalam_model::TableDef;
+use kalam_model::routine::ValueType;
+use kalam_planner::Error;
+use kalam_sql::{bytea, timestamp_in_text, unconstrained_decimal};
+
+use crate::conditions::error;
+
+/// The name and the type of a scalar variable, a field of a record or a result column.
+#[derive(Clone, Debug)]
+pub struct Column {
+    pub name: String,
+    /// `None` accepts a value of any type.
+    pub value_type: Option<ValueType>,
+    pub max_chars: Option<u32>,
+}
+
+/// The columns that the records of one source share.
+pub type Columns = Arc<[Column]>;
+
+/// The value of a variable or an expression. A NULL record is the scalar NULL.
+#[derive(Clone, Debug)]
+pub enum Datum {
+    Scalar(Value),
+    Record(Columns, Vec<Value>),
+}
+
+/// The result of a statement or a routine.
+#[derive(Debug, Default)]
+pub struct Rows {
+    pub columns: Columns,
+    pub rows: Vec<Vec<Value>>,
+    /// The number of rows that the statement has found or changed, including those that were not kept.
+    pub count: u64,
+}
+
+impl Column {
+    pub fn new(name: impl Into<String>, value_type: Option<ValueType>) -> Self {
+        Self {
+            name: name.into(),
+            value_type,
+            max_chars: None,
+        }
+    }
+
+    pub(crate) fn typed(name: &str, data_type: DataType) -> Self {
+        Self::new(name, Some(ValueType::Fixed(data_type.value_type())))
+    }
+
+    pub fn of_table(table: &TableDef) -> Columns {
+        Columns::from_iter(table.columns.iter().map(|column| Self {
+            max_chars: column.max_chars,
+            ..Self::typed(&column.name, column.data_type)
+        }))
+    }
+
+    pub fn of_fields(fields: &[Field]) -> Columns {
+        Columns::from_iter(
+            fields
+                .iter()
+                .map(|field| Self::typed(&field.name, field.data_type)),
+        )
+    }
+
+    /// Returns the type that a NULL in this column has.
+    pub fn data_type(&self) -> Option<DataType> {
+        self.value_type.map(|value_type| match value_type {
+            ValueType::Fixed(data_type) => data_type,
+            ValueType::Numeric => decimal(0),
+        })
+    }
+
+    /// Converts a value for assignment. As in PL/pgSQL, types without a cast are converted through text.
+    pub fn convert(&self, mut value: Value) -> Result<Value, Error> {
+        let (Some(own), Some(wanted)) = (value.data_type(), self.value_type) else {
+            return Ok(value);
+        };
+        let target = match (wanted, &value) {
+            (ValueType::Fixed(target), _) => target,
+            (ValueType::Numeric, Value::Decimal(_)) => own,
+            (ValueType::Numeric, _) => match text_of(&value)?.trim().parse() {
+                Ok(exact) => return Ok(Value::Decimal(exact)),
+                Err(_) => unconstrained_decimal(None, None),
+            },
+        };
+        if own != target {
+            if !is_castable(own, target) || (target == DataType::Text && own != DataType::Boolean) {
+                value = Value::Text(text_of(&value)?);
+            }
+            value = completed_time(&value, target)
+                .or_else(|| local_date(&value, target))
+                .unwrap_or(value);
+            value = match (value, target) {
+                (Value::Text(text), DataType::Bytes) => Value::Bytes(bytea::decode(&text)?),
+                (value, _) => cast(Cow::Owned(value), target, OnFailure::Error)?,
+            };
+        }
+        match (&value, self.max_chars) {
+            (Value::Text(text), Some(max)) if text.chars().nth(max as usize).is_some() => {
+                let column = self.name.clone();
+                Err(kalam_sql::Error::TextTooLong { column, max }.into())
+            }
+            _ => Ok(value),
+        }
+    }
+}
+
+/// Converts a row by position. It must have one value for each column.
+pub fn convert_row(columns: &[Column], row: Vec<Value>) -> Result<Vec<Value>, Error> {
+    if row.len() != columns.len() {
+        let message = format!(
+            "the row has {} column(s) instead of {}",
+            row.len(),
+            columns.len()
+        );
+        return Err(error("datatype_mismatch", message));
+    }
+    columns
+        .iter()
+        .zip(row)
+        .map(|(column, value)| column.convert(value))
+        .collect()
+}
+
+impl Datum {
+    pub const NULL: Self = Self::Scalar(Value::Null);
+
+    /// Returns the value. A record becomes its text, such as `(1,a)`.
+    pub fn into_scalar(self) -> Result<Value, Error> {
+        let values = match self {
+            Self::Scalar(value) => return Ok(value),
+            Self::Record(_, values) => values,
+        };
+        let field = |value: &Value| {
+            let text = text_of(value)?;
+            let is_plain = value.is_null()
+                || !(text.is_empty() || text.contains(['(', ')', ',', '"', '\\', ' ', '\n']));
+            Ok(if is_plain {
+                text
+            } else {
+                format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
+            })
+        };
+        let fields: Result<Vec<_>, Error> = values.iter().map(field).collect();
+        Ok(Value::Text(format!("({})", fields?.join(","))))
+    }
+
+    /// Returns the fields of a record with the types of `columns`, or `None` for NULL.
+    pub fn into_row(self, columns: &Columns) -> Result<Option<Vec<Value>>, Error> {
+        match self {
+            Self::Record(own, values) if Arc::ptr_eq(&own, columns) => Ok(Some(values)),
+            Self::Record(_, values) => convert_row(columns, values).map(Some),
+            Self::Scalar(Value::Null) => Ok(None),
+            Self::Scalar(_) => Err(not_a_record()),
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Scalar(value) => value.heap_bytes(),
+            Self::Record(_, values) => row_bytes(values),
+        }
+    }
+}
+
+impl Rows {
+    pub fn new(columns: Columns, rows: Vec<Vec<Value>>) -> Self {
+        Self {
+            count: rows.len() as u64,
+            columns,
+            rows,
+        }
+    }
+
+    /// Returns the result columns. A NUMERIC column gets the largest scale of its values.
+    pub fn fields(&self) -> Vec<Field> {
+        let field = |(index, column): (usize, &Column)| {
+            let scales = self.rows.iter().filter_map(|row| match row[index] {
+                Value::Decimal(number) => Some(number.scale()),
+                _ => None,
+            });
+            let data_type = match column.value_type {
+                Some(ValueType::Fixed(data_type)) => data_type,
+                Some(ValueType::Numeric) => decimal(scales.max().unwrap_or(0)),
+                None => DataType::Text,
+            };
+            Field {
+                name: column.name.clone(),
+                data_type,
+                index,
+                flags: Vec::new(),
+            }
+        };
+        self.columns.iter().enumerate().map(field).collect()
+    }
+}
+
+pub fn row_bytes(row: &[Value]) -> usize {
+    size_of::<Vec<Value>>() + size_of_val(row) + row.iter().map(Value::heap_bytes).sum::<usize>()
+}
+
+/// Formats a value as PostgreSQL prints it. NULL is an empty string.
+pub fn text_of(value: &Value) -> Result<String, Error> {
+    Ok(match value {
+        Value::Null => String::new(),
+        Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
+        Value::Float(_) | Value::Double(_) => to_text(value)?.trim_end_matches(".0").to_owned(),
+        Value::Timestamp(micros) => timestamp_in_text(*micros)?,
+        Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
+        Value::Bytes(bytes) => bytea::format(bytes),
+        Value::Embedding(_) => {
+            let mut json = Vec::new();
+            append_cell(value, &mut json);
+            String::from_utf8(json).map_err(Error::library)?
+        }
+        _ => to_text(value)?,
+    })
+}
+
+pub fn not_a_record() -> Error {
+    error(
+        "datatype_mismatch",
+        "expected a record, but the expression is a single value",
+    )
+}
+
+const fn decimal(scale: u8) -> DataType {
+    DataType::Decimal {
+        precision: Decimal::PRECISION_MAX,
+        scale,
+    }
+}

@@ -1,0 +1,80 @@
+//! Compiles expressions that read the variables of a routine instead of a table's row.
+
+use kalam_link_core::{DataType, Value};
+use sqlparser::ast;
+
+use super::compile::constant;
+use super::shared_call::json_row;
+use super::{
+    ColumnScope, EvalContext, Expr, Node, ResolvedOperands, RowValues, Ty, TypedNode, compile,
+};
+use crate::error::Error;
+use crate::eval::Context;
+
+/// The type of one of the values that an expression reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InputType {
+    /// `None` for an untyped NULL.
+    pub data_type: Option<DataType>,
+    /// Whether the value is not computed yet. Reading it fails with [`Error::MissingParameter`] and its 1-based position, so
+    /// that a value in a branch that is not taken is never computed.
+    pub is_pending: bool,
+}
+
+/// Compiles an expression in which `_1`, `_2`, … are the values of the current row.
+pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr, Error> {
+    let operand = |(index, input): (usize, &InputType)| {
+        let name = ast::Expr::Identifier(ast::Ident::new(format!("_{}", index + 1)));
+        let Some(data_type) = input.data_type else {
+            return (name, constant(Value::Null));
+        };
+        let node = match input.is_pending {
+            true => Node::Cast {
+                input: Box::new(TypedNode {
+                    node: Node::Parameter {
+                        index,
+                        data_type: None,
+                    },
+                    ty: Ty::Unknown,
+                }),
+                target: data_type,
+                on_failure: super::OnFailure::Error,
+            },
+            false => Node::Column(index),
+        };
+        (
+            name,
+            TypedNode {
+                node,
+                ty: Ty::Known(data_type),
+            },
+        )
+    };
+    let operands = ResolvedOperands(inputs.iter().enumerate().map(operand).collect());
+    compile(ast, &ColumnScope::Resolved(&operands))
+}
+
+/// Converts a row to a JSON object, as `to_json` does.
+pub fn row_to_json<'a>(
+    names: impl Iterator<Item = &'a str>,
+    values: &[Value],
+    context: &EvalContext<'_>,
+) -> Result<Value, Error> {
+    let columns = names.zip(values).enumerate().map(|(index, (name, value))| {
+        (
+            name.to_owned(),
+            TypedNode {
+                node: Node::Column(index),
+                ty: Ty::of(value),
+            },
+        )
+    });
+    let call = json_row(columns, &ast::Expr::Identifier("a record".into()))?;
+    let row = RowValues {
+        current: values,
+        ..RowValues::NONE
+    };
+    Ok(call
+        .eval(&row, Context::for_statement(context))?
+        .into_owned())
+}
