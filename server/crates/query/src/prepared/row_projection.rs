@@ -8,6 +8,7 @@ use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Row, TableDef};
 use kalam_planner::Error;
+use kalam_planner::output::arrow_conversion::row_bytes;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
@@ -245,6 +246,28 @@ impl RowProjection {
         }
         out.push(b']');
         Ok(placeholders)
+    }
+
+    /// Returns the output values of a stored row.
+    pub fn values(
+        &self,
+        row: &Row,
+        seq: SeqId,
+        context: &EvalContext<'_>,
+        env: &StatementEnv<'_>,
+    ) -> Result<Vec<Value>, Error> {
+        let (mut values, mut bytes) = (Vec::with_capacity(self.items.len()), 0);
+        for item in &self.items {
+            let value = match item {
+                Item::Column(column) => row.0.get(*column).cloned().unwrap_or(Value::Null),
+                Item::Seq => seq_value(seq),
+                Item::Expr(expr) => expr.eval_output(&RowValues::new(&row.0, seq), context)?,
+            };
+            bytes += row_bytes(std::slice::from_ref(&value));
+            env.result_budget.check_bytes(bytes)?;
+            values.push(value);
+        }
+        Ok(values)
     }
 
     /// Returns the encoded result columns.

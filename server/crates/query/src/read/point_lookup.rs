@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use kalam_dialect::folded_name;
 use kalam_engine::{Catalog, ReadView, Table};
-use kalam_model::{RowKey, TableKind};
+use kalam_link_core::{SeqId, Value};
+use kalam_model::{Row, RowKey, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::plain_query::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
@@ -37,15 +38,39 @@ pub(crate) async fn select(
     prepared: &Prepared,
     query: &ast::Query,
 ) -> Result<Option<StatementResult>, Error> {
-    let Some(mut read) = PointRead::open(env, &read_view.catalog, prepared, query)? else {
+    let Some(read) = PointRead::open(env, &read_view.catalog, prepared, query)? else {
         return Ok(None);
     };
-    let reader = env.permissions(read_view).reader(&read.table, env.now);
-    let reader = env.read_with_deadline(reader).await?;
-    // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
-    // read.
-    read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
-    read.run(env, Lookup::new(reader)).await
+    let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
+    let columns = read
+        .run(env, read_view, |output, row, seq, context| {
+            output.append(row, RowSeq::Known(seq), context, env, &mut encoded)?;
+            count += 1;
+            env.result_budget.check(count, encoded.len())
+        })
+        .await?;
+    Ok(columns.map(|columns| result::encoded_rows(&env.caller.user, columns, encoded, count)))
+}
+
+/// Like [`select`], but returns values. It reads only one key, because these rows do not count towards the query memory.
+pub(super) async fn values(
+    env: &StatementEnv<'_>,
+    read_view: &ReadView,
+    prepared: &Prepared,
+    query: &ast::Query,
+) -> Result<Option<(EncodedColumns, Vec<Vec<Value>>)>, Error> {
+    let read = PointRead::open(env, &read_view.catalog, prepared, query)?;
+    let Some(read) = read.filter(|read| read.keys.len() == 1) else {
+        return Ok(None);
+    };
+    let mut rows = Vec::new();
+    let columns = read
+        .run(env, read_view, |output, row, seq, context| {
+            rows.push(output.values(row, seq, context, env)?);
+            Ok(())
+        })
+        .await?;
+    Ok(columns.map(|columns| (columns, rows)))
 }
 
 impl PointRead {
@@ -83,19 +108,26 @@ impl PointRead {
         }))
     }
 
-    /// Reads, filters and encodes the rows for the keys. Returns `None` if the query must fall back to the planner.
+    /// Visits the rows that satisfy the filter. Returns the result columns, or `None` if the query must fall back to the
+    /// planner.
     #[inline]
     async fn run(
-        &self,
+        mut self,
         env: &StatementEnv<'_>,
-        mut lookup: Lookup,
-    ) -> Result<Option<StatementResult>, Error> {
+        read_view: &ReadView,
+        mut visit: impl FnMut(&RowProjection, &Row, SeqId, &EvalContext<'_>) -> Result<(), Error>,
+    ) -> Result<Option<EncodedColumns>, Error> {
         let PlanKind::Select(select) = &self.plan.kind else {
             return Ok(None);
         };
+        let reader = env.permissions(read_view).reader(&self.table, env.now);
+        let reader = env.read_with_deadline(reader).await?;
+        // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
+        // read.
+        self.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
+        let mut lookup = Lookup::new(reader);
         // All rows share one small budget, because they are evaluated on a thread that all requests share.
         let context = env.eval_within(ScanBudget::SMALL);
-        let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
         for (index, key) in self.keys.iter().enumerate() {
             let Some(found) = env
                 .read_with_deadline(lookup.by_key(key, &self.keys[index + 1..]))
@@ -105,38 +137,18 @@ impl PointRead {
                 continue;
             };
             env.check_time()?;
-            match select.append(env, &context, &found, &mut encoded) {
-                Ok(is_accepted) => count += u64::from(is_accepted),
+            let seq = found.seq_for(select.uses_seq)?;
+            let visited = match select.key.accepts(&found, &context) {
+                Ok(true) => visit(&select.output, &found.row, seq, &context),
+                other => other.map(drop),
+            };
+            match visited {
                 // A parameter has a type that only the planner handles, or the filter compares too much text.
                 Err(Error::Sql(error)) if error.needs_planner() => return Ok(None),
-                Err(error) => return Err(error),
+                other => other?,
             }
-            env.result_budget.check(count, encoded.len())?;
         }
-        Ok(Some(result::encoded_rows(
-            &env.caller.user,
-            select.output.columns(),
-            encoded,
-            count,
-        )))
-    }
-}
-
-impl PointSelect {
-    /// Encodes a row if it satisfies the filter, and returns whether it does.
-    fn append(
-        &self,
-        env: &StatementEnv<'_>,
-        context: &EvalContext<'_>,
-        found: &FoundRow,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, Error> {
-        let seq = RowSeq::Known(found.seq_for(self.uses_seq)?);
-        let is_accepted = self.key.accepts(found, context)?;
-        if is_accepted {
-            self.output.append(&found.row, seq, context, env, out)?;
-        }
-        Ok(is_accepted)
+        Ok(Some(select.output.columns()))
     }
 }
 

@@ -11,8 +11,9 @@ use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_planner::{Error, OutputMemory, QueryStream};
 use kalam_sql::ast;
 
-use super::pending_seqs;
+use super::{pending_seqs, point_lookup};
 use crate::prepared::direct_plan::DirectPlan;
+use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 
 /// The number of rows from which other tasks may run before a batch is processed.
@@ -42,6 +43,25 @@ impl SourceRows {
         let read_view = env.read_view();
         let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
         Self::open_compiled(env, &read_view, query, &plan.without_row_cache()).await
+    }
+
+    /// Like [`open`](Self::open) for a prepared SELECT, which can also run as a primary key lookup.
+    pub async fn open_prepared(
+        env: &StatementEnv<'_>,
+        prepared: &Prepared,
+        query: &ast::Query,
+    ) -> Result<Self, Error> {
+        let read_view = env.read_view();
+        if let Some((columns, rows)) =
+            point_lookup::values(env, &read_view, prepared, query).await?
+        {
+            return Ok(Self::Direct {
+                rows: Some(rows),
+                columns,
+            });
+        }
+        let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+        Box::pin(Self::open_compiled(env, &read_view, query, &plan)).await
     }
 
     /// Like [`open`](Self::open), with a plan that is current in `read_view`.

@@ -82,7 +82,16 @@ impl Lookup {
         if !snapshot.may_have_segments() {
             return Ok(Vec::new());
         }
-        let versions = SeqSelection::listed(versions.collect());
+        let versions = Vec::from_iter(versions);
+        // Listing segments needs an iterator, which costs several point reads.
+        match versions[..] {
+            [] => return Ok(versions),
+            [only] if crate::hot_tier::read(snapshot, slice, only, |_| Ok(()))?.is_some() => {
+                return Ok(Vec::new());
+            }
+            _ => {}
+        }
+        let versions = SeqSelection::listed(versions);
         let segments = crate::cold_tier::segments(snapshot, slice, versions.span())?;
         Ok(segments
             .iter()

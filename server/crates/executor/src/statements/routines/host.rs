@@ -131,9 +131,7 @@ async fn select(
     query: &ast::Query,
     wanted: Wanted,
 ) -> Result<Rows, Error> {
-    let view = env.read_view();
-    let plan = prepared.direct(&view.catalog, &env.namespace, query);
-    let mut source = SourceRows::open_compiled(env, &view, query, &plan).await?;
+    let mut source = SourceRows::open_prepared(env, prepared, query).await?;
     let mut result = Rows::new(Column::of_fields(source.fields()), Vec::new());
     while let Some(mut batch) = source.next_batch(env).await? {
         result.count += batch.len() as u64;
