@@ -13,10 +13,20 @@ pub(super) async fn run(
     env: &StatementEnv<'_>,
     group: RaftGroup,
 ) -> Result<StatementResult, Error> {
-    let (engine, number) = (&env.state.engine, group.0);
+    let engine = &env.state.engine;
     engine.cluster().ok_or(Error::SingleNode)?;
     engine.require_level(PlacementChange::RECOVER_LEVEL, "CLUSTER RECOVER GROUP")?;
-    let overview = overview(env).await?;
+    // The CLUSTER LEAVE that precedes a recovery makes the leader change the group's placement too.
+    loop {
+        match attempt(env, group).await {
+            Err(Error::Conflict) => env.check_time()?,
+            result => return result,
+        }
+    }
+}
+
+async fn attempt(env: &StatementEnv<'_>, group: RaftGroup) -> Result<StatementResult, Error> {
+    let (overview, number) = (overview(env).await?, group.0);
     let placement = overview
         .placements
         .iter()
@@ -37,13 +47,14 @@ pub(super) async fn run(
         change: PlacementChange::Recover { survivor },
     };
     let target = format!("group {number} from node {survivor}");
-    if env
-        .audited("CLUSTER_RECOVER_GROUP", &target, propose(env, recover))
-        .await?
-        != ApplyResult::Done
-    {
-        return Err(Error::Conflict);
-    }
+    let recovering = async {
+        match propose(env, recover).await? {
+            ApplyResult::Done => Ok(()),
+            _ => Err(Error::Conflict),
+        }
+    };
+    env.audited("CLUSTER_RECOVER_GROUP", &target, recovering)
+        .await?;
     wait_for_leader(env, group).await?;
     Ok(env.message(format!(
         "Group {number} was recovered from the replica on node {survivor}"
