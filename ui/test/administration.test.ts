@@ -41,7 +41,7 @@ test("creates, alters, drops and restores a user, and shows it in the logs", asy
     ),
   ).not.toContain("-123456");
 
-  await root.press("Logs", "link");
+  await root.goTo("Logs");
   await root.sees("DROP_USER");
   await root.inspect("logs");
   await root.fill({ "Search the log": "restore" });
@@ -139,7 +139,7 @@ test("shows the server's settings, API and metrics", async () => {
   await root.sees("namespace_id");
   await root.inspect("api");
 
-  await root.press("Metrics", "link");
+  await root.goTo("Metrics");
   await root.press("5 min");
   await expect
     .poll(async () => {
@@ -173,9 +173,19 @@ test("a regular user sees only their own rows and no admin screens, including on
   await alice.sees("Screen not found or not available to your role");
   expect(
     await alice.field("Screens").getByRole("link").allInnerTexts(),
-  ).toEqual(["SQL Studio", "Live", "Data", "Sessions", "Exports", "API"]);
+  ).toEqual([
+    "Overview",
+    "SQL Studio",
+    "Live",
+    "Data",
+    "API",
+    "Exports",
+    "Sessions",
+  ]);
   await alice.page.setViewportSize({ width: 390, height: 800 });
   await alice.press("Menu");
+  await alice.inspect("menu");
+  await alice.page.setViewportSize({ width: 390, height: 800 });
   await alice.press("Data", "link");
   await alice.press("messages user", "link");
   await alice.sees(/^Rows 1–1$/);
@@ -219,7 +229,7 @@ test("manages indexes, topics and API keys", async () => {
   await root.confirm("Drop", "DROP INDEX");
   expect(await indexes()).toEqual([]);
 
-  await root.press("Topics", "link");
+  await root.goTo("Topics");
   await root.press("New topic");
   await root.fill({ Name: "Sales", Partitions: "2" });
   await root.fill({ Namespace: "chat" });
@@ -272,7 +282,7 @@ test("manages indexes, topics and API keys", async () => {
   await remove("Drop");
   await root.sees("There are no topics.");
 
-  await root.press("API keys", "link");
+  await root.goTo("API keys");
   await root.press("New API key");
   await root.fill({
     Name: "it's mine",

@@ -23,7 +23,9 @@ test("shows the nodes, transfers leadership and reports failures", async () => {
   root.expectedFailures = /503|WebSocket/;
   await root.signIn(own.user, own.password);
   await root.sees("Node 1 only");
-  await root.press("Cluster", "link");
+  await root.goTo("Overview");
+  await root.field("Health").getByText("3 of 3 voters are active").waitFor();
+  await root.goTo("Cluster");
   await root.sees("3 of 3 voters are active");
   const row = (node: { url: string }) =>
     root.page.getByRole("row").filter({ hasText: node.url });

@@ -34,6 +34,8 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   await root.keys("Enter");
   await root.sees("invalid user name or password");
   await root.signIn("root", fixture.server.password);
+  await root.sees("Connect your app");
+  await root.press("Start with an example", "link");
   await root.sees("Your database is ready");
   await root.inspect("first-run");
   await root.press(/^Private notes/);

@@ -96,11 +96,11 @@ test("creates policies from templates, alters and drops them, and tests them as 
 test("lists the users of a USER table, and runs SQL Studio and Live as one of them", async () => {
   const root = await fixture.visit("/sql");
   root.expectedFailures = /status of 40[04]/;
-  await root.sees("id INT, body TEXT");
-  await root.inspect("overview");
   await root.press('Query team."Notes"');
   await root.press("Run");
   await root.sees(/^Notice: /);
+  await root.field("Schema").getByText("body text").waitFor();
+  await root.inspect("schema");
 
   await root.command("team.Notes");
   await root.press("List the users of this table");

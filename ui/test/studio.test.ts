@@ -229,3 +229,56 @@ SELECT chat.half(8)`,
   await root.run("CALL chat.half(1)");
   await root.sees("Context: function chat.half, line 3");
 });
+
+test("aligns headers with numbers, and charts a result, also live", async () => {
+  await fixture.root.query(`CREATE SHARED TABLE readings (device TEXT, at TIMESTAMP, celsius DOUBLE, PRIMARY KEY (device, at));
+    INSERT INTO readings SELECT (ARRAY['attic', 'cellar'])[n % 2 + 1], to_timestamp(1790000000 + n * 60), round(20 - n % 2 * 8 + 3 * sin((60 - n) / 7.0), 1)
+    FROM generate_series(1, 60) AS numbers(n)`);
+  const root = await fixture.visit("/sql");
+  const legend = () =>
+    expect.poll(() =>
+      root.page.locator(".u-series:not(:first-child)").allTextContents(),
+    );
+  await root.run(
+    "SELECT device, min(celsius) AS low, max(celsius) AS high FROM readings GROUP BY 1 ORDER BY 1",
+  );
+  await root.seesRows([
+    ["attic", "17", "23"],
+    ["cellar", "9", "15"],
+  ]);
+  const rightEdges = await root.page
+    .locator(".grid tr > :last-child > :first-child")
+    .evaluateAll((cells) =>
+      cells.map((cell) => {
+        const text = new Range();
+        text.selectNodeContents(cell);
+        return Math.round(text.getBoundingClientRect().right);
+      }),
+    );
+  expect(rightEdges).toEqual(Array(3).fill(rightEdges[0]));
+
+  await root.press("Chart");
+  await root.fill({ "Y axis": "(all numbers)" });
+  await root.field("Bar chart of (all numbers) by device").waitFor();
+  await root.page.locator(".u-over").hover({ position: { x: 20, y: 20 } });
+  await legend().toEqual(["low17", "high23"]);
+  await root.page.mouse.move(0, 0);
+  await root.inspect("chart-bars");
+  await root.run("SELECT device FROM readings");
+  await root.sees("Nothing to chart");
+  await root.run(
+    "SELECT 260000000000000000 + n AS id, n FROM generate_series(1, 501) AS numbers(n)",
+  );
+  await root.sees("Showing the first 500 rows.");
+
+  await root.run("SELECT * FROM readings ORDER BY at DESC");
+  await legend().toEqual(["attic20", "cellar12.4"]);
+  await root.press("Watch live");
+  await root.sees("No changes yet");
+  await legend().toEqual(["attic20", "cellar12.4"]);
+  await fixture.root.query(
+    "INSERT INTO readings VALUES ('attic', to_timestamp(1790003700), 24.5)",
+  );
+  await legend().toEqual(["attic24.5", "cellar12.4"]);
+  await root.inspect("chart-live");
+});

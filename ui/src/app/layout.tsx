@@ -1,4 +1,12 @@
-import { Compass, LogOut, Menu, Search, SunMoon, X } from "lucide-react";
+import {
+  ChevronRight,
+  Compass,
+  LogOut,
+  Menu,
+  Search,
+  SunMoon,
+  X,
+} from "lucide-react";
 import { lazy, type ReactNode, useEffect, useState } from "react";
 import { Link, Redirect, useLocation } from "wouter";
 import { Button } from "~/components/button";
@@ -10,7 +18,7 @@ import { session, useConnection } from "~/lib/session-context";
 import { toggleTheme } from "~/lib/theme";
 import { notice, notify } from "~/lib/toasts";
 import { ErrorBoundary } from "./error-boundary";
-import { type Screen, useScreens } from "./screens";
+import { OVERVIEW, type Screen, useScreens, useSections } from "./screens";
 
 const Palette = lazy(async () => ({
   default: (await import("./command-palette")).Palette,
@@ -25,7 +33,7 @@ export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {
   useEffect(() => {
     document.title = screen ? `${screen.name} · KalamDB` : "KalamDB";
   }, [screen]);
-  if (path === "/") return <Redirect to="/sql" replace />;
+  if (path === "/") return <Redirect to={OVERVIEW.path} replace />;
   return (
     <div className="app">
       <a className="button skip" href="#content">
@@ -68,8 +76,8 @@ function Sidebar({
   current?: Screen;
   onPalette: () => void;
 }): ReactNode {
-  const { user, role } = useConnection();
-  const screens = useScreens();
+  const { user, role, isAtLeast } = useConnection();
+  const sections = useSections();
   const [isOpen, setOpen] = useState(false);
   const signOut = () => session.signOut().catch(notify);
   useCommands([
@@ -77,6 +85,18 @@ function Sidebar({
     { name: "Toggle dark mode", run: toggleTheme },
     { name: "Sign out", run: signOut },
   ]);
+  const link = (screen: Screen) => (
+    <Link
+      key={screen.path}
+      className="item"
+      href={screen.path}
+      aria-current={screen === current ? "page" : undefined}
+      onClick={() => setOpen(false)}
+    >
+      <screen.icon aria-hidden />
+      {screen.name}
+    </Link>
+  );
   return (
     <header className="sidebar" data-open={isOpen}>
       <div className="brand">
@@ -94,17 +114,23 @@ function Sidebar({
         Search<kbd>{shortcutText("K")}</kbd>
       </Button>
       <nav aria-label="Screens">
-        {screens.map((screen) => (
-          <Link
-            key={screen.path}
-            className="item"
-            href={screen.path}
-            aria-current={screen === current ? "page" : undefined}
-            onClick={() => setOpen(false)}
+        {link(OVERVIEW)}
+        {sections.map(({ name, screens }, index) => (
+          <details
+            key={name}
+            // Only an administrator has more screens than fit on a laptop's display.
+            open={
+              index === 0 ||
+              !isAtLeast("dba") ||
+              screens.some((screen) => screen === current)
+            }
           >
-            <screen.icon aria-hidden />
-            {screen.name}
-          </Link>
+            <summary className="item">
+              {name}
+              <ChevronRight aria-hidden />
+            </summary>
+            {screens.map(link)}
+          </details>
         ))}
       </nav>
       <div className="account">

@@ -123,8 +123,13 @@ export function SelectField<T extends string>({
   options,
   value,
   onChange,
+  textOf = String,
   ...frame
-}: Control<T> & Labelled & { options: readonly T[] }): ReactNode {
+}: Control<T> &
+  Labelled & {
+    options: readonly T[];
+    textOf?: (option: T) => string;
+  }): ReactNode {
   return (
     <Frame {...frame}>
       {(control) => (
@@ -135,7 +140,7 @@ export function SelectField<T extends string>({
         >
           {options.map((option) => (
             <option key={option} value={option}>
-              {option}
+              {textOf(option)}
             </option>
           ))}
         </select>

@@ -55,13 +55,14 @@ export function StatementDialog({
     <Dialog {...dialog}>
       <form onSubmit={submit}>
         {children}
-        {statement instanceof Error ? (
-          <p className="code muted">{statement.message}</p>
-        ) : (
+        {typeof statement === "string" && (
           <Code label="SQL to run">{statement}</Code>
         )}
-        <ErrorBox error={change.error} />
         <footer>
+          <ErrorBox error={change.error} />
+          {statement instanceof Error && (
+            <p className="muted">{statement.message}</p>
+          )}
           <Button onClick={dialog.onClose}>Cancel</Button>
           <Button
             type="submit"

@@ -85,3 +85,10 @@ export function tablePath({
 }: Pick<Table, "namespace" | "name">): string {
   return `/data/${namespace}/${name}`;
 }
+
+export function policiesPath({
+  namespace,
+  name,
+}: Pick<Table, "namespace" | "name">): string {
+  return `/policies/${namespace}/${name}`;
+}

@@ -72,7 +72,12 @@ export function useWatchLive(): (query: QueryText) => void {
   const { set } = useLiveForm();
   const [, navigate] = useLocation();
   return (query) => {
-    set({ ...query, asUser: query.asUser ?? "", watched: query });
+    set({
+      ...query,
+      asUser: query.asUser ?? "",
+      chart: query.chart,
+      watched: query,
+    });
     navigate("/live");
   };
 }

@@ -6,7 +6,12 @@ export interface QueryText {
   params: string[];
   /** The user to run the query as, as typed. If it is missing or blank, the query runs as the signed-in user. */
   asUser?: string;
+  /** If this is set, the result is shown as a chart. */
+  chart?: ChartSettings;
 }
+
+/** The columns that the user has chosen for a chart. */
+export type ChartSettings = Partial<Record<"x" | "y" | "split", string>>;
 
 /** More fields would not fit on the screen. Beyond this limit, the server reports the missing parameter. */
 const FIELDS_MAX = 100;

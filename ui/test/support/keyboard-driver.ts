@@ -7,8 +7,8 @@ import { expect, onTestFinished } from "vitest";
 import { isLong } from "../../../link-ts/test/support/form";
 
 const TABS_MAX = 150;
-const WIDE = { width: 1280, height: 800 };
-/** The viewport sizes. `zoomed` is equivalent to `wide` at 200% zoom. */
+const WIDE = { width: 1366, height: 768 };
+/** The viewport sizes. `zoomed` is a small laptop at 200% zoom. */
 const SIZES = {
   narrow: { width: 390, height: 800 },
   zoomed: { width: 640, height: 400 },
@@ -103,6 +103,21 @@ export class KeyboardDriver {
         .last(),
     );
     await this.keys(role === "checkbox" ? "Space" : "Enter");
+  }
+
+  /** Opens a screen from the menu, after expanding its section. */
+  async goTo(screen: string): Promise<void> {
+    const section = this.page.locator(".sidebar details:not([open])", {
+      has: this.page.getByText(screen, { exact: true }),
+    });
+    if ((await section.count()) > 0) {
+      await this.reach(section.locator("summary"));
+      await this.keys("Enter");
+    }
+    await this.reach(
+      this.field("Screens").getByRole("link", { name: screen, exact: true }),
+    );
+    await this.keys("Enter");
   }
 
   async fill(fields: Record<string, string>): Promise<void> {

@@ -2,6 +2,7 @@ import type { DataType, Field } from "kalam-link";
 import { ArrowDown, ArrowUp, KeyRound } from "lucide-react";
 import type { ReactNode } from "react";
 import { cellPreview, type RowSet, typeName } from "~/lib/format-cells";
+import { isNumberType } from "~/lib/sql-text";
 
 export interface Sorting {
   order: { column: string; direction: "ascending" | "descending" } | null;
@@ -62,7 +63,14 @@ export function GridHeader({
             </>
           );
           return (
-            <th key={index} scope="col" aria-sort={direction}>
+            <th
+              key={index}
+              scope="col"
+              aria-sort={direction}
+              className={
+                isNumberType(typeName(data_type)) ? "number" : undefined
+              }
+            >
               {sorting ? (
                 <button
                   type="button"

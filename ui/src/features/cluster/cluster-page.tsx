@@ -12,10 +12,15 @@ import {
 import { Empty, QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
+import {
+  type ClusterNode,
+  canLead,
+  healthOf,
+  STANDALONE,
+} from "~/lib/cluster-nodes";
 import { count } from "~/lib/format";
 import { useRows } from "~/lib/query-hooks";
 import { Groups } from "./groups";
-import { type ClusterNode, canLead, healthOf, STANDALONE } from "./nodes";
 
 const STATUS_TONES: Record<string, Tone> = { active: "good", offline: "bad" };
 

@@ -17,6 +17,14 @@ const EFFECTS = {
   Drop: "This removes the connector with its position and its secrets, and cannot be undone.",
 };
 
+const SCHEDULE_EFFECTS: typeof EFFECTS = {
+  Pause:
+    "The schedule keeps its position. A topic's messages still expire while it is paused.",
+  Resume:
+    "The schedule continues from its position. Missed ticks become one run.",
+  Drop: "This removes the schedule with its position, and cannot be undone.",
+};
+
 export function ActionDialog({
   connector,
   verb,
@@ -33,7 +41,9 @@ export function ActionDialog({
       }
       onClose={onClose}
     >
-      <p>{EFFECTS[verb]}</p>
+      <p>
+        {(connector.type === "schedule" ? SCHEDULE_EFFECTS : EFFECTS)[verb]}
+      </p>
     </StatementDialog>
   );
 }
@@ -64,7 +74,7 @@ export function ReplayDialog({ connector, onClose }: Props): ReactNode {
       />
       <TextField
         label="Offset"
-        hint={`The connector is at offset ${positions[partition]}. A lower offset repeats messages, and a higher one leaves messages out.`}
+        hint={`The current offset is ${positions[partition]}. A lower offset repeats messages, and a higher one leaves messages out.`}
         value={offset}
         onChange={setOffset}
       />

@@ -1,18 +1,33 @@
-// Loads the sinks and sources.
+// Loads the sinks, sources and schedules.
 import type { UseQueryResult } from "@tanstack/react-query";
 import { useRows } from "~/lib/query-hooks";
 import { quotedName } from "~/lib/sql-text";
 
+const KEYWORDS = {
+  webhook_sink: "SINK",
+  kafka_sink: "SINK",
+  kafka_source: "SOURCE",
+  schedule: "SCHEDULE",
+};
+
 /** A row of `system.connectors`. */
 export type Connector = Record<
-  "connector_id" | "endpoint" | "options" | "positions" | "skipped" | "missed",
+  "connector_id" | "owner" | "options" | "positions" | "skipped" | "missed",
   string
 > &
   Record<
-    "topic_id" | "table_id" | "lag" | "last_error" | "last_error_at",
+    | "topic_id"
+    | "table_id"
+    | "lag"
+    | "last_error"
+    | "last_error_at"
+    | "endpoint"
+    | "schedule"
+    | "statement"
+    | "last_tick_at",
     string | null
   > & {
-    type: "webhook_sink" | "kafka_sink" | "kafka_source";
+    type: keyof typeof KEYWORDS;
     state: "running" | "retrying" | "paused" | "stopped" | "unknown";
   };
 
@@ -25,5 +40,5 @@ export function useConnectors(): UseQueryResult<Connector[]> {
 
 /** Returns the keyword and the name by which statements refer to a connector. */
 export function sqlName({ type, connector_id }: Connector): string {
-  return `${type === "kafka_source" ? "SOURCE" : "SINK"} ${quotedName(connector_id)}`;
+  return `${KEYWORDS[type]} ${quotedName(connector_id)}`;
 }

@@ -57,26 +57,38 @@ export function rowsDraft(tableId: string, asUser: string): string {
   return `rows/${tableId}/${asUser}`;
 }
 
-/** Returns a function that links a cell to the row that it references. Of several foreign keys, the narrowest applies. */
+export interface ForeignKey {
+  parent: TableName;
+  columns: string[];
+  referenced: string[];
+}
+
+/** Returns a function that finds a column's foreign key. Of several foreign keys, the narrowest applies. */
+export function useForeignKeys(
+  table: Table,
+): (column: string) => ForeignKey | undefined {
+  const keys = (useConstraints(table).data ?? [])
+    .flatMap((constraint) => {
+      const parent = parentOf(constraint);
+      const columns = constraint.column_names.split(", ");
+      const referenced = constraint.referenced_column_names?.split(", ") ?? [];
+      return parent ? { parent, columns, referenced } : [];
+    })
+    .sort((a, b) => a.columns.length - b.columns.length);
+  return (column) => keys.find(({ columns }) => columns.includes(column));
+}
+
+/** Returns a function that links a cell to the row that it references. */
 export function useForeignKeyLinks(
   { table, asUser }: Target,
   { fields }: RowSet,
 ): (cells: Cells, column: number) => CellLink | undefined {
   const [, navigate] = useLocation();
   const replaceDraft = useReplaceDraft();
-  const keys = (useConstraints(table).data ?? [])
-    .map((constraint) => ({
-      parent: parentOf(constraint),
-      columns: constraint.column_names.split(", "),
-      referenced: constraint.referenced_column_names?.split(", ") ?? [],
-    }))
-    .sort((a, b) => a.columns.length - b.columns.length);
+  const foreignKeyOf = useForeignKeys(table);
   return (cells, column) => {
-    const key = keys.find(
-      ({ parent, columns }) =>
-        parent && columns.includes(fields[column]?.name ?? ""),
-    );
-    if (!key?.parent) return undefined;
+    const key = foreignKeyOf(fields[column]?.name ?? "");
+    if (!key) return undefined;
     const { parent, columns, referenced } = key;
     const conditions: string[] = [];
     for (const [position, name] of columns.entries()) {

@@ -52,12 +52,12 @@ export function UploadField({
       );
   };
   return (
-    <>
+    <div>
       <FileField label={label} hint="FILE" onChange={choose} />
       {value?.kind === "sending" && (
         <progress aria-label={`Upload of ${label}`} value={value.fraction} />
       )}
       {value?.kind === "failed" && <ErrorBox error={value.error} />}
-    </>
+    </div>
   );
 }

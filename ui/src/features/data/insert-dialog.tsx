@@ -1,10 +1,12 @@
 import { type ReactNode, useState } from "react";
-import { MultilineField, SelectField } from "~/components/fields";
+import { SelectField } from "~/components/fields";
 import { type Closable, StatementDialog } from "~/components/statement-dialog";
 import { useForm } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
+import { useForeignKeys } from "./constraints";
 import { type Upload, UploadField, uploadText } from "./file-uploads";
 import { type Column, insert, type Target, valueFor } from "./row-statements";
+import { ValueField } from "./value-field";
 
 const DEFAULT = "Default";
 const NULL = "NULL";
@@ -42,6 +44,13 @@ export function InsertDialog({
     const blank = chosen ?? (meanings[0] as string);
     return { column, name, meanings, blank, text: text as string };
   });
+  const foreignKeyOf = useForeignKeys(table);
+  const textOf = (column: string) =>
+    fields.find(({ name }) => name === column)?.text ?? null;
+  const referenceOf = (column: string) => {
+    const key = foreignKeyOf(column);
+    return key && { ...key, asUser: target.asUser, textOf };
+  };
   const row = () =>
     fields.map(({ column, name, text, blank }) => {
       if (column.data_type === "FILE")
@@ -63,7 +72,7 @@ export function InsertDialog({
       }}
       onClose={onClose}
     >
-      <div className="side-by-side">
+      <div className="stack row-form">
         {fields.map(({ column, name, meanings, blank, text }) => (
           <div key={name} className="insert-field">
             {column.data_type === "FILE" ? (
@@ -76,15 +85,15 @@ export function InsertDialog({
                 }
               />
             ) : (
-              <MultilineField
-                label={name}
-                hint={column.data_type}
+              <ValueField
+                column={column}
+                reference={referenceOf(name)}
                 placeholder={
                   {
-                    [DEFAULT]: column.default_value ?? "",
+                    [DEFAULT]: `Default: ${column.default_value}`,
                     [NULL]: "NULL",
                     [EMPTY]: "''",
-                  }[blank]
+                  }[blank] ?? REQUIRED
                 }
                 value={text}
                 onChange={(text) => texts.set({ [name]: text })}

@@ -10,6 +10,7 @@ import { type Cells, cellText, fileOf, type RowSet } from "~/lib/format-cells";
 import { useDraft } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
 import { CascadeWarning } from "./constraint-lists";
+import { useForeignKeys } from "./constraints";
 import { InsertDialog } from "./insert-dialog";
 import {
   type Column,
@@ -19,6 +20,7 @@ import {
   update,
 } from "./row-statements";
 import { UpdateFileDialog } from "./update-file-dialog";
+import { hasTypedInput, type InputProps, ValueField } from "./value-field";
 
 /** An unsaved cell edit. `row` is the SQL condition that identifies the row. */
 interface Edit {
@@ -67,6 +69,16 @@ export function useRowEditing(
   const isEdited = (cells: Cells, index: number) =>
     edit?.column.column_name === page.fields[index]?.name &&
     edit?.row === rowOf(cells);
+  const foreignKeyOf = useForeignKeys(target.table);
+  // A picker does not fit in a cell, so its edit starts in the dialog.
+  const needsDialog = (column: Column) =>
+    hasTypedInput(column) || foreignKeyOf(column.column_name) !== undefined;
+  const textOf = (column: string) => {
+    const cells = page.rows.find((cells) => rowOf(cells) === edit?.row);
+    const field = page.fields.find(({ name }) => name === column);
+    return field ? cellText(cells?.[field.index], field.data_type) : null;
+  };
+  const key = foreignKeyOf(edit?.column.column_name ?? "");
 
   const editing: Editing = {
     isSelected: (cells) => selected.includes(rowOf(cells)),
@@ -106,6 +118,7 @@ export function useRowEditing(
           column,
           text: cellText(cells[index], field.data_type),
         });
+      setConfirming(needsDialog(column));
       return true;
     },
     editorOf: (cells, index) =>
@@ -124,7 +137,13 @@ export function useRowEditing(
             }
           }}
         >
-          <EditField edit={edit} onChange={setEdit} isInCell />
+          <MultilineField
+            compact
+            autoFocus
+            label={edit.column.column_name}
+            onFocus={(event) => event.target.select()}
+            {...inputOf(edit, setEdit)}
+          />
         </form>
       ),
   };
@@ -140,9 +159,18 @@ export function useRowEditing(
           action="Update"
           sql={() => update(target, edit.row, edit.column, edit.text)}
           onDone={() => setEdit(undefined)}
-          onClose={() => setConfirming(false)}
+          onClose={() => {
+            setConfirming(false);
+            if (needsDialog(edit.column)) setEdit(undefined);
+          }}
         >
-          <EditField edit={edit} onChange={setEdit} />
+          <div className="row-form">
+            <ValueField
+              column={edit.column}
+              reference={key && { ...key, asUser: target.asUser, textOf }}
+              {...inputOf(edit, setEdit)}
+            />
+          </div>
           {edit.column.nullable && (
             <CheckField
               label="Set to NULL"
@@ -159,31 +187,15 @@ export function useRowEditing(
   };
 }
 
-/** The input for a cell edit. Blank input means NULL, except for text and BYTES columns, which have an empty value. */
-function EditField({
-  edit,
-  onChange,
-  isInCell,
-}: {
-  edit: Edit;
-  onChange: (edit: Edit) => void;
-  isInCell?: boolean;
-}): ReactNode {
-  const { column_name, data_type } = edit.column;
-  return (
-    <MultilineField
-      label={column_name}
-      compact={isInCell}
-      autoFocus={isInCell}
-      placeholder={edit.text === null ? "NULL" : ""}
-      value={edit.text ?? ""}
-      onFocus={(event) => event.target.select()}
-      onChange={(text) =>
-        onChange({
-          ...edit,
-          text: text === "" && !canBeEmpty(data_type) ? null : text,
-        })
-      }
-    />
-  );
+/** Binds an input to an edit. Blank input means NULL, except for text and BYTES columns, which have an empty value. */
+function inputOf(
+  edit: Edit,
+  onChange: (edit: Edit) => void,
+): Omit<InputProps, "label" | "hint"> {
+  const blank = canBeEmpty(edit.column.data_type) ? "" : null;
+  return {
+    placeholder: edit.text === null || blank === null ? "NULL" : "",
+    value: edit.text ?? "",
+    onChange: (text) => onChange({ ...edit, text: text || blank }),
+  };
 }

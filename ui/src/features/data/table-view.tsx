@@ -1,5 +1,6 @@
 import { Upload } from "lucide-react";
 import { type ReactNode, useState } from "react";
+import { TableAccessSummary } from "~/components/access-summary";
 import { Button } from "~/components/button";
 import { Switcher, TextField } from "~/components/fields";
 import { Badge, PageHeader } from "~/components/page-elements";
@@ -56,6 +57,7 @@ export function TableView({
           onChange={setView}
         />
       </PageHeader>
+      {isAtLeast("dba") && <TableAccessSummary table={table} />}
       {asUser && view === "Rows" && (
         <div className="banner spread">
           <span>

@@ -1,6 +1,11 @@
 import { Pause, Play, Radio, Square } from "lucide-react";
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import { Button } from "~/components/button";
+import {
+  type ChartProps,
+  ChartSwitcher,
+  ResultChart,
+} from "~/components/chart/result-chart";
 import { SqlEditor } from "~/components/editor/sql-editor";
 import { Grid } from "~/components/grid/grid";
 import { Badge, PageHeader, type Tone } from "~/components/page-elements";
@@ -65,7 +70,12 @@ export function Page(): ReactNode {
       </PageHeader>
       <SqlEditor view={view} query={query} onChange={set} />
       {watched ? (
-        <View key={JSON.stringify([starts, watched])} query={watched} />
+        <View
+          key={JSON.stringify([starts, watched])}
+          query={watched}
+          chart={query.chart}
+          onChartChange={(chart) => set({ chart })}
+        />
       ) : (
         <Empty icon={Radio} title="Watch a query">
           Type a SELECT and press {shortcutText("Enter")}. Rows are highlighted
@@ -76,7 +86,10 @@ export function Page(): ReactNode {
   );
 }
 
-function View({ query }: { query: QueryText }): ReactNode {
+function View({
+  query,
+  ...view
+}: ChartProps & { query: QueryText }): ReactNode {
   const connection = useConnection();
   const [{ watch, first }] = useState(() => ({
     watch: new QueryWatcher(connection),
@@ -117,6 +130,7 @@ function View({ query }: { query: QueryText }): ReactNode {
           </span>
         )}
         <div className="actions">
+          <ChartSwitcher {...view} />
           <Button icon={paused ? Play : Pause} onClick={pause.run}>
             {pause.name}
           </Button>
@@ -131,7 +145,11 @@ function View({ query }: { query: QueryText }): ReactNode {
       {set.fields.length > 0 && (
         <div className="split">
           <div className="pane">
-            <Grid label="Live rows" set={set} flashOf={watch.flashOf} />
+            {view.chart ? (
+              <ResultChart set={set} {...view} />
+            ) : (
+              <Grid label="Live rows" set={set} flashOf={watch.flashOf} />
+            )}
           </div>
           <ChangeLog log={log} />
         </div>

@@ -1,9 +1,7 @@
-import { type ReactNode, useEffect, useRef, useState } from "react";
-import Plot from "uplot";
+import { type ReactNode, useMemo } from "react";
+import type UPlot from "uplot";
+import { COLORS, Plot, type PlotOptions } from "~/components/chart/plot";
 import { Section } from "~/components/page-elements";
-import { useStore } from "~/lib/observable-store";
-import { theme } from "~/lib/theme";
-import "uplot/dist/uPlot.min.css";
 import "./chart.css";
 
 export type Sample = Record<string, string | number | null>;
@@ -15,22 +13,10 @@ export interface Metric {
   lines: Record<string, string>;
 }
 
-const HEIGHT_PX = 170;
 const SPAN_SECONDS_MIN = 30;
-const LINE_COLORS = ["#14a394", "#5b8def", "#e0902b"];
 
-function optionsOf({ format, lines }: Metric, isDark: boolean): Plot.Options {
-  const axis = {
-    stroke: isDark ? "#a0a7b2" : "#59616d",
-    font: "11px Inter, system-ui, sans-serif",
-    ticks: { show: false },
-    grid: { stroke: "#8882", width: 1 },
-  };
+function optionsOf({ format, lines }: Metric): PlotOptions {
   return {
-    width: 0,
-    height: HEIGHT_PX,
-    tzDate: (seconds) => Plot.tzDate(new Date(seconds * 1000), "Etc/UTC"),
-    cursor: { y: false, drag: { x: false } },
     scales: {
       x: {
         range: (_, first, last) => [
@@ -41,9 +27,8 @@ function optionsOf({ format, lines }: Metric, isDark: boolean): Plot.Options {
       y: { range: (_, __, max) => [0, Math.max(max * 1.15, 4)] },
     },
     axes: [
-      { ...axis, size: 26, space: 90, values: "{HH}:{mm}:{ss}" },
+      { size: 26, space: 90, values: "{HH}:{mm}:{ss}" },
       {
-        ...axis,
         size: 62,
         values: (_, ticks) => ticks.map((tick) => format(tick)),
       },
@@ -51,11 +36,11 @@ function optionsOf({ format, lines }: Metric, isDark: boolean): Plot.Options {
     series: [
       { label: "Time (UTC)", value: "{HH}:{mm}:{ss}" },
       ...Object.keys(lines).map(
-        (label, index): Plot.Series => ({
+        (label, index): UPlot.Series => ({
           label,
           width: 2,
-          stroke: LINE_COLORS[index],
-          fill: index === 0 ? `${LINE_COLORS[0]}22` : undefined,
+          stroke: COLORS[index],
+          fill: index === 0 ? `${COLORS[0]}22` : undefined,
           // Show the latest value when the pointer is not over the chart.
           value(plot, value, line, at) {
             const shown = at === null ? plot.data[line]?.at(-1) : value;
@@ -74,38 +59,14 @@ export function Chart({
   metric: Metric;
   samples: Sample[];
 }): ReactNode {
-  const frame = useRef<HTMLDivElement>(null);
-  const [plot, setPlot] = useState<Plot>();
-  const isDark = useStore(theme) === "dark";
-  useEffect(() => {
-    const element = frame.current as HTMLElement;
-    const chart = new Plot(
-      { ...optionsOf(metric, isDark), width: element.clientWidth },
-      [],
-      element,
-    );
-    const observer = new ResizeObserver(() =>
-      requestAnimationFrame(() =>
-        chart.setSize({ width: element.clientWidth, height: HEIGHT_PX }),
-      ),
-    );
-    observer.observe(element);
-    setPlot(chart);
-    return () => {
-      observer.disconnect();
-      chart.destroy();
-    };
-  }, [metric, isDark]);
+  const options = useMemo(() => optionsOf(metric), [metric]);
   const lines = Object.values(metric.lines).map((column) =>
     samples.map((sample) =>
       sample[column] === null ? null : Number(sample[column]),
     ),
   );
-  useEffect(() =>
-    plot?.setData([
-      samples.map(({ timestamp }) => Date.parse(String(timestamp)) / 1000),
-      ...lines,
-    ]),
+  const times = samples.map(
+    ({ timestamp }) => Date.parse(String(timestamp)) / 1000,
   );
   const newest = lines[0]?.at(-1) ?? null;
   return (
@@ -117,7 +78,7 @@ export function Chart({
         </strong>
       }
     >
-      <div ref={frame} className="chart" />
+      <Plot label={metric.title} options={options} data={[times, ...lines]} />
     </Section>
   );
 }

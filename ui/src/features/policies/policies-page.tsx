@@ -1,47 +1,34 @@
 import { ShieldCheck } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Link, Redirect, useLocation } from "wouter";
+import { AccessBadge } from "~/components/access-summary";
 import { SearchField } from "~/components/fields";
 import { PageHeader } from "~/components/page-elements";
 import { Empty, QueryContent } from "~/components/placeholders";
-import { applicationTables, type Table, useCatalog } from "~/lib/catalog";
+import {
+  applicationTables,
+  policiesPath,
+  type Table,
+  useCatalog,
+} from "~/lib/catalog";
 import { matches } from "~/lib/format";
-import { useRows } from "~/lib/query-hooks";
-import { tableName } from "~/lib/sql-text";
+import { type TableAccess, useTableAccess } from "~/lib/table-access";
 import { TablePolicies } from "./table-policies";
 import "./policies.css";
 
-type PolicyCount = Record<"namespace_id" | "table_name" | "policies", string>;
-
-/** Lists the tables that can have policies, with the number of their policies. */
-const POLICY_COUNTS = `SELECT t.namespace_id, t.table_name, count(p.policy_name) AS policies FROM system.tables t
-  LEFT JOIN system.policies p ON p.namespace_id = t.namespace_id AND p.table_name = t.table_name
-  WHERE t.table_type = 'SHARED' OR (t.table_type = 'STREAM' AND t.access_level = 'PUBLIC')
-  GROUP BY t.namespace_id, t.table_name`;
-
 export function Page(): ReactNode {
   const catalog = useCatalog();
-  const counts = useRows<PolicyCount>(POLICY_COUNTS, { everyMs: 10_000 });
+  const access = useTableAccess();
   return (
     <QueryContent query={catalog}>
       {(namespaces) => (
-        <QueryContent query={counts}>
-          {(rows) => {
-            const policies = new Map(
-              rows.map((row) => [
-                tableName(row.namespace_id, row.table_name),
-                Number(row.policies),
-              ]),
-            );
-            return (
-              <Tables
-                tables={applicationTables(namespaces).filter(({ id }) =>
-                  policies.has(id),
-                )}
-                policies={policies}
-              />
-            );
-          }}
+        <QueryContent query={access}>
+          {(rows) => (
+            <Tables
+              tables={rows.filter(({ isPerUser }) => !isPerUser)}
+              catalog={applicationTables(namespaces)}
+            />
+          )}
         </QueryContent>
       )}
     </QueryContent>
@@ -50,17 +37,21 @@ export function Page(): ReactNode {
 
 function Tables({
   tables,
-  policies,
+  catalog,
 }: {
-  tables: Table[];
-  policies: Map<string, number>;
+  tables: TableAccess[];
+  catalog: Table[];
 }): ReactNode {
   const [path] = useLocation();
   const [search, setSearch] = useState("");
-  const current = tables.find((table) => pathOf(table) === path);
-  const first = tables.find(({ id }) => policies.get(id)) ?? tables[0];
+  const current = tables.find((table) => policiesPath(table) === path);
+  const definition = catalog.find(({ id }) => id === current?.id);
+  const first =
+    tables.find(({ level }) => level === "Open") ??
+    tables.find(({ hasRowSecurity }) => hasRowSecurity) ??
+    tables[0];
   if (first && path === "/policies")
-    return <Redirect to={pathOf(first)} replace />;
+    return <Redirect to={policiesPath(first)} replace />;
   return (
     <div className="split">
       <nav className="side policy-tables" aria-label="Tables">
@@ -76,20 +67,18 @@ function Tables({
               <Link
                 key={table.id}
                 className="item"
-                href={pathOf(table)}
+                href={policiesPath(table)}
                 aria-current={table === current ? "page" : undefined}
               >
                 <span className="cut">{table.id}</span>
-                <small title="Number of policies">
-                  {policies.get(table.id)}
-                </small>
+                <AccessBadge access={table} />
               </Link>
             ))}
         </div>
       </nav>
       <div className="pane">
-        {current ? (
-          <TablePolicies key={current.id} table={current} />
+        {current && definition ? (
+          <TablePolicies key={current.id} table={definition} access={current} />
         ) : (
           <>
             <PageHeader title="Policies" about="Row-level security" />
@@ -105,8 +94,4 @@ function Tables({
       </div>
     </div>
   );
-}
-
-function pathOf({ namespace, name }: Table): string {
-  return `/policies/${namespace}/${name}`;
 }

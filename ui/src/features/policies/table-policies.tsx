@@ -1,6 +1,7 @@
 // Shows the policies and column privileges of one table.
 import { Pencil, Plus, Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
+import { ACCESS_EXCEPTIONS, AccessSummary } from "~/components/access-summary";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page-elements";
@@ -9,6 +10,7 @@ import { useDialog } from "~/components/use-dialog";
 import type { Table } from "~/lib/catalog";
 import { useCommands } from "~/lib/commands";
 import { useRows } from "~/lib/query-hooks";
+import type { TableAccess } from "~/lib/table-access";
 import { ColumnPrivileges } from "./column-privileges";
 import {
   CreatePolicyDialog,
@@ -21,16 +23,21 @@ import { TestAsUser } from "./test-as-user";
 const POLICIES = `SELECT policy_name AS name, command, kind, coalesce(using_condition, '') AS "using", coalesce(check_condition, '') AS "check"
   FROM system.policies WHERE namespace_id = $1 AND table_name = $2 ORDER BY policy_name`;
 
-export function TablePolicies({ table }: { table: Table }): ReactNode {
+export function TablePolicies({
+  table,
+  access,
+}: {
+  table: Table;
+  access: TableAccess;
+}): ReactNode {
   const policies = useRows<Policy>(POLICIES, {
     params: [table.namespace, table.name],
   });
-  // Only SHOW CREATE reports column privileges, and row-level security that outlives the last policy.
   const definition = useRows<{ create_statement: string }>(
     `SHOW CREATE TABLE ${table.id}`,
   );
   const statements = definition.data?.map((row) => row.create_statement);
-  const isEnabled = statements?.some((sql) => sql.startsWith("CREATE POLICY"));
+  const isEnabled = access.hasRowSecurity;
   const { dialog, show, close } = useDialog();
   const props = { table, onClose: close };
   const create = () =>
@@ -42,11 +49,9 @@ export function TablePolicies({ table }: { table: Table }): ReactNode {
         title={
           <>
             {table.namespace}.{table.name}
-            {statements && (
-              <Badge tone={isEnabled ? "good" : undefined}>
-                Row-level security {isEnabled ? "on" : "off"}
-              </Badge>
-            )}
+            <Badge tone={isEnabled ? "good" : undefined}>
+              Row-level security {isEnabled ? "on" : "off"}
+            </Badge>
           </>
         }
       >
@@ -54,6 +59,7 @@ export function TablePolicies({ table }: { table: Table }): ReactNode {
           New policy
         </Button>
       </PageHeader>
+      <AccessSummary access={access} />
       <ErrorBox error={definition.error} />
       {isEnabled &&
         policies.data?.every(({ kind }) => kind === "RESTRICTIVE") && (
@@ -107,6 +113,7 @@ export function TablePolicies({ table }: { table: Table }): ReactNode {
               />
             )}
           </QueryContent>
+          <footer className="bar">{ACCESS_EXCEPTIONS}</footer>
         </Section>
         <TestAsUser table={table} />
         {statements && (

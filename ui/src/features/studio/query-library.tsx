@@ -69,7 +69,7 @@ export function Library(): ReactNode {
     })),
   );
   return (
-    <section className="side library" aria-label="Library">
+    <section className="library" aria-label="Library">
       <Switcher
         label="List"
         options={["Saved", "History"]}

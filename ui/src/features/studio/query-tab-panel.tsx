@@ -94,6 +94,7 @@ export function QueryTabPanel({
           sql: (await statement()).sql,
           params: tab.params,
           asUser: tab.asUser,
+          chart: tab.chart,
         }),
     },
     {
@@ -155,6 +156,8 @@ export function QueryTabPanel({
       <Results
         run={run}
         name={tab.name}
+        chart={tab.chart}
+        onChartChange={(chart) => onChange({ chart })}
         errorAction={
           errorLocation && (
             <Button

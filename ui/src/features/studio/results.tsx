@@ -1,24 +1,30 @@
 import { Check, Square } from "lucide-react";
 import { type ReactNode, useState } from "react";
+import {
+  type ChartProps,
+  ChartSwitcher,
+  ResultChart,
+} from "~/components/chart/result-chart";
 import { ExportButtons } from "~/components/export-buttons";
 import { Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
 import { Empty, ErrorBox, Loading } from "~/components/placeholders";
 import { duration, plural } from "~/lib/format";
-import { Overview } from "./overview";
 import { isPlan, PlanTree } from "./plan-tree";
 import type { FinishedRun, Run } from "./run-sql";
+import { Welcome } from "./welcome";
 
 export function Results({
   run,
   name,
   errorAction,
-}: {
+  ...view
+}: ChartProps & {
   run?: Run;
   name: string;
   errorAction: ReactNode;
 }): ReactNode {
-  if (!run) return <Overview />;
+  if (!run) return <Welcome />;
   if (run.kind === "running") return <Loading>Running…</Loading>;
   if (run.kind === "cancelled")
     return (
@@ -29,7 +35,7 @@ export function Results({
   return (
     <>
       <ErrorBox error={run.error}>{errorAction}</ErrorBox>
-      <ResultPanel run={run} name={name} />
+      <ResultPanel run={run} name={name} {...view} />
     </>
   );
 }
@@ -37,7 +43,8 @@ export function Results({
 function ResultPanel({
   run: { results, tookMs },
   name,
-}: {
+  ...view
+}: ChartProps & {
   run: FinishedRun;
   name: string;
 }): ReactNode {
@@ -47,6 +54,7 @@ function ResultPanel({
   const names = results.map((_, index) => `Result ${index + 1}`);
   const shown = names[results.indexOf(result)] as string;
   const hasRows = result.fields.length > 0;
+  const isTable = hasRows && !isPlan(result);
   return (
     <>
       {results.length > 1 && (
@@ -67,13 +75,15 @@ function ResultPanel({
       {hasRows && result.message && (
         <p className="bar muted">{result.message}</p>
       )}
-      {hasRows &&
-        (isPlan(result) ? (
-          <PlanTree set={result} />
+      {hasRows && !isTable && <PlanTree set={result} />}
+      {isTable &&
+        (view.chart ? (
+          <ResultChart set={result} {...view} />
         ) : (
           <Grid key={shown} label="Result" set={result} />
         ))}
       <footer className="bar">
+        {isTable && <ChartSwitcher {...view} />}
         <output>
           {[
             hasRows

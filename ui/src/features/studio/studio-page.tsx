@@ -8,6 +8,7 @@ import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import { Library } from "./query-library";
 import { QueryTabPanel } from "./query-tab-panel";
 import { discardRun } from "./run-sql";
+import { SchemaPanel } from "./schema-panel";
 import "./studio.css";
 
 const CLOSED_TABS_KEPT = 5;
@@ -38,7 +39,7 @@ export function Page(): ReactNode {
   ]);
   return (
     <div className="split">
-      <div className="pane" data-blank={active.sql === ""}>
+      <div className="pane">
         <h1 className="unseen">SQL Studio</h1>
         <nav className="tabs" aria-label="Query tabs">
           {tabs.map((tab) => (
@@ -72,7 +73,10 @@ export function Page(): ReactNode {
           onChange={(changes) => change(active.id, changes)}
         />
       </div>
-      <Library />
+      <div className="side studio-side">
+        <SchemaPanel />
+        <Library />
+      </div>
     </div>
   );
 }

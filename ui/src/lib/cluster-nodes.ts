@@ -26,7 +26,7 @@ export const STANDALONE = "standalone";
 
 export interface Health {
   name: string;
-  tone: Tone;
+  tone?: Tone;
   detail: string;
 }
 
