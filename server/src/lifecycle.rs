@@ -30,6 +30,7 @@ use crate::file_monitors::FileMonitors;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
 use crate::secret_files;
+use kalam_serving::accounts::Accounts;
 use kalam_serving::auth::Auth;
 use kalam_serving::auth::jwt::TokenSigner;
 use kalam_serving::auth::oidc::Providers;
@@ -63,8 +64,8 @@ pub struct Node {
     file_monitors: FileMonitors,
     disk_monitor: DiskMonitor,
     server: Server,
-    periodic_tasks: [JoinHandle<()>; 3],
-    all_users_runner: JoinHandle<()>,
+    periodic_tasks: [JoinHandle<()>; 4],
+    job_runners: [JoinHandle<()>; 2],
     connectors: Supervisor,
     /// Evaluates the catalog conditions of DO blocks for the executor, which has only a weak reference.
     _postgres_context: Arc<kalam_postgres::Context>,
@@ -138,7 +139,8 @@ impl Node {
             engine.expire_presence_rows().await.map_err(Error::Engine)?;
         }
         let providers = Providers::new(&config.oidc).map_err(Error::ProviderClient)?;
-        let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
+        let auth = Auth::new(Arc::clone(&engine), tokens(config)?, providers, config);
+        let auth = Arc::new(auth);
         let rate = NonZeroU32::new(config.limits.statements_per_second)
             .map(RateLimit::new)
             .map(Arc::new);
@@ -150,8 +152,10 @@ impl Node {
             facts.metrics.clone(),
             config.data.dir.join(database::DATABASE_DIR),
         );
-        let periodic_tasks = start_periodic_tasks(sampler, &engine, &auth, rate.clone(), &metrics);
         let executor = Executor::new(Arc::clone(&engine), limits(config), facts);
+        let accounts = Arc::new(Accounts::new(Arc::clone(&auth), executor.clone(), config)?);
+        let periodic_tasks =
+            start_periodic_tasks(sampler, &engine, &auth, &accounts, rate.clone(), &metrics);
         let exports = executor.open_exports(export_options(config));
         let file_monitors = FileMonitors::start(&engine, Arc::clone(&exports), &metrics)?;
         metrics.include_backups(executor.backups());
@@ -161,6 +165,7 @@ impl Node {
             exports,
             engine: Arc::clone(&engine),
             auth,
+            accounts,
             rate: rate_for(exposure),
             metrics: Arc::clone(&metrics),
             lifecycle: lifecycle.clone(),
@@ -174,7 +179,10 @@ impl Node {
         let context = postgres_context(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);
         let disk_monitor = DiskMonitor::start(&engine);
-        let all_users_runner = executor.spawn_all_users_runner();
+        let job_runners = [
+            executor.spawn_all_users_runner(),
+            executor.spawn_purge_runner(),
+        ];
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         if let Some(listener) = postgres {
@@ -195,7 +203,7 @@ impl Node {
             disk_monitor,
             server,
             periodic_tasks,
-            all_users_runner,
+            job_runners,
             _postgres_context: context,
         })
     }
@@ -243,11 +251,7 @@ impl Node {
         if let Some(monitor) = self.socket_monitor {
             monitor.stop().await;
         }
-        for task in self
-            .periodic_tasks
-            .into_iter()
-            .chain([self.all_users_runner])
-        {
+        for task in self.periodic_tasks.into_iter().chain(self.job_runners) {
             task.abort();
             let _ = task.await;
         }
@@ -459,9 +463,10 @@ fn start_periodic_tasks(
     sampler: Sampler,
     engine: &Arc<Engine>,
     auth: &Arc<Auth>,
+    accounts: &Arc<Accounts>,
     rate: Option<Arc<RateLimit>>,
     metrics: &Arc<Metrics>,
-) -> [JoinHandle<()>; 3] {
+) -> [JoinHandle<()>; 4] {
     let workers = engine.store().workers();
     let (engine, auth) = (Arc::clone(engine), Arc::clone(auth));
     let shared = (Arc::clone(&engine), Arc::clone(&auth), Arc::clone(metrics));
@@ -471,7 +476,9 @@ fn start_periodic_tasks(
     };
     let key_refresh = move || Arc::clone(&auth).refresh_provider_keys();
     let contact = move || cluster_contact::watch(Arc::clone(&engine));
+    let accounts = Arc::clone(accounts);
     [
+        supervise(workers, "accounts", move || Arc::clone(&accounts).run()),
         supervise(workers, "housekeeping", housekeeping),
         supervise(workers, "oidc-keys", key_refresh),
         supervise(workers, "cluster-contact", contact),

@@ -72,7 +72,7 @@ impl FileClient {
             .bearer_auth(&self.0.token)
     }
 
-    async fn try_upload(&self, query: &str, bytes: &[u8]) -> TestResponse {
+    pub async fn try_upload(&self, query: &str, bytes: &[u8]) -> TestResponse {
         TestResponse::of(
             self.request(Method::POST, &format!("{ROUTE}?{query}"))
                 .body(bytes.to_vec()),

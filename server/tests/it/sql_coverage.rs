@@ -204,6 +204,7 @@ const SUPPORTED: &[&str] = &[
     "ALTER USER _ SET EMAIL _",
     "DROP USER _",
     "DROP USER IF EXISTS _",
+    "DROP USER _ PURGE",
     "RESTORE USER _",
     "ALTER USER _ SET OAUTH _",
     "CREATE API KEY _ FOR _ EXPIRES _",

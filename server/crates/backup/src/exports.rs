@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobStatus};
-use kalam_model::{Timestamp, UserId, UserRecord};
+use kalam_model::{Caller, Timestamp, UserId, UserRecord};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -63,15 +63,15 @@ impl Exports {
         self.inventory.remove_obsolete()
     }
 
-    /// Queues an export of the account's rows.
+    /// Queues an export of the account's rows. Of the owned rows, it includes those that `caller` may read (I16).
     pub fn start(
         self: &Arc<Self>,
         account: &UserRecord,
-        requested_by: &UserId,
+        caller: &Caller,
         tasks: &TaskTracker,
     ) -> Result<Job, UserDataError> {
-        let job = self.inventory.add(account, requested_by)?;
-        tasks.spawn(Arc::clone(self).run(job.clone(), account.id.clone()));
+        let job = self.inventory.add(account, &caller.user)?;
+        tasks.spawn(Arc::clone(self).run(job.clone(), account.id.clone(), caller.clone()));
         Ok(job)
     }
 
@@ -80,7 +80,7 @@ impl Exports {
         self.inventory.get(id)
     }
 
-    async fn run(self: Arc<Self>, job: Job, user: UserId) {
+    async fn run(self: Arc<Self>, job: Job, user: UserId, caller: Caller) {
         // A job that is cancelled in the queue needs no turn, because `write` returns immediately.
         let _turn = tokio::select! {
             turn = self.turns.acquire() => turn.ok(),
@@ -88,7 +88,7 @@ impl Exports {
         };
         let id = job.info().id;
         let (exports, running) = (Arc::clone(&self), job.clone());
-        let writing = tokio::task::spawn_blocking(move || exports.write(&running, &user));
+        let writing = tokio::task::spawn_blocking(move || exports.write(&running, &user, &caller));
         let written = writing
             .await
             .unwrap_or_else(|_| Err(kalam_engine::Error::JobPanicked.into()));
@@ -107,7 +107,7 @@ impl Exports {
     }
 
     /// Writes the file and completes the job. Blocks.
-    fn write(&self, job: &Job, user: &UserId) -> Result<(), UserDataError> {
+    fn write(&self, job: &Job, user: &UserId, caller: &Caller) -> Result<(), UserDataError> {
         let id = job.info().id;
         let is_started = job.update(|info| {
             (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()));
@@ -117,7 +117,7 @@ impl Exports {
         }
         let file = self.inventory.create_file(&id)?;
         let reserve = |bytes: u64| self.inventory.reserve(&id, bytes);
-        let totals = archive::write(&self.engine, user, file, job, &reserve)?;
+        let totals = archive::write(&self.engine, user, caller, file, job, &reserve)?;
         let message = format!("{} row(s) in {} table(s)", totals.rows, totals.tables);
         self.inventory.complete(&id, totals.bytes, message)?;
         job.update(|info| info.bytes = totals.bytes);

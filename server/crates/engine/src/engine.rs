@@ -68,6 +68,8 @@ pub struct Engine {
     rows_written: AtomicU64,
     cross_group_writes: AtomicU64,
     user_quota_bytes: Option<u64>,
+    sign_up_quota_bytes: Option<u64>,
+    guest_quota_bytes: Option<u64>,
     rejected_writes: RejectedWrites,
     upload_bytes_max: u64,
     upload_turns: KeyedSemaphore<UserId>,
@@ -124,8 +126,10 @@ impl Engine {
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
         let proposer = start_proposer(applier, Arc::clone(&live))?;
-        let retention = Retention::start(store.clone(), &proposer, Arc::clone(&state), options)?;
         let cold = ColdTier::start(store.clone(), &proposer, Arc::clone(&state), options)?;
+        let jobs = Arc::clone(cold.jobs());
+        let retention =
+            Retention::start(store.clone(), &proposer, Arc::clone(&state), jobs, options)?;
         let indexer = Indexer::start(
             store.clone(),
             &proposer,
@@ -153,6 +157,8 @@ impl Engine {
             rows_written: AtomicU64::new(0),
             cross_group_writes: AtomicU64::new(0),
             user_quota_bytes: options.user_quota_bytes,
+            sign_up_quota_bytes: options.sign_up_quota_bytes,
+            guest_quota_bytes: options.guest_quota_bytes,
             rejected_writes: RejectedWrites::default(),
             upload_bytes_max: options.upload_bytes_max,
             upload_turns: KeyedSemaphore::new(uploads::CONCURRENT_PER_USER),
@@ -208,6 +214,12 @@ impl Engine {
     #[must_use]
     pub fn watch_all_users_jobs(&self) -> tokio::sync::watch::Receiver<()> {
         self.state.all_users_jobs.subscribe()
+    }
+
+    /// Returns a receiver that is notified when an account is purged or [`runs_jobs`](Self::runs_jobs) changes.
+    #[must_use]
+    pub fn watch_purges(&self) -> tokio::sync::watch::Receiver<()> {
+        self.state.purges.subscribe()
     }
 
     /// Fails if a member of the cluster may still run a release below `level`, which does not support `feature`.

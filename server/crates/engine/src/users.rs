@@ -9,7 +9,9 @@ mod hash_queue;
 mod lockout;
 mod oidc;
 mod password;
+mod purge;
 mod refresh_tokens;
+mod self_service;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,10 +25,11 @@ use kalam_state::{Error, NodeState, Proposer, expect_done, unexpected};
 use kalam_store::{Store, system_records};
 
 pub use api_key::{NewApiKey, is_api_key};
+pub use client_network::ClientNetwork;
 pub use lockout::LoginState;
+pub use self_service::{CredentialChange, random_account_name};
 
 use crate::audit_scope;
-use client_network::ClientNetwork;
 use lockout::Lockout;
 use password::Passwords;
 
@@ -169,22 +172,16 @@ impl Users {
             Credential::OAuth(identity) => oidc::authentication(identity)?,
             Credential::Internal => Authentication::Internal,
         };
-        let record = UserRecord {
-            id: user.id,
+        self.insert(UserRecord {
             role: user.role,
             email: user.email,
-            authentication,
-            storage_id: None,
-            version: 1,
-            revision: 1,
-            created_at: now,
-            updated_at: now,
-            deleted_at: None,
-            purged_at: None,
-            last_seen: None,
             impersonation: impersonation.or(Impersonation::default_for(user.role)),
-            quota: None,
-        };
+            ..new_record(user.id, authentication, now)
+        })
+        .await
+    }
+
+    async fn insert(&self, record: UserRecord) -> Result<Arc<UserRecord>, Error> {
         match self
             .meta(MetaCommand::CreateUser {
                 user: record.clone(),
@@ -222,7 +219,7 @@ impl Users {
                         Ok(())
                     })
                     .await?;
-                self.lockout.reset(id);
+                self.reset_lockout(&record);
                 Ok(record)
             }
             AlterUser::OAuth(identity) => self.link(id, identity, now).await,
@@ -253,8 +250,11 @@ impl Users {
                 .await
             }
             AlterUser::Email(email) => {
-                self.set(id, now, |user| user.email = Some(email.clone()))
-                    .await
+                self.set(id, now, |user| {
+                    user.is_email_verified &= user.email.as_ref() == Some(&email);
+                    user.email = Some(email.clone());
+                })
+                .await
             }
             AlterUser::Quota(quota) => self.set(id, now, |user| user.quota = quota).await,
             AlterUser::Storage(storage) => {
@@ -323,6 +323,19 @@ impl Users {
         from: IpAddr,
         now: Timestamp,
     ) -> Result<Arc<UserRecord>, Error> {
+        self.verify_login(id, self.active(id)?, password, from, now)
+            .await
+    }
+
+    /// Checks the password of `user`, and counts a failure against the name `id`.
+    async fn verify_login(
+        &self,
+        id: &UserId,
+        user: Option<Arc<UserRecord>>,
+        password: &str,
+        from: IpAddr,
+        now: Timestamp,
+    ) -> Result<Arc<UserRecord>, Error> {
         let from = ClientNetwork::from(from);
         self.lockout.check(id, from, now)?;
         if password::is_too_long(password) {
@@ -330,10 +343,9 @@ impl Users {
             // lockout.
             return Err(Error::InvalidCredentials);
         }
-        let user = self.active(id)?;
         let hash = user.as_ref().and_then(|user| match &user.authentication {
             Authentication::Password { hash } => Some(hash.clone()),
-            Authentication::OAuth { .. } | Authentication::Internal => None,
+            Authentication::OAuth { .. } | Authentication::Internal | Authentication::Guest => None,
         });
         let matches = self.passwords.verify(id, hash, password, from).await?;
         // Check again, so that guesses that were in flight when the lockout began reveal nothing.
@@ -341,7 +353,7 @@ impl Users {
         match (user, matches) {
             (Some(user), true) => {
                 self.lockout.succeed(id, from);
-                self.record_activity(id, now);
+                self.record_activity(&user.id, now);
                 Ok(user)
             }
             _ => {
@@ -428,6 +440,27 @@ impl Users {
             Command::Meta(command),
         )
         .await
+    }
+}
+
+fn new_record(id: UserId, authentication: Authentication, now: Timestamp) -> UserRecord {
+    UserRecord {
+        id,
+        role: Role::User,
+        email: None,
+        authentication,
+        storage_id: None,
+        version: 1,
+        revision: 1,
+        created_at: now,
+        updated_at: now,
+        deleted_at: None,
+        purged_at: None,
+        last_seen: None,
+        impersonation: None,
+        quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }
 

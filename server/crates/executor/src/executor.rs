@@ -275,6 +275,14 @@ impl Executor {
         tokio::spawn(kalam_engine::supervise(workers, "all-users", start))
     }
 
+    /// Starts the task that purges owned rows. Abort it before the engine closes.
+    #[must_use]
+    pub fn spawn_purge_runner(&self) -> JoinHandle<()> {
+        let (workers, state) = (self.state.engine.store().workers(), Arc::clone(&self.state));
+        let start = move || crate::statements::purge_owned_rows::run(Arc::clone(&state));
+        tokio::spawn(kalam_engine::supervise(workers, "purges", start))
+    }
+
     /// Waits for the tasks of the jobs that work on one user's rows. Close the engine first, which stops those jobs.
     pub async fn join_jobs(&self) {
         self.state.job_tasks.close();

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kalam_model::{AllUsersJob, ErrorCode, JobProgress, MemberId, SeqId, TableId, Timestamp};
+use kalam_model::{
+    AllUsersJob, ErrorCode, JobProgress, MemberId, SeqId, TableId, Timestamp, UserId,
+};
 use kalam_state::Error;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,10 +29,14 @@ pub enum JobKind {
     /// Stages a restore of the database, or restores one user's rows.
     Restore,
     UserExport,
+    /// Removes the rows that purged users own in SHARED tables.
+    UserPurge,
+    /// Removes the data of purged users from this node's files.
+    UserErasure,
 }
 
 impl JobKind {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Flush,
         Self::Compact,
         Self::Check,
@@ -38,6 +44,8 @@ impl JobKind {
         Self::Backup,
         Self::Restore,
         Self::UserExport,
+        Self::UserPurge,
+        Self::UserErasure,
     ];
 
     #[must_use]
@@ -50,6 +58,8 @@ impl JobKind {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::UserExport => "user_export",
+            Self::UserPurge => "user_purge",
+            Self::UserErasure => "user_erasure",
         }
     }
 
@@ -62,6 +72,8 @@ impl JobKind {
             Self::Backup => "BK",
             Self::Restore => "RS",
             Self::UserExport => "UE",
+            Self::UserPurge => "UP",
+            Self::UserErasure => "ER",
         }
     }
 }
@@ -219,6 +231,19 @@ impl Job {
     pub fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
         self.0
             .send_if_modified(|info| info.finished_at.is_none().then(|| change(info)).is_some())
+    }
+
+    /// Shows a purge or an erasure as running for these users.
+    pub fn run_for_users(&self, users: &[UserId]) {
+        self.update(|info| {
+            (info.status, info.parameters) =
+                (JobStatus::Running, serde_json::json!({"users": users}));
+            info.started_at.get_or_insert_with(Timestamp::now);
+            info.summary = Some(JobSummary {
+                result: serde_json::json!({"users": users.len()}),
+                message: format!("{} user(s)", users.len()),
+            });
+        });
     }
 
     pub fn finish(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {

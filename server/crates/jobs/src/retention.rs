@@ -1,4 +1,4 @@
-//! The retention job, which removes expired data: STREAM rows, topic messages, tombstones, stored responses of
+//! The retention job, which removes expired data: STREAM rows, old rows, topic messages, tombstones, stored responses of
 //! idempotent requests, refresh token families, audit records, unattached uploads and the data of dropped users.
 //!
 //! The job reads the clock and proposes commands that contain a cutoff. `apply` only compares data with that cutoff, so
@@ -7,7 +7,9 @@
 
 mod erasure;
 mod future_rows;
+mod old_rows;
 mod topics;
+pub(crate) mod windows;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,17 +18,20 @@ use std::time::Duration;
 
 use kalam_model::upload::UNATTACHED_HOURS;
 use kalam_model::{
-    ApplyResult, Command, MetaCommand, SeqId, TableDef, TableKind, TableNumber, Timestamp,
-    UploadCommand,
+    ApplyResult, Command, MetaCommand, RaftGroup, SeqId, TableDef, TableKind, TableNumber,
+    Timestamp, UploadCommand,
 };
 use kalam_state::clock_jumps::JumpFilter;
 use kalam_state::{EngineOptions, Error, NodeState, Proposer};
 use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::worker::{Signal, Worker};
-use kalam_store::{Store, hot_tier, idempotent_requests, stream_table, uploads};
+use kalam_store::{
+    Store, erased_users, hot_tier, idempotent_requests, purges, stream_table, uploads,
+};
 use parking_lot::Mutex;
 
 use crate::job_proposer::{JobProposer, Terms};
+use crate::registry::Jobs;
 
 /// How often the job checks for due work. Expired STREAM rows are hidden even before they are removed.
 const TICK_MS: u64 = 10 * SECOND_MS;
@@ -59,6 +64,7 @@ impl Retention {
         store: Store,
         proposer: &Arc<dyn Proposer>,
         state: Arc<NodeState>,
+        jobs: Arc<Jobs>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
         let (workers, signal) = (store.workers().clone(), Signal::default());
@@ -72,14 +78,17 @@ impl Retention {
         }
         let mut schedule =
             RetentionSchedule::new(options, state.expiry_clock.now().unix_ms(), erased_until);
-        if proposer.cluster().is_some() {
-            state.retention.get_or_init(|| signal.clone()).wake();
-            schedule.is_member = true;
+        state.retention.get_or_init(|| signal.clone());
+        schedule.is_member = proposer.cluster().is_some();
+        let purged = purges::markers(RaftGroup::MAIN).page(&store.snapshot(), None, 1)?;
+        if schedule.is_member || !purged.is_empty() {
+            signal.wake();
         }
         let job = Arc::new(Mutex::new(RetentionWorker {
             store,
             proposer: JobProposer::new(Arc::clone(proposer)),
             state,
+            jobs,
             signal: signal.clone(),
             schedule,
             jumps,
@@ -87,9 +96,16 @@ impl Retention {
         let thread_job = Arc::clone(&job);
         let thread = workers
             .spawn("retention", signal, move |signal| {
-                while signal.wait(Duration::from_millis(TICK_MS)) {
-                    if let Err(error) = thread_job.lock().tick() {
+                let mut pause_ms = TICK_MS;
+                while signal.wait(Duration::from_millis(pause_ms)) {
+                    let mut job = thread_job.lock();
+                    pause_ms = TICK_MS;
+                    if let Err(error) = job.tick() {
                         tracing::warn!(%error, "the retention job failed and will be retried");
+                    } else if job.schedule.old_rows.has_unfinished_pass() {
+                        pause_ms = 0;
+                    } else if job.schedule.erasure.is_waiting() {
+                        pause_ms = SECOND_MS;
                     }
                 }
             })
@@ -100,6 +116,7 @@ impl Retention {
     pub fn run_now(&self) -> Result<(), Error> {
         let mut job = self.job.lock();
         job.schedule.slow_due_ms = 0;
+        job.schedule.erasure.not_before = None;
         job.tick()
     }
 
@@ -113,7 +130,8 @@ struct RetentionWorker {
     store: Store,
     proposer: JobProposer,
     state: Arc<NodeState>,
-    /// On a cluster member, a purge, a snapshot or a change of leadership wakes it.
+    jobs: Arc<Jobs>,
+    /// A purge, a snapshot or a change of leadership wakes it.
     signal: Signal,
     schedule: RetentionSchedule,
     jumps: JumpFilter,
@@ -143,20 +161,26 @@ impl RetentionWorker {
                 if self.signal.is_stopped() {
                     return Ok(());
                 }
-                propose_until_done(&self.proposer, &self.signal, &command)?;
+                // The schedule has advanced, so the remaining commands would otherwise wait for a whole interval.
+                propose_until_done(&self.proposer, &self.signal, &command)
+                    .inspect_err(|_| self.schedule.make_all_due())?;
             }
         }
+        let (catalog, old_rows) = (self.state.catalog(), &mut self.schedule.old_rows);
+        old_rows.run(&catalog, &self.store, &self.proposer, &self.signal, now_ms);
         if self.signal.is_stopped() {
             return Ok(());
         }
         let (erasure, purged_until) =
             (&mut self.schedule.erasure, self.schedule.purges_known_until);
         let propose = |command: &Command| propose_until_done(&self.proposer, &self.signal, command);
-        if self.schedule.is_member {
-            erasure.run_as_member(&self.store, purged_until, propose)
-        } else {
-            erasure.run(&self.store, purged_until, propose)
-        }
+        let node = erasure::ErasedNode {
+            store: &self.store,
+            catalog: &self.state.catalog(),
+            jobs: &self.jobs,
+            is_member: self.schedule.is_member,
+        };
+        erasure.run(node, purged_until, propose)
     }
 }
 
@@ -189,6 +213,7 @@ struct RetentionSchedule {
     streams: BTreeMap<TableNumber, StreamState>,
     topics: topics::Expiry,
     future_rows: future_rows::FutureRows,
+    old_rows: old_rows::OldRows,
     erasure: erasure::Erasure,
     /// The time up to which all purged accounts are either erased or queued in `erasure`.
     purges_known_until: Timestamp,
@@ -215,6 +240,7 @@ impl RetentionSchedule {
             streams: BTreeMap::new(),
             topics: topics::Expiry::default(),
             future_rows: future_rows::FutureRows::default(),
+            old_rows: old_rows::OldRows::default(),
             erasure: erasure::Erasure::default(),
             purges_known_until: erased_until,
         }
@@ -236,6 +262,7 @@ impl RetentionSchedule {
     fn make_all_due(&mut self) {
         self.slow_due_ms = 0;
         self.streams.clear();
+        self.old_rows = old_rows::OldRows::default();
         self.topics = topics::Expiry::default();
     }
 
@@ -324,7 +351,11 @@ impl RetentionSchedule {
         system_records::USERS.visit(&store.snapshot(), &EmptyKey, |user| {
             let is_due =
                 user.purged_at.is_none() && user.deleted_at.is_some_and(|at| at < restorable);
-            let is_new = |at: Timestamp| at > self.purges_known_until;
+            let is_erased = || {
+                erased_users::is_erased(&store.snapshot(), &user.id)
+                    .is_ok_and(|is_erased| is_erased)
+            };
+            let is_new = |at: Timestamp| at > self.purges_known_until && !is_erased();
             if !self.is_member && (is_due || user.purged_at.is_some_and(is_new)) {
                 self.erasure.add(user.id.clone());
             }

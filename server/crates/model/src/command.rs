@@ -139,6 +139,10 @@ pub enum Command {
         record: Box<AuditRecord>,
         command: Box<Self>,
     },
+    /// Makes a group reject new data of a purged user, and queues the purge of their owned rows. Needs cluster level 13.
+    MarkPurged { user: UserId },
+    /// Records that no shared table or segment has rows that these users have owned. Needs cluster level 13.
+    FinishPurges { users: Vec<UserId> },
 }
 
 impl Command {
@@ -600,6 +604,11 @@ pub enum MetaCommand {
     },
     /// Changes routines and tables atomically. Needs cluster level 13.
     ChangeDefinitions(Box<DefinitionChange>),
+    /// Works like `PurgeUser`, and first drops the account if it is active. Stale if it is purged. Needs cluster level 13.
+    DropAndPurgeUser {
+        id: UserId,
+        at: Timestamp,
+    },
 }
 
 /// The result of applying a command.
@@ -701,6 +710,8 @@ pub enum Rejection {
     NeededByTrigger { trigger: String, table: TableId },
     /// A function returns the rows of the table that the command would drop.
     NeededByFunction { function: TableId },
+    /// The command would store data of a user whose account is purged.
+    UserPurged { user: UserId },
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ pub enum FileTask {
     AlteredTable(TableNumber),
     /// Reconcile the directory's manifest and files with the database.
     Folder(SliceDirectory),
-    /// Remove the user's replaced files immediately, without the usual delay.
+    /// Remove the replaced files that can contain the user's rows immediately, without the usual delay.
     PurgedUser(UserId),
     /// Reconcile a directory of a bucket again after an hour, because a deposed leader's upload may arrive late.
     RecheckFolder(SliceDirectory),

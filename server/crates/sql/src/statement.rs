@@ -5,7 +5,7 @@
 mod properties;
 
 use kalam_link_core::{DataType, Role};
-use kalam_model::{AccessLevel, FlushPolicy, Impersonation, Quota, TableKind, WriteLevel};
+use kalam_model::{AccessLevel, FlushPolicy, Impersonation, OnPurge, Quota, TableKind, WriteLevel};
 use sqlparser::ast;
 
 use crate::limit_clause::Limit;
@@ -143,6 +143,7 @@ pub enum Statement {
     DropUser {
         user: String,
         if_exists: IfExists,
+        purges: bool,
     },
     RestoreUser {
         user: String,
@@ -165,7 +166,7 @@ pub enum Statement {
     SavedQuery(SavedQueryStatement),
     /// Topics and their consumers.
     Topic(Box<TopicStatement>),
-    /// Sinks and sources.
+    /// Sinks, sources and schedules.
     Connector(Box<ConnectorStatement>),
 }
 
@@ -380,6 +381,10 @@ pub struct NewOptions {
     pub write_level: Option<WriteLevel>,
     pub use_user_storage: Option<bool>,
     pub deletes_on_disconnect: bool,
+    /// This option and the next are `Some(None)` if the statement removes them with NULL.
+    pub retention_seconds: Option<Option<u32>>,
+    pub owner_column: Option<Option<String>>,
+    pub on_purge: Option<OnPurge>,
 }
 
 /// The change that an ALTER TABLE makes.
@@ -449,6 +454,7 @@ pub enum ShowCreate {
     /// A table or a view.
     Relation(TableRef),
     Routine(TableRef),
+    Schedule(TableRef),
     /// Namespaces, with all objects in them.
     Namespaces(Vec<String>),
 }

@@ -25,6 +25,7 @@ mod meta_group;
 mod overlay;
 mod policy_dependencies;
 mod presence;
+mod purges;
 mod read_validation;
 mod reconcile_schemas;
 mod recover_group;
@@ -71,7 +72,7 @@ use topic_sources::{DeferredMessages, TopicSources};
 
 use crate::catalog::{Catalog, ForeignKeys};
 use crate::error::Error;
-use crate::usage_cache::UsageCache;
+use crate::usage_cache::{UsageCache, UsageChange};
 
 /// The reason why a command was not applied. All of its writes to the batch are rolled back.
 enum ApplyError {
@@ -119,6 +120,8 @@ pub struct Applier {
     /// The last tombstone that an unfinished purge has removed from each slice. The purge resumes there instead of
     /// skipping its own deletes. No result depends on it, because a slice never gets a tombstone with a lower seq.
     purged_until: BTreeMap<Slice, SeqId>,
+    /// Whether the group has a purge marker. Until then, writes need not look for one.
+    has_purge_markers: bool,
     /// The data group's newest sequence number (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
@@ -183,6 +186,7 @@ impl Applier {
                 .collect(),
             cluster_buckets: segments_and_storages::cluster_buckets(snapshot, group)?,
             purged_until: BTreeMap::new(),
+            has_purge_markers: purges::has_markers(snapshot, group)?,
             last_seq,
             last_seq_stored: last_seq,
             seq_before_command: last_seq,
@@ -270,6 +274,9 @@ impl Applier {
             command,
             Command::DropTable { .. } | Command::ExpireStream { .. } | Command::AddSegment { .. }
         );
+        if self.changes_owners(&command) {
+            self.effects.usage_changes.push(UsageChange::Owners);
+        }
         self.dispatch(batch, command).or_else(|refusal| {
             batch.rollback_to_savepoint();
             self.effects.changes.truncate(changes_before);
@@ -281,12 +288,26 @@ impl Applier {
         })
     }
 
+    /// Returns whether a command can change an owner column, or the index through which quotas measure owned rows.
+    fn changes_owners(&self, command: &Command) -> bool {
+        let owner_column = |table| self.schema_of(table)?.options.owner_column;
+        match command {
+            Command::PutSchema { table } => {
+                owner_column(table.number) != table.options.owner_column
+            }
+            Command::PutIndexes { table, .. } => owner_column(*table).is_some(),
+            _ => false,
+        }
+    }
+
     fn dispatch(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, ApplyError> {
         match command {
             Command::Write(write) => self.write(batch, write),
             Command::PutSchema { table } => self.put_schema(batch, table),
             Command::DropTable { table } => self.drop_table_data(batch, table),
             Command::PurgeUser { user } => self.purge_user_data(batch, user),
+            Command::MarkPurged { user } => self.mark_purged(batch, &user),
+            Command::FinishPurges { users } => Ok(self.finish_purges(batch, users)),
             Command::PurgeTombstones {
                 table,
                 below,
@@ -511,6 +532,10 @@ impl Applier {
             let floors = store_meta::TABLE_FLOORS
                 .get(batch, &key)?
                 .unwrap_or_default();
+            // The purge of an account removes even the newest tombstone. No subscriber could resume if the floor were in the future.
+            if self.has_purge_markers && below.0 == self.last_seq.0 + 1 {
+                (self.last_seq, self.durable) = (below, true);
+            }
             let floors = TableFloors {
                 tombstones: below.max(floors.tombstones),
                 ..floors

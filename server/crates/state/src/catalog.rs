@@ -82,14 +82,8 @@ impl Table {
     /// Returns whether the column is the first column of the primary key or of a ready B-tree index.
     #[must_use]
     pub fn is_indexed_by(&self, column: ColumnId) -> bool {
-        let serves = |index: &Arc<IndexDef>| {
-            index.state == IndexState::Ready
-                && index.method.is_btree()
-                && index
-                    .columns
-                    .first()
-                    .is_some_and(|first| first.id == column)
-        };
+        let serves =
+            |index: &Arc<IndexDef>| index.state == IndexState::Ready && index.starts_with(column);
         self.def.primary_key.first() == Some(&column) || self.indexes.iter().any(serves)
     }
 
@@ -132,6 +126,30 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// Returns the SHARED tables that a purge can change: those with an owner column, and those that their deletes cascade to.
+    #[must_use]
+    pub fn purged_tables(&self) -> Vec<TableNumber> {
+        let owned = self
+            .tables()
+            .filter(|table| table.def.options.on_purge.is_some());
+        let (mut unvisited, mut tables) = (
+            Vec::from_iter(owned.map(|table| table.def.number)),
+            Vec::new(),
+        );
+        while let Some(table) = unvisited.pop() {
+            if !tables.contains(&table) {
+                tables.push(table);
+                let links = self.foreign_keys().referencing(table).iter();
+                unvisited.extend(
+                    links
+                        .filter(|link| link.on_delete.changes_children())
+                        .map(|link| link.child_number()),
+                );
+            }
+        }
+        tables
+    }
+
     /// Returns the meaning of `public`, which is an alias of the default namespace unless a namespace has that name.
     #[must_use]
     pub fn public_schema(&self) -> PublicSchema {

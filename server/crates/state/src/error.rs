@@ -1,6 +1,6 @@
 //! The engine's error type, and its mapping to the error codes that clients see.
 
-use kalam_model::connector::ConnectorDef;
+use kalam_model::connector::{ConnectorDef, Schedule};
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
@@ -43,6 +43,14 @@ pub enum Error {
         used_bytes: u64,
         quota_bytes: u64,
     },
+    /// The writer need not be the owner, so the message shows neither the owner nor the usage (I16).
+    #[error(
+        "storage quota exceeded: the write does not fit in the quota of a row's owner; \
+         delete rows, or have an administrator raise the quota"
+    )]
+    OwnerQuotaExceeded,
+    #[error("user '{0}' was purged, so no rows or files can be stored for them")]
+    WriteForPurgedUser(UserId),
     #[error("the server is shutting down")]
     ShuttingDown,
     #[error("could not start an engine thread")]
@@ -180,7 +188,7 @@ pub enum Error {
     UserDeleted(UserId),
     #[error("user '{0}' is not deleted")]
     UserNotDeleted(UserId),
-    #[error("user '{0}' cannot be restored: the grace period has expired and its rows were purged")]
+    #[error("user '{0}' cannot be restored: the account and its rows were purged")]
     UserPurged(UserId),
     #[error("user 'root' must keep the role system and cannot be dropped")]
     RootRequired,
@@ -196,8 +204,9 @@ pub enum Error {
     #[error("a server can have at most {} API keys", ApiKey::COUNT_MAX)]
     TooManyApiKeys,
     #[error(
-        "a server can have at most {} sinks and sources",
-        ConnectorDef::COUNT_MAX
+        "a server can have at most {} sinks and sources, and {} schedules",
+        ConnectorDef::COUNT_MAX,
+        Schedule::COUNT_MAX
     )]
     TooManyConnectors,
     #[error("the EXPIRES time is in the past")]
@@ -262,7 +271,8 @@ impl Error {
             | Self::OutOfSpace
             | Self::ReserveReached
             | Self::ReserveReachedOn(_) => ErrorCode::DiskFull,
-            Self::QuotaExceeded { .. } => ErrorCode::QuotaExceeded,
+            Self::QuotaExceeded { .. } | Self::OwnerQuotaExceeded => ErrorCode::QuotaExceeded,
+            Self::WriteForPurgedUser(_) => ErrorCode::ConstraintViolation,
             Self::UploadTooLarge { .. } => ErrorCode::FileTooLarge,
             Self::TooManyUploads => ErrorCode::TooManyFiles,
             Self::OnLeader { code, .. } => *code,

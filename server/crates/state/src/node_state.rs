@@ -47,10 +47,12 @@ pub struct NodeState {
     pub usage: Arc<UsageCache>,
     /// The signal of the index thread.
     pub indexer: Signal,
-    /// The signal of the retention thread of a cluster member.
+    /// The signal of the retention thread.
     pub retention: OnceLock<Signal>,
     /// The channel that wakes the runner of EXECUTE FOR ALL USERS, and the statements that wait for it.
     pub all_users_jobs: watch::Sender<()>,
+    /// The channel that wakes the task which purges owned rows.
+    pub purges: watch::Sender<()>,
     /// The channel that wakes the supervisor of the connectors.
     pub connectors: watch::Sender<()>,
     pub connector_activity: Mutex<Activities>,
@@ -78,6 +80,7 @@ impl NodeState {
             indexer: Signal::default(),
             retention: OnceLock::new(),
             all_users_jobs: watch::Sender::new(()),
+            purges: watch::Sender::new(()),
             connectors: watch::Sender::new(()),
             connector_activity: Mutex::default(),
             streams: Mutex::default(),
@@ -91,6 +94,7 @@ impl NodeState {
     }
 
     fn wake_retention(&self) {
+        self.purges.send_replace(());
         if let Some(signal) = self.retention.get() {
             signal.wake();
         }
@@ -126,7 +130,8 @@ impl NodeState {
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
             self.catalog.store(Arc::clone(catalog));
         }
-        self.usage.publish(&effects.usage_changes, effects.last_seq);
+        self.usage
+            .publish(&effects.usage_changes, effects.group, effects.last_seq);
         if effects.may_lower_usage {
             self.usage.record_removal();
         }

@@ -87,6 +87,7 @@ pub fn unexpected(applied: ApplyResult) -> Error {
         ApplyResult::Rejected(Rejection::NeededByFunction { function }) => {
             Error::NeededByFunction { function }
         }
+        ApplyResult::Rejected(Rejection::UserPurged { user }) => Error::WriteForPurgedUser(user),
         other => Error::UnexpectedResult(Box::new(other)),
     }
 }

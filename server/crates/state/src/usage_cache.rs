@@ -4,14 +4,15 @@
 //! whichever node proposed it. Other removals, such as expiry, are not reported, so the cached usage can be too high. It
 //! is then measured again before it causes a rejection. Nothing here is stored or affects the result of `apply` (I2).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use kalam_model::{Mutation, Row, Scope, SeqId, TableWrite, Timestamp, UserId};
+use kalam_model::{Mutation, RaftGroup, Row, Scope, SeqId, TableWrite, Timestamp, UserId};
 use kalam_store::storage_usage::{self, StorageUsage};
 use kalam_store::system_records::TABLES;
-use kalam_store::{LastSeqs, Layouts, Reader, Slice, Store};
+use kalam_store::{LastSeqs, Layouts, Reader, Store};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
@@ -26,13 +27,17 @@ const OLD_ROWS_MAX: usize = 256;
 const VALID_PER_DURATION: u32 = 10;
 const VALID_MIN: Duration = Duration::from_secs(1);
 
-/// The change that one write made to a user's usage.
+/// The change that one command made to the usage.
 #[derive(Clone, Debug)]
-pub(crate) struct UsageChange {
-    user: UserId,
-    bytes: i64,
-    /// False if the write also removed rows whose size is unknown.
-    is_exact: bool,
+pub(crate) enum UsageChange {
+    /// A user's rows have grown or shrunk by this many bytes.
+    Rows(UserId, i64),
+    /// An upload of this size has finished.
+    File(UserId, u64),
+    /// Rows of unknown size were removed from this scope.
+    Removal(Scope),
+    /// Existing rows have gained or lost their owners.
+    Owners,
 }
 
 /// The cached usage of each user.
@@ -52,53 +57,71 @@ impl UsageCache {
         usage
     }
 
+    pub(crate) fn is_used(&self) -> bool {
+        self.users.get().is_some()
+    }
+
     pub(crate) fn contains(&self, user: &UserId) -> bool {
         self.users
             .get()
             .is_some_and(|users| users.contains_key(user))
     }
 
-    /// Returns the change that a write is about to make, if its user is cached.
-    pub(crate) fn change_of(
+    /// Collects the changes that a write is about to make, unless they cannot concern a cached user.
+    pub(crate) fn collect_changes(
         &self,
         reader: &impl Reader,
         layouts: &Layouts,
         write: &TableWrite,
-    ) -> Result<Option<UsageChange>, kalam_store::Error> {
-        let user = match &write.scope {
-            Scope::User(user) if self.contains(user) => user,
-            _ => return Ok(None),
-        };
-        let (slice, mut bytes) = (Slice::new(write.table, &write.scope), 0);
-        let mut known_rows = 0;
-        for (seq, _) in write
-            .mutations
-            .iter()
-            .filter_map(old_version)
-            .take(OLD_ROWS_MAX)
-        {
-            if let Some(old_bytes) = storage_usage::hot_row_bytes(reader, &slice, seq)? {
-                bytes -= old_bytes as i64;
+        changes: &mut Vec<UsageChange>,
+    ) -> Result<(), kalam_store::Error> {
+        match &write.scope {
+            Scope::User(user) if self.contains(user) => {}
+            Scope::Shared if self.is_used() && layouts.current().options.on_purge.is_some() => {}
+            _ => return Ok(()),
+        }
+        let (old_versions, mut known_rows) = (write.mutations.iter().filter_map(old_version), 0);
+        for (seq, _) in old_versions.take(OLD_ROWS_MAX) {
+            if let Some((user, bytes)) =
+                storage_usage::hot_charge(reader, layouts, &write.scope, seq)?
+            {
+                changes.push(UsageChange::Rows(user, -(bytes as i64)));
                 known_rows += 1;
             }
         }
         let is_removal = |mutation: &&Mutation| !matches!(mutation, Mutation::Insert { .. });
-        Ok(Some(UsageChange {
-            user: user.clone(),
-            bytes: bytes + added_bytes(layouts, write) as i64,
-            is_exact: write.mutations.iter().filter(is_removal).count() == known_rows,
-        }))
+        if write.mutations.iter().filter(is_removal).count() > known_rows {
+            changes.push(UsageChange::Removal(write.scope.clone()));
+        }
+        let added = added_bytes(layouts, write).into_iter();
+        changes.extend(added.map(|(user, bytes)| UsageChange::Rows(user, bytes as i64)));
+        Ok(())
     }
 
-    /// Applies the changes of the commit that ends with `last_seq`.
-    pub(crate) fn publish(&self, changes: &[UsageChange], last_seq: SeqId) {
+    /// Applies the changes of the commit of `group` that ends with `last_seq`.
+    pub(crate) fn publish(&self, changes: &[UsageChange], group: RaftGroup, last_seq: SeqId) {
+        let update = |user: &UserId, change: &dyn Fn(&mut Counts)| {
+            if let Some(usage) = self.users.get().and_then(|users| users.peek(user)) {
+                change(&mut usage.counts.lock());
+            }
+        };
         for change in changes {
-            if let Some(usage) = self.users.get().and_then(|users| users.peek(&change.user)) {
-                let mut counts = usage.counts.lock();
-                if last_seq > counts.measured_seq {
-                    counts.used_bytes += change.bytes;
-                    counts.is_exact &= change.is_exact;
+            match change {
+                UsageChange::Rows(user, bytes) => update(user, &|counts| {
+                    if last_seq > counts.measured_seqs[usize::from(!group.is_main())] {
+                        counts.used_bytes += bytes;
+                    }
+                }),
+                // An upload has no sequence number, so the measurement may already include it.
+                UsageChange::File(user, bytes) => update(user, &|counts| {
+                    counts.used_bytes += *bytes as i64;
+                    counts.is_exact = false;
+                }),
+                UsageChange::Removal(Scope::User(user)) => {
+                    update(user, &|counts| counts.is_exact = false)
                 }
+                UsageChange::Removal(Scope::Shared) => self.record_removal(),
+                UsageChange::Owners => self.clear(),
             }
         }
     }
@@ -130,8 +153,10 @@ impl UsageCache {
         }
         // The snapshot is taken under the lock, so each commit is either in it or is added to it.
         let (snapshot, scope) = (store.cluster_snapshot(), Scope::User(user.clone()));
+        let scopes = [&Scope::Shared, &scope];
+        let last_seqs = LastSeqs::read_for(&snapshot, scopes)?;
         *counts = Counts {
-            measured_seq: LastSeqs::read_for(&snapshot, [&scope])?.of(&scope),
+            measured_seqs: scopes.map(|scope| last_seqs.of(scope)),
             in_flight_bytes: counts.in_flight_bytes,
             is_exact: true,
             removals,
@@ -162,8 +187,8 @@ struct Counts {
     used_bytes: i64,
     /// The size of the writes that this node has admitted and that have no result yet.
     in_flight_bytes: u64,
-    /// The last sequence number that the measurement includes.
-    measured_seq: SeqId,
+    /// The last sequence numbers that the measurement includes, of the main group and of the user's group.
+    measured_seqs: [SeqId; 2],
     /// `None` until the measurement is complete.
     valid_until: Option<Instant>,
     is_exact: bool,
@@ -193,6 +218,13 @@ pub struct Reservation {
     bytes: u64,
 }
 
+impl Reservation {
+    /// Takes over another reservation of the same [`UserUsage`].
+    pub fn merge(&mut self, mut other: Self) {
+        self.bytes += std::mem::take(&mut other.bytes);
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.usage.counts.lock().in_flight_bytes -= self.bytes;
@@ -219,8 +251,13 @@ pub const fn old_version(mutation: &Mutation) -> Option<(SeqId, Option<&Row>)> {
     }
 }
 
-/// Returns the size of the rows that a write stores.
-pub fn added_bytes(layouts: &Layouts, write: &TableWrite) -> u64 {
-    let rows = write.mutations.iter().filter_map(new_row);
-    rows.map(|row| storage_usage::row_bytes(layouts, row)).sum()
+/// Returns the size of the rows that a write stores, by the user whose quota they count towards.
+pub fn added_bytes(layouts: &Layouts, write: &TableWrite) -> BTreeMap<UserId, u64> {
+    let mut added = BTreeMap::new();
+    for row in write.mutations.iter().filter_map(new_row) {
+        if let Some(user) = storage_usage::charged_user(layouts.current(), &write.scope, row) {
+            *added.entry(user).or_default() += storage_usage::row_bytes(layouts, row);
+        }
+    }
+    added
 }

@@ -20,7 +20,7 @@ pub enum InvalidArrowValue {
 pub type ValueReader = Box<dyn Fn(usize) -> Result<Value, InvalidArrowValue>>;
 
 /// Iterates over the values of a column that was read from a segment.
-pub(crate) fn stored_values(
+pub fn stored_values(
     data_type: DataType,
     column: &ArrayRef,
 ) -> impl Iterator<Item = Result<Value, Error>> {

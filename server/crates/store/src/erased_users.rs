@@ -1,7 +1,7 @@
-//! A cluster member's record of the purged accounts whose data it has erased from its database files.
+//! A node's record of the purged accounts whose data it has erased from its database files.
 //!
-//! A single node records a time instead. That would miss accounts in a cluster, where a purge carries the time of the
-//! leader's clock and can arrive much later in a snapshot.
+//! For accounts without a purge marker, a single node records a time instead. That would miss accounts in a cluster, where
+//! a purge carries the time of the leader's clock and can arrive much later in a snapshot.
 
 use std::ops::ControlFlow;
 
@@ -22,11 +22,15 @@ pub fn unerased(reader: &impl Reader) -> Result<Vec<UserId>, Error> {
         ControlFlow::Continue(())
     })?;
     for user in purged {
-        if ERASED_USERS.get(reader, &user)?.is_none() {
+        if !is_erased(reader, &user)? {
             unerased.push(user);
         }
     }
     Ok(unerased)
+}
+
+pub fn is_erased(reader: &impl Reader, user: &UserId) -> Result<bool, Error> {
+    Ok(ERASED_USERS.get(reader, user)?.is_some())
 }
 
 pub fn mark_erased(batch: &mut Batch, user: &UserId) {

@@ -83,7 +83,7 @@ impl Slice {
     }
 
     #[must_use]
-    pub(crate) const fn slot(&self) -> Slot {
+    pub const fn slot(&self) -> Slot {
         self.slot
     }
 

@@ -76,7 +76,7 @@ pub fn live_segments(reader: &impl Reader) -> Result<Vec<LiveSegment>, Error> {
 pub fn live_uploads(snapshot: &Snapshot) -> Result<Vec<UploadedFile>, Error> {
     let mut live = Vec::new();
     for table in current_tables(snapshot)?.values() {
-        uploads::visit_attached(snapshot, table, None, |file| {
+        uploads::visit_attached(snapshot, table, |file| {
             live.push(file);
             Ok::<_, Error>(())
         })?;

@@ -1,12 +1,14 @@
-//! Measures the storage that a user's rows take, as quotas count it.
+//! Measures the storage that a user's rows and files take, as quotas count it.
 //!
 //! A hot row counts with its uncompressed size, and a cold row with its share of the segment file. Deleted and expired
 //! rows do not count, even if their space has not been reclaimed yet.
 
-use kalam_model::{Row, Scope, SeqId, TableDef, TableKind, TableNumber, Timestamp, UserId};
+use kalam_model::{
+    Row, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload, UserId,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::cold_tier::ColdSummary;
+use crate::cold_tier::{self, ColdSummary};
 use crate::db::Reader;
 use crate::error::Error;
 use crate::hot_tier::{self, Direction};
@@ -14,7 +16,8 @@ use crate::key_encoding::Slice;
 use crate::remote::RemoteRead;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
-use crate::{cluster_records, row_codec, stream_table, system_records};
+use crate::uploads::{self, Selection};
+use crate::{cluster_records, owned_rows, row_codec, stream_table, system_records};
 
 /// The allowance for the keys of a row, which RocksDB stores for both tiers.
 const KEY_BYTES: u64 = 32;
@@ -37,6 +40,10 @@ impl UsageRequest {
             let slice = Slice::new(table, &scope);
             let Some(floor) = floor else {
                 usage.add_slice(snapshot, &slice)?;
+                let (selection, mut cursor) = (Selection::Slice(table, &scope), Vec::new());
+                while let Some(page) = uploads::next_page(snapshot, selection, &mut cursor)? {
+                    usage.add_files(page);
+                }
                 continue;
             };
             let mut rows = stream_table::Scan::new(snapshot, &slice, floor, Direction::Forward)?;
@@ -48,24 +55,30 @@ impl UsageRequest {
     }
 }
 
-/// The size of a user's rows in each tier.
+/// The size of a user's rows in each tier, and of their files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageUsage {
     /// The size of the hot rows, including those of STREAM tables.
     pub hot_bytes: u64,
     pub cold_bytes: u64,
+    #[serde(default)]
+    pub file_bytes: u64,
 }
 
 impl StorageUsage {
-    /// Measures the user's slices of `tables`. The node that stores them reads all their hot rows, and no segment file.
+    /// Measures the user's slices and owned rows of `tables`. The node that stores them reads all their hot rows, and no segment file.
     pub fn measure<'a>(
         snapshot: &Snapshot,
         tables: impl IntoIterator<Item = &'a TableDef>,
         user: &UserId,
         now: Timestamp,
     ) -> Result<Self, Error> {
+        let mut with_owners = Vec::new();
         let tables = tables.into_iter().filter_map(|table| match table.kind {
-            TableKind::Shared => None,
+            TableKind::Shared => {
+                with_owners.extend(table.options.on_purge.map(|_| table.number));
+                None
+            }
             TableKind::User => Some((table.number, None)),
             TableKind::Stream => Some((
                 table.number,
@@ -76,7 +89,7 @@ impl StorageUsage {
             user: user.clone(),
             tables: tables.collect(),
         };
-        match snapshot.remote_owner_of(user) {
+        let mut usage: Self = match snapshot.remote_owner_of(user) {
             Some((view, group)) if cluster_records::level(snapshot)? >= REMOTE_LEVEL => {
                 let (_, usage) = view
                     .read(group, RemoteRead::Usage(request))?
@@ -86,12 +99,49 @@ impl StorageUsage {
                 system_records::decode("storage usage", &usage)
             }
             _ => request.measure(snapshot),
+        }?;
+        for table in with_owners {
+            usage.add_owned_rows(snapshot, table, user)?;
         }
+        for (table, id) in uploads::shared_of(snapshot, user)? {
+            usage.add_files(uploads::get(
+                snapshot,
+                &Slice::new(table, &Scope::Shared),
+                id,
+            )?);
+        }
+        Ok(usage)
     }
 
     #[must_use]
     pub const fn total_bytes(&self) -> u64 {
-        self.hot_bytes + self.cold_bytes
+        self.hot_bytes + self.cold_bytes + self.file_bytes
+    }
+
+    fn add_files(&mut self, uploads: impl IntoIterator<Item = Upload>) {
+        let finished = uploads.into_iter().filter_map(|upload| upload.info);
+        self.file_bytes += finished.map(|info| info.size).sum::<u64>();
+    }
+
+    fn add_owned_rows(
+        &mut self,
+        snapshot: &Snapshot,
+        table: TableNumber,
+        user: &UserId,
+    ) -> Result<(), Error> {
+        let Some(layouts) = cold_tier::layouts(snapshot, table)? else {
+            return Ok(());
+        };
+        let listed = owned_rows::list(snapshot, &layouts, user)?;
+        let slice = Slice::new(table, &Scope::Shared);
+        let segments = cold_tier::segments(snapshot, &slice, SeqRange::ALL)?;
+        for &seq in listed.iter().flat_map(|listed| listed.seqs.iter()) {
+            match segments.get(segments.partition_point(|segment| segment.seqs.last < seq)) {
+                Some(segment) => self.cold_bytes += segment.bytes / segment.rows.max(1) + KEY_BYTES,
+                None => self.hot_bytes += hot_row_bytes(snapshot, &slice, seq)?.unwrap_or(0),
+            }
+        }
+        Ok(())
     }
 
     fn add_slice(&mut self, snapshot: &Snapshot, slice: &Slice) -> Result<(), Error> {
@@ -115,12 +165,34 @@ pub fn row_bytes(layouts: &Layouts, row: &Row) -> u64 {
     with_key(row_codec::encoded_bytes(layouts, row))
 }
 
-/// Returns the size of a row version of a USER table, or `None` if the version is not in the hot tier.
-pub fn hot_row_bytes(
+/// Returns the user whose quota a row counts towards.
+#[must_use]
+pub fn charged_user(table: &TableDef, scope: &Scope, row: &Row) -> Option<UserId> {
+    match scope {
+        Scope::User(user) => Some(user.clone()),
+        Scope::Shared => table
+            .options
+            .on_purge
+            .and_then(|_| owned_rows::owner_of(table, row)),
+    }
+}
+
+/// Returns the user that a row version counts towards, and its size. Returns `None` if it is not in the hot tier, or has no owner.
+pub fn hot_charge(
     reader: &impl Reader,
-    slice: &Slice,
+    layouts: &Layouts,
+    scope: &Scope,
     seq: SeqId,
-) -> Result<Option<u64>, Error> {
+) -> Result<Option<(UserId, u64)>, Error> {
+    let slice = Slice::new(layouts.current().number, scope);
+    Ok(match scope {
+        Scope::User(user) => hot_row_bytes(reader, &slice, seq)?.map(|bytes| (user.clone(), bytes)),
+        Scope::Shared => owned_rows::hot_version(reader, layouts, &slice, seq)?
+            .and_then(|(owner, bytes)| Some((owner?, with_key(bytes)))),
+    })
+}
+
+fn hot_row_bytes(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<u64>, Error> {
     hot_tier::read(reader, slice, seq, |row| Ok(with_key(row.len())))
 }
 

@@ -25,6 +25,10 @@ const ATTACHMENTS: Space<(SliceKey, u32, RowKey), UploadId> = Space::new(127, "a
 /// The unattached uploads by uploader, each with the time at which it began.
 const UNATTACHED: Space<(SliceKey, UserId, u64), (UploadPlace, Timestamp)> =
     Space::new(128, "unattached upload");
+/// The finished uploads to shared tables by uploader, whose quota they count towards, and the uploader of each.
+const SHARED_BY_UPLOADER: Space<(UserId, u64), (TableNumber, UploadId)> =
+    Space::new(152, "shared upload");
+const UPLOADERS: Space<u64, UserId> = Space::new(153, "uploader");
 
 /// The number of records in a page.
 const PAGE_RECORDS: usize = 512;
@@ -32,6 +36,7 @@ const PAGE_RECORDS: usize = 512;
 /// The start of every key. The table comes first, so that all uploads of a table are adjacent.
 type SliceKey = (TableNumber, Slice);
 
+impl PrefixOf<(UserId, u64)> for UserId {}
 impl PrefixOf<(SliceKey, u64)> for Selection<'_> {}
 impl PrefixOf<(SliceKey, UserId, u64)> for (SliceKey, &UserId) {}
 
@@ -190,16 +195,13 @@ pub fn row_of<'a>(
     Ok(is_attached.then_some(key))
 }
 
-/// Visits the files that the rows of a table refer to, in one slice or in all.
+/// Visits the files that the rows of a table refer to.
 pub fn visit_attached<E: From<Error>>(
     snapshot: &Snapshot,
     table: &TableDef,
-    scope: Option<&Scope>,
     mut visit: impl FnMut(UploadedFile) -> Result<(), E>,
 ) -> Result<(), E> {
-    let selection = scope.map_or(Selection::Table(table.number), |scope| {
-        Selection::Slice(table.number, scope)
-    });
+    let selection = Selection::Table(table.number);
     let mut cursor = Vec::new();
     while let Some(page) = next_page(snapshot, selection, &mut cursor)? {
         for upload in page {
@@ -250,6 +252,38 @@ pub fn unattached_before(
         ControlFlow::Continue(())
     })?;
     Ok(found)
+}
+
+/// Returns the user whose quota an upload counts towards.
+#[must_use]
+pub const fn charged_user<'a>(scope: &'a Scope, uploader: &'a UserId) -> &'a UserId {
+    match scope {
+        Scope::User(user) => user,
+        Scope::Shared => uploader,
+    }
+}
+
+/// Records who has uploaded a file to a shared table.
+pub fn put_uploader(batch: &mut Batch, place: &UploadPlace, user: &UserId) {
+    let upload = (place.directory.table, place.id);
+    SHARED_BY_UPLOADER.put(batch, &(user.clone(), place.id.0), &upload);
+    UPLOADERS.put(batch, &place.id.0, user);
+}
+
+pub fn delete_uploader(batch: &mut Batch, id: UploadId) -> Result<(), Error> {
+    if let Some(user) = UPLOADERS.get(batch, &id.0)? {
+        SHARED_BY_UPLOADER.delete(batch, &(user, id.0));
+        UPLOADERS.delete(batch, &id.0);
+    }
+    Ok(())
+}
+
+/// Returns a user's finished uploads to shared tables.
+pub fn shared_of(
+    reader: &impl Reader,
+    user: &UserId,
+) -> Result<Vec<(TableNumber, UploadId)>, Error> {
+    SHARED_BY_UPLOADER.under(reader, user)
 }
 
 fn slice_key(slice: &Slice) -> SliceKey {

@@ -1,18 +1,26 @@
 //! Writes one user's rows from one snapshot into a zip file, as Parquet files, together with their uploaded files.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
-use arrow::array::{Array as _, ArrayRef};
+use arrow::array::{Array as _, ArrayRef, BooleanArray};
 use arrow::datatypes::{Schema, SchemaRef};
 use chrono::{Datelike as _, Timelike as _};
 use kalam_engine::{Engine, Job, ReadView, Table};
-use kalam_model::{Scope, SeqRange, Timestamp, UserId};
+use kalam_model::{
+    AllowedValues, Caller, DataType, Restriction, Scope, SeqRange, Timestamp, UploadId, UserId,
+    Value,
+};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{EncodedSegment, Writer, block_on};
 use kalam_store::arrow_types::{arrow_field, seq_field};
-use kalam_store::{BatchScan, Direction, ScanRequest, Slice, SliceReader, uploads};
+use kalam_store::arrow_values::stored_values;
+use kalam_store::{
+    BatchScan, ColumnBatch, Direction, IndexSelector, ScanFilter, ScanRequest, Slice, SliceReader,
+    uploads,
+};
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
@@ -40,6 +48,8 @@ pub(super) struct Totals {
 struct Archive<'a> {
     zip: ZipWriter<File>,
     entry_options: SimpleFileOptions,
+    /// The uploads that the exported rows of the current table refer to.
+    uploads: BTreeSet<UploadId>,
     job: &'a Job,
     reserve: &'a dyn Fn(u64) -> Result<(), UserDataError>,
 }
@@ -48,6 +58,7 @@ struct Archive<'a> {
 pub(super) fn write(
     engine: &Engine,
     user: &UserId,
+    caller: &Caller,
     file: File,
     job: &Job,
     reserve: &dyn Fn(u64) -> Result<(), UserDataError>,
@@ -56,23 +67,44 @@ pub(super) fn write(
     let mut archive = Archive {
         zip: ZipWriter::new(file),
         entry_options: entry_options(),
+        uploads: BTreeSet::new(),
         job,
         reserve,
     };
-    // Policies apply only to tables with one scope, so the user may read every row of these slices.
-    let tables = Vec::from_iter(
-        view.catalog
-            .tables()
-            .filter(|table| !table.def.has_one_scope()),
-    );
-    let (scope, mut totals) = (Scope::User(user.clone()), Totals::default());
+    let tables = Vec::from_iter(view.catalog.tables().filter(|table| {
+        !table.def.has_one_scope()
+            || (table.def.options.on_purge.is_some() && caller.can_see(&table.def))
+    }));
+    let mut totals = Totals::default();
     for (index, table) in tables.iter().enumerate() {
-        let slice = Slice::new(table.def.number, &scope);
-        let reader = SliceReader::new(&view.snapshot, &table.layouts, slice, now);
-        let rows = archive.add_table(table, &reader)?;
-        uploads::visit_attached(&view.snapshot, &table.def, Some(&scope), |file| {
-            archive.add_upload(table, &file)
-        })?;
+        let (scope, batches) = if table.def.has_one_scope() {
+            let reader = block_on(
+                view.permissions(engine.policy_cache(), caller)
+                    .reader(table, now),
+            )?;
+            (Scope::Shared, scan_owned(table, &reader, user)?)
+        } else {
+            // Policies apply only to tables with one scope, so the user may read every row of this slice.
+            let (scope, request) = (
+                Scope::User(user.clone()),
+                ScanRequest::everything(&table.def),
+            );
+            let slice = Slice::new(table.def.number, &scope);
+            let reader = SliceReader::new(&view.snapshot, &table.layouts, slice, now);
+            (
+                scope,
+                reader.batches(request, None, SeqRange::ALL, Direction::Forward)?,
+            )
+        };
+        let rows = archive.add_table(table, batches)?;
+        for id in std::mem::take(&mut archive.uploads) {
+            if let Some(upload) =
+                uploads::get(&view.snapshot, &Slice::new(table.def.number, &scope), id)?
+                && let Some(file) = uploads::open(&view.snapshot, upload)?
+            {
+                archive.add_upload(table, &file)?;
+            }
+        }
         totals.rows += rows;
         totals.tables += u64::from(rows > 0);
         job.update(|info| info.progress = (index + 1) as f64 / tables.len() as f64);
@@ -85,14 +117,12 @@ pub(super) fn write(
 
 impl Archive<'_> {
     /// Adds the files of one table, and returns the number of rows.
-    fn add_table(&mut self, table: &Table, reader: &SliceReader) -> Result<u64, UserDataError> {
+    fn add_table(&mut self, table: &Table, mut batches: BatchScan) -> Result<u64, UserDataError> {
         let def = &table.def;
         let fields = def.columns.iter().map(arrow_field).chain([seq_field()]);
         let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
-        let request = ScanRequest::everything(def);
-        let mut batches = reader.batches(request, None, SeqRange::ALL, Direction::Forward)?;
         let (mut rows, mut number) = (0, 0_u64);
-        while let Some(part) = self.encode_part(&schema, &mut batches)? {
+        while let Some(part) = self.encode_part(table, &schema, &mut batches)? {
             let name = format!("{}/part-{number:05}.parquet", directory_of(table));
             let bytes = part.bytes.len() as u64;
             (self.reserve)(bytes + ENTRY_OVERHEAD_BYTES)?;
@@ -137,7 +167,8 @@ impl Archive<'_> {
 
     /// Encodes the next rows as a Parquet file. Returns `None` if there are no more rows.
     fn encode_part(
-        &self,
+        &mut self,
+        table: &Table,
         schema: &SchemaRef,
         batches: &mut BatchScan,
     ) -> Result<Option<EncodedSegment>, UserDataError> {
@@ -150,11 +181,55 @@ impl Archive<'_> {
             }
             if batch.rows > 0 {
                 bytes += decoded_bytes(&batch.arrays)?;
+                for (position, _) in table.def.file_columns() {
+                    for value in stored_values(DataType::File, &batch.arrays[position]) {
+                        self.uploads.extend(UploadId::of_value(&value?));
+                    }
+                }
                 writer.append(batch.arrays)?;
             }
         }
         Ok(writer.finish()?)
     }
+}
+
+/// Scans the rows that `user` owns, through the index on the owner column if that is possible.
+fn scan_owned(
+    table: &Table,
+    reader: &SliceReader,
+    user: &UserId,
+) -> Result<BatchScan, UserDataError> {
+    let column = table
+        .def
+        .owner_position()
+        .ok_or(UserDataError::Internal("ON_PURGE has no owner column"))?;
+    let owner = Value::Text(user.to_string());
+    let allowed = AllowedValues::only(owner.clone());
+    let selector = IndexSelector {
+        reader,
+        indexes: &table.indexes,
+        restrictions: &[Restriction { column, allowed }],
+    };
+    let listed = block_on(selector.list_visible(reader.listed_rows_max()))?;
+    let filter = ScanFilter {
+        columns: vec![column],
+        passes: Arc::new(move |batch: ColumnBatch| {
+            let values = batch
+                .arrays
+                .iter()
+                .flat_map(|array| stored_values(DataType::Text, array));
+            let are_owned = values.map(|value| value.map(|value| Some(value == owner)));
+            Ok(are_owned
+                .collect::<Result<Vec<_>, _>>()
+                .map(BooleanArray::from)?)
+        }),
+        may_pass: None,
+    };
+    let request = Arc::new(ScanRequest {
+        columns: (0..=table.def.columns.len()).collect(),
+        filter: Some(filter),
+    });
+    Ok(reader.batches(request, listed.as_ref(), SeqRange::ALL, Direction::Forward)?)
 }
 
 fn directory_of(table: &Table) -> String {

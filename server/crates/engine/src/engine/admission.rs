@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kalam_model::{Quota, Role, Scope, SeqId, UserId, UserRecord, WriteCommand};
+use kalam_model::{Quota, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand};
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
 use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
-use kalam_state::usage_cache::{Reservation, UserUsage, added_bytes, new_row, old_version};
-use kalam_store::{Slice, idempotent_requests, storage_usage};
+use kalam_state::usage_cache::{
+    Reservation, UsageCache, UserUsage, added_bytes, new_row, old_version,
+};
+use kalam_store::{Store, idempotent_requests, storage_usage};
 
 use super::Engine;
 
@@ -36,7 +38,7 @@ pub struct RejectedWrites {
 impl RejectedWrites {
     pub(super) fn count(&self, error: &Error) {
         let counter = match error {
-            Error::QuotaExceeded { .. } => &self.quota,
+            Error::QuotaExceeded { .. } | Error::OwnerQuotaExceeded => &self.quota,
             _ if error.code() == kalam_model::ErrorCode::DiskFull => &self.disk,
             _ => return,
         };
@@ -44,8 +46,51 @@ impl RejectedWrites {
     }
 }
 
-/// A row version that a write removes, with its size if the command includes the row.
-type OldVersion = (Slice, SeqId, Option<u64>);
+/// A user's storage quota, with the usage that writes and uploads reserve space in.
+#[derive(Clone)]
+pub(super) struct UserQuota {
+    user: UserId,
+    bytes: u64,
+    usage: Arc<UserUsage>,
+    /// Whether `usage` misses the writes to the user's group, and so is valid only as long as its measurement.
+    is_partial: bool,
+    store: Store,
+    cache: Arc<UsageCache>,
+}
+
+impl UserQuota {
+    fn reserve_cached(&self, bytes: u64) -> Option<Reservation> {
+        (!self.is_partial).then(|| self.usage.reserve(bytes, self.bytes).ok())?
+    }
+
+    /// Reserves space, and measures the user if that is necessary.
+    pub async fn reserve(&self, bytes: u64) -> Result<Reservation, Error> {
+        if let Some(reservation) = self.reserve_cached(bytes) {
+            return Ok(reservation);
+        }
+        let (measuring, quota) = (
+            Arc::clone(&self.usage.measuring).lock_owned().await,
+            self.clone(),
+        );
+        run_blocking(move || {
+            let _measuring = measuring;
+            if let Some(reservation) = quota.reserve_cached(bytes) {
+                return Ok(reservation);
+            }
+            quota
+                .cache
+                .refresh(&quota.store, &quota.user, &quota.usage)?;
+            let reserved = quota.usage.reserve(bytes, quota.bytes);
+            reserved.map_err(|used_bytes| Error::QuotaExceeded {
+                user: quota.user,
+                bytes,
+                used_bytes,
+                quota_bytes: quota.bytes,
+            })
+        })
+        .await
+    }
+}
 
 impl Engine {
     /// Returns whether writes that add data are rejected for lack of disk space, on this node or on another voter.
@@ -71,7 +116,10 @@ impl Engine {
         match user.quota {
             Some(Quota::Bytes(bytes)) => Some(bytes),
             Some(Quota::Unlimited) => None,
-            None => self.user_quota_bytes.filter(|_| user.role == Role::User),
+            None if user.role != Role::User => None,
+            None if user.is_guest() => self.guest_quota_bytes,
+            None if user.is_self_registered => self.sign_up_quota_bytes,
+            None => self.user_quota_bytes,
         }
     }
 
@@ -109,26 +157,23 @@ impl Engine {
         let mut users = self.added_by_users_with_quota(command)?;
         if !users.is_empty() && self.cluster().is_some() {
             // Another node may have just acknowledged a write, a delete or a new quota for these users.
-            // A split cluster accepts a write only if it is for one user.
-            let rows = users.keys().next().map_or(UserRows::None, UserRows::of);
+            // A split cluster accepts a write to per-user tables only if it is for one user.
+            let rows = match &command.writes[0].scope {
+                Scope::User(user) => UserRows::of(user),
+                Scope::Shared => UserRows::None,
+            };
             Box::pin(self.catch_up_with(rows, Duration::ZERO)).await?;
             users = self.added_by_users_with_quota(command)?;
         }
-        let mut quotas = Vec::new();
-        for (user, (quota_bytes, added)) in users {
-            let usage = match self.store.remote_group_of(&user) {
-                // No commit on this node would update a cached usage.
-                Some(_) => Arc::default(),
-                None => self.state.usage.of(&user),
-            };
-            let reserved = usage.reserve(added, quota_bytes);
-            quotas.extend(match reserved {
-                Ok(reservation) => Some(reservation),
-                Err(_) => {
-                    let reserving = self.reserve_growth(command, &user, usage, added, quota_bytes);
-                    Box::pin(reserving).await?
-                }
-            });
+        let (mut quotas, mut undecided) = (Vec::new(), Vec::new());
+        for (quota, added) in users.into_values() {
+            match quota.reserve_cached(added) {
+                Some(reservation) => quotas.push(reservation),
+                None => undecided.push((quota, added)),
+            }
+        }
+        if !undecided.is_empty() {
+            quotas.extend(Box::pin(self.reserve_growth(command, undecided)).await?);
         }
         let disk = &self.state.disk;
         Ok(Admission {
@@ -137,83 +182,134 @@ impl Engine {
         })
     }
 
+    /// Returns the quota for a write to `scope`, or `None` if the user has no account or no quota.
+    pub(super) fn quota_of(
+        &self,
+        user: &UserId,
+        scope: &Scope,
+    ) -> Result<Option<UserQuota>, Error> {
+        let is_remote = self.store.remote_group_of(user).is_some();
+        Ok(self.quota_bytes_of(user)?.map(|bytes| UserQuota {
+            user: user.clone(),
+            bytes,
+            usage: match scope {
+                // No commit on this node would add the write to a cached usage.
+                Scope::User(_) if is_remote => Arc::default(),
+                _ => self.state.usage.of(user),
+            },
+            is_partial: is_remote && *scope == Scope::Shared,
+            store: self.store.clone(),
+            cache: Arc::clone(&self.state.usage),
+        }))
+    }
+
+    fn quota_bytes_of(&self, user: &UserId) -> Result<Option<u64>, Error> {
+        Ok(self
+            .users
+            .get(user)?
+            .and_then(|account| self.quota_bytes(&account)))
+    }
+
     /// Returns the quota and the size of the new rows of each user who owns some of them and has a quota.
     fn added_by_users_with_quota(
         &self,
         command: &WriteCommand,
-    ) -> Result<BTreeMap<UserId, (u64, u64)>, Error> {
+    ) -> Result<BTreeMap<UserId, (UserQuota, u64)>, Error> {
         let mut users = BTreeMap::new();
+        // One user's full quota must not block a source or a schedule for all users.
+        if command.source_step.is_some() {
+            return Ok(users);
+        }
         for write in &command.writes {
             if let Scope::User(user) = &write.scope
-                && let Some(account) = self.users.get(user)?
-                && let Some(quota_bytes) = self.quota_bytes(&account)
-                && let Some(table) = self.catalog().table_by_number(write.table)
+                && self.quota_bytes_of(user)?.is_none()
             {
-                let added = added_bytes(&table.layouts, write);
-                if added > 0 {
-                    users.entry(user.clone()).or_insert((quota_bytes, 0)).1 += added;
+                continue;
+            }
+            if let Some(table) = self.catalog().table_by_number(write.table) {
+                for (user, added) in added_bytes(&table.layouts, write) {
+                    if let Some(quota) = self.quota_of(&user, &write.scope)? {
+                        users.entry(user).or_insert((quota, 0)).1 += added;
+                    }
                 }
             }
         }
         Ok(users)
     }
 
-    /// Decides on a write that does not fit at first sight. Subtracts the rows that the write removes, and measures the
-    /// user if necessary. Returns `None` if the write does not increase the usage.
+    /// Decides on the users whose new rows do not fit at first sight, by subtracting the rows that the write removes.
     async fn reserve_growth(
         &self,
         command: &WriteCommand,
-        user: &UserId,
-        usage: Arc<UserUsage>,
-        added: u64,
-        quota_bytes: u64,
-    ) -> Result<Option<Reservation>, Error> {
-        let measuring = Arc::clone(&usage.measuring).lock_owned().await;
-        let (store, cache) = (self.store.clone(), Arc::clone(&self.state.usage));
-        let (old_versions, user) = (self.old_versions(command, user), user.clone());
-        run_blocking(move || {
-            let (_measuring, snapshot, mut bytes) = (measuring, store.cluster_snapshot(), added);
-            for (slice, seq, included) in old_versions {
-                let removed = match included {
-                    None => storage_usage::hot_row_bytes(&snapshot, &slice, seq)?,
-                    known => known,
-                };
-                bytes = bytes.saturating_sub(removed.unwrap_or(0));
-            }
-            if bytes == 0 {
-                return Ok(None);
-            }
-            if let Ok(reservation) = usage.reserve(bytes, quota_bytes) {
-                return Ok(Some(reservation));
-            }
-            cache.refresh(&store, &user, &usage)?;
-            let reserved = usage.reserve(bytes, quota_bytes);
-            reserved
-                .map(Some)
-                .map_err(|used_bytes| Error::QuotaExceeded {
-                    user,
-                    bytes,
-                    used_bytes,
-                    quota_bytes,
-                })
-        })
-        .await
-    }
-
-    fn old_versions(&self, command: &WriteCommand, user: &UserId) -> Vec<OldVersion> {
-        let (catalog, scope) = (self.catalog(), Scope::User(user.clone()));
-        let mut versions = Vec::new();
-        for write in command.writes.iter().filter(|write| write.scope == scope) {
-            let Some(table) = catalog.table_by_number(write.table) else {
+        users: Vec<(UserQuota, u64)>,
+    ) -> Result<Vec<Reservation>, Error> {
+        let (removed, mut reservations) = (self.removed_bytes(command).await?, Vec::new());
+        for (quota, added) in users {
+            let growth = added.saturating_sub(removed.get(&quota.user).copied().unwrap_or(0));
+            if growth == 0 {
                 continue;
-            };
-            let slice = Slice::new(write.table, &scope);
-            for (seq, row) in write.mutations.iter().filter_map(old_version) {
-                let bytes = row.map(|row| storage_usage::row_bytes(&table.layouts, row));
-                versions.push((slice.clone(), seq, bytes));
+            }
+            // Only the user, or a service on their behalf, writes to their scope and may see their usage.
+            let scope = Scope::User(quota.user.clone());
+            let is_own = command.writes.iter().any(|write| write.scope == scope);
+            let mut reserved = quota.reserve(growth).await;
+            if reserved.is_err() && !is_own && self.cluster().is_some() {
+                // A write to shared tables waits for the owner's group only before it is rejected.
+                self.catch_up_with(UserRows::of(&quota.user), Duration::ZERO)
+                    .await?;
+                reserved = quota.reserve(growth).await;
+            }
+            match reserved {
+                Err(Error::QuotaExceeded { .. }) if !is_own => {
+                    return Err(Error::OwnerQuotaExceeded);
+                }
+                reserved => reservations.push(reserved?),
             }
         }
-        versions
+        Ok(reservations)
+    }
+
+    /// Returns the size of the rows that a write removes, by the user whose quota they count towards.
+    async fn removed_bytes(&self, command: &WriteCommand) -> Result<BTreeMap<UserId, u64>, Error> {
+        let (catalog, mut charges, mut hot) = (self.catalog(), Vec::new(), Vec::new());
+        for TableWrite {
+            table,
+            scope,
+            mutations,
+            ..
+        } in &command.writes
+        {
+            let table = catalog.table_by_number(*table);
+            let Some(table) = table
+                .filter(|table| *scope != Scope::Shared || table.def.options.on_purge.is_some())
+            else {
+                continue;
+            };
+            for version in mutations.iter().filter_map(old_version) {
+                match version {
+                    (_, Some(row)) => {
+                        let bytes = storage_usage::row_bytes(&table.layouts, row);
+                        charges.extend(
+                            storage_usage::charged_user(&table.def, scope, row)
+                                .map(|user| (user, bytes)),
+                        );
+                    }
+                    (seq, None) => hot.push((Arc::clone(&table.layouts), scope.clone(), seq)),
+                }
+            }
+        }
+        let store = self.store.clone();
+        run_blocking(move || {
+            let (snapshot, mut removed) = (store.cluster_snapshot(), BTreeMap::new());
+            for (layouts, scope, seq) in hot {
+                charges.extend(storage_usage::hot_charge(&snapshot, &layouts, &scope, seq)?);
+            }
+            for (user, bytes) in charges {
+                *removed.entry(user).or_default() += bytes;
+            }
+            Ok(removed)
+        })
+        .await
     }
 }
 

@@ -8,6 +8,7 @@
 mod file_name;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kalam_model::upload::UNATTACHED_MAX;
@@ -17,7 +18,9 @@ use kalam_model::{
 };
 use kalam_segment::uploaded_file::{self, ContentHash, UploadedFile};
 use kalam_segment::{FileWriter, Storage, block_on, file_names};
+use kalam_state::cluster::UserRows;
 use kalam_state::concurrency::{join, run_blocking};
+use kalam_state::usage_cache::Reservation;
 use kalam_state::{Error, expect_done};
 use kalam_store::cold_tier::directories;
 use kalam_store::uploads;
@@ -26,6 +29,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 
 use super::Engine;
+use super::admission::UserQuota;
 
 /// The number of files that a node receives from one user at a time. Each holds two parts in memory. Others wait.
 pub(super) const CONCURRENT_PER_USER: usize = 16;
@@ -55,8 +59,20 @@ impl Engine {
         if announced_bytes > bytes_max {
             return Err(Error::UploadTooLarge { bytes_max });
         }
-        self.begin_upload_within(new, bytes_max, Some(UNATTACHED_MAX))
-            .await
+        let (user, mut space) = (uploads::charged_user(new.scope, new.uploader), None);
+        if let Some(quota) = self.quota_of(user, new.scope)? {
+            self.catch_up_with(UserRows::of(user), Duration::ZERO)
+                .await?;
+            space = Some(ReservedSpace {
+                reservation: quota.reserve(announced_bytes).await?,
+                bytes: announced_bytes,
+                quota,
+            });
+        }
+        let writer = self
+            .begin_upload_within(new, bytes_max, Some(UNATTACHED_MAX))
+            .await?;
+        Ok(UploadWriter { space, ..writer })
     }
 
     /// Uploads a file from a backup, without the limits of a client. Blocks, and needs a runtime context.
@@ -123,6 +139,7 @@ impl Engine {
             name,
             size: 0,
             bytes_max,
+            space: None,
             hash: ContentHash::default(),
             part: Vec::new(),
             part_bytes: output.storage.part_bytes(),
@@ -147,11 +164,19 @@ pub struct UploadWriter {
     name: String,
     size: u64,
     bytes_max: u64,
+    space: Option<ReservedSpace>,
     hash: ContentHash,
     part: Vec<u8>,
     part_bytes: usize,
     /// The task that stores the previous part. `None` after a failure.
     output: Option<JoinHandle<Result<Output, Error>>>,
+}
+
+/// The part of a quota that an upload holds until it has finished.
+struct ReservedSpace {
+    quota: UserQuota,
+    reservation: Reservation,
+    bytes: u64,
 }
 
 impl UploadWriter {
@@ -162,6 +187,14 @@ impl UploadWriter {
             return Err(Error::UploadTooLarge {
                 bytes_max: self.bytes_max,
             });
+        }
+        if let Some(space) = &mut self.space
+            && self.size > space.bytes
+        {
+            space
+                .reservation
+                .merge(space.quota.reserve(self.size - space.bytes).await?);
+            space.bytes = self.size;
         }
         self.hash.update(bytes);
         while let Some((head, rest)) = bytes.split_at_checked(self.part_bytes - self.part.len()) {
@@ -206,6 +239,7 @@ impl UploadWriter {
             .await?;
         }
         finished?;
+        drop(self.space);
         guard.engine.cold.replicate_upload(&guard.place).await?;
         Ok((info, guard))
     }

@@ -161,7 +161,11 @@ async fn run_utility(
         Statement::Backup(statement) => Box::pin(backups::run(env, statement)).await,
         Statement::CreateUser(create) => users::create(env, create).await,
         Statement::AlterUser { user, change } => users::alter(env, user, change).await,
-        Statement::DropUser { user, if_exists } => users::remove(env, user, *if_exists).await,
+        Statement::DropUser {
+            user,
+            if_exists,
+            purges,
+        } => users::remove(env, user, *if_exists, *purges).await,
         Statement::RestoreUser { user } => users::restore(env, user).await,
         Statement::ApiKey(statement) => api_keys::run(env, statement).await,
         Statement::UserData(statement) => Box::pin(user_data::run(env, statement)).await,

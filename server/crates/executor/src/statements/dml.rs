@@ -8,6 +8,7 @@ mod file_values;
 pub(super) mod generated_query;
 mod insert;
 mod joined_returning;
+mod owner_column;
 mod pending_result;
 mod serials;
 mod target_query;
@@ -119,7 +120,7 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
+pub(crate) fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
     match statement.as_write() {
         Some(Write::Insert(insert)) => dml_plan::insert(insert, table),
         Some(Write::Update(update)) => dml_plan::update(update, table),

@@ -52,7 +52,7 @@ async fn export(env: &StatementEnv<'_>, user: Option<&str>) -> Result<StatementR
         env.audit("EXPORT_USER_DATA", user.as_str(), "allowed")
             .await?;
     }
-    let job = exports.start(&account, &env.caller.user, &env.state.job_tasks)?;
+    let job = exports.start(&account, env.caller, &env.state.job_tasks)?;
     let id = job.info().id;
     let waited = env.wait_for_job(&job).await;
     let record = exports.get(&id);

@@ -75,15 +75,27 @@ pub(crate) async fn remove(
     env: &StatementEnv<'_>,
     user: &str,
     if_exists: IfExists,
+    purges: bool,
 ) -> Result<StatementResult, Error> {
     require_admin(env, "drop users")?;
+    let users = env.state.engine.users();
+    if let Some(id) = UserId::new(user).filter(|_| purges)
+        && let Some(account) = users
+            .get(&id)?
+            .filter(|account| account.purged_at.is_none())
+    {
+        require_rank(env, account.role)?;
+        env.audited("PURGE_USER", id.as_str(), users.purge(&id, env.now))
+            .await?;
+        return Ok(env.message(format!("User '{id}' purged")));
+    }
     let id = match existing(env, user) {
         Err(Error::UserNotFound { name }) if if_exists == IfExists::Ignore => {
             return Ok(env.message(format!("User '{name}' not found")));
         }
         other => other?,
     };
-    let dropping = env.state.engine.users().drop(&id, env.now);
+    let dropping = users.drop(&id, env.now);
     env.audited("DROP_USER", id.as_str(), dropping).await?;
     Ok(env.message(format!("User '{id}' dropped (soft delete)")))
 }

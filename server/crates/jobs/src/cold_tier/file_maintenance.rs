@@ -3,7 +3,7 @@
 //!
 //! A record is deleted only after its work is done, so a crash or a storage failure only delays the work.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
@@ -78,7 +78,7 @@ impl MaintenancePass {
             return Ok(Vec::new());
         }
         let page = self.next_tasks(handles, maintainer)?;
-        let (mut slices, mut purged, mut changes) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        let (mut slices, mut purged, mut changes) = (BTreeSet::new(), Vec::new(), Vec::new());
         for requested in page {
             match &requested.0 {
                 FileTask::Folder(directory) => {
@@ -119,29 +119,14 @@ impl MaintenancePass {
                     continue;
                 }
                 FileTask::PurgedUser(user) => {
-                    purged.insert(user.clone(), requested.clone());
+                    purged.push((user.clone(), requested.clone()));
                     continue;
                 }
             }
             changes.push(FileRecordChange::DeleteTask(requested));
         }
-        let recorded = purged_user_files::expire_recorded(
-            handles,
-            maintainer,
-            &purged.keys().cloned().collect(),
-        )?;
-        for (user, requested) in purged {
-            let locations = recorded.iter().filter(|(owner, _)| *owner == user);
-            if self.expire_listed(
-                handles,
-                maintainer,
-                &user,
-                locations.map(|(_, location)| location.clone()),
-            )? {
-                changes.push(FileRecordChange::DeleteTask(requested));
-            }
-        }
         handles.commit(maintainer, &changes)?;
+        self.expire_purged(handles, maintainer, purged)?;
         if changes
             .iter()
             .any(|change| matches!(change, FileRecordChange::PutTask(_)))
@@ -171,6 +156,33 @@ impl MaintenancePass {
             handles.catch_up_with_tasks(maintainer)?;
         }
         Ok(page)
+    }
+
+    /// Does the tasks of purged users, and deletes those that are complete.
+    fn expire_purged(
+        &mut self,
+        handles: &mut ColdTierHandles,
+        maintainer: Maintainer,
+        tasks: Vec<(UserId, (FileTask, SeqId))>,
+    ) -> Result<(), Error> {
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let users = tasks.iter().map(|(user, _)| user.clone()).collect();
+        let recorded = purged_user_files::expire_recorded(handles, maintainer, &users)?;
+        let (failure, mut done) = (
+            purged_user_files::expire_shared(handles, maintainer)?,
+            Vec::new(),
+        );
+        for (user, requested) in tasks {
+            let locations = recorded.iter().filter(|(owner, _)| *owner == user);
+            let locations = locations.map(|(_, location)| location.clone());
+            if self.expire_listed(handles, maintainer, &user, locations)? && failure.is_none() {
+                done.push(FileRecordChange::DeleteTask(requested));
+            }
+        }
+        self.failure = self.failure.take().or(failure);
+        handles.commit(maintainer, &done)
     }
 
     /// Expires the replaced files in a purged user's directories. Returns false if a directory is left for a later

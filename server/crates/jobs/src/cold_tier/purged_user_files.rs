@@ -1,17 +1,18 @@
-//! Makes all replaced segment files of a purged user due for deletion immediately, without the usual retention period.
+//! Makes the replaced files with rows of a purged user due for deletion immediately, without the usual retention period.
 
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    FileRecordChange, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
+    FileRecordChange, FileTask, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
 };
 use kalam_segment::{block_on, file_names};
 use kalam_state::Error;
 use kalam_store::cold_tier::directories;
 use kalam_store::cold_tier::file_records::Maintainer;
 
-use super::handles::ColdTierHandles;
-use super::reconcile::{delete_record, replaced_files};
+use super::handles::{ColdTierHandles, keep_replaced_ms_min};
+use super::reconcile::{delete_record, reconcile_slices_as, replaced_files};
+use super::upload_tasks;
 
 /// Expires the replaced files that have a record. Returns their directories, by user.
 pub(super) fn expire_recorded(
@@ -19,9 +20,6 @@ pub(super) fn expire_recorded(
     maintainer: Maintainer,
     users: &BTreeSet<UserId>,
 ) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
-    if users.is_empty() {
-        return Ok(BTreeSet::new());
-    }
     expire_selected(handles, maintainer, |user| users.contains(user))
 }
 
@@ -87,4 +85,60 @@ pub(super) fn expire_listed(
         changes.push(FileRecordChange::PutReplaced(file));
     }
     handles.commit(maintainer, &changes)
+}
+
+/// Expires the replaced segments and released uploads of the shared tables that purges change. No record says whose rows such a
+/// file has, so all of them expire. Returns the error of an unavailable storage.
+pub(super) fn expire_shared(
+    handles: &mut ColdTierHandles,
+    maintainer: Maintainer,
+) -> Result<Option<Error>, Error> {
+    let catalog = handles.state.catalog();
+    let tables = catalog.purged_tables();
+    if tables.is_empty() {
+        return Ok(None);
+    }
+    // The queued work comes first, because it records the files as replaced.
+    upload_tasks::step_all(
+        handles,
+        maintainer,
+        |task| matches!(task, FileTask::Upload(place) if tables.contains(&place.directory.table)),
+    )?;
+    let slices = tables.iter().map(|table| (*table, Scope::Shared)).collect();
+    let failures = reconcile_slices_as(handles, maintainer, &slices)?;
+
+    let (snapshot, mut locations) = (handles.store.snapshot(), BTreeSet::new());
+    for table in tables
+        .iter()
+        .filter_map(|table| catalog.table_by_number(*table))
+    {
+        for def in &*table.history {
+            locations.insert(without_suffix(
+                &directories::choose(&snapshot, def, &Scope::Shared)?.place,
+            ));
+        }
+    }
+    let at = match maintainer {
+        // Statements on other nodes may still read the file.
+        Maintainer::Leader => Timestamp::now()
+            .minus_ms(handles.keep_replaced_ms(maintainer) - keep_replaced_ms_min(maintainer)),
+        Maintainer::SingleNode | Maintainer::Member => Timestamp::default(),
+    };
+    let mut changes = Vec::new();
+    for file in replaced_files(handles, maintainer, |file| {
+        file.at > at && file.user.is_none() && locations.contains(&without_suffix(&file.place))
+    })? {
+        changes.push(delete_record(&file));
+        changes.push(FileRecordChange::PutReplaced(ReplacedFile { at, ..file }));
+    }
+    handles.commit(maintainer, &changes)?;
+    Ok(failures.into_values().next())
+}
+
+/// Removes the table number that follows the name of a directory if that name was taken.
+fn without_suffix(location: &StorageLocation) -> StorageLocation {
+    StorageLocation {
+        storage: location.storage.clone(),
+        folder: location.folder.split('~').take(1).collect(),
+    }
 }

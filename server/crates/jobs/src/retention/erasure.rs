@@ -1,11 +1,25 @@
-//! Finishes the purge of accounts: deletes their request records, then removes their deleted data from the database's
-//! files.
+//! Finishes the purge of accounts on this node: deletes their request records, then removes their deleted data from the
+//! database's files. The job in `system.jobs` completes once the cold tier thread has also deleted their files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
-use kalam_model::{Command, Slot, Timestamp, UserId};
-use kalam_state::Error;
-use kalam_store::{Store, Sync, erased_users, idempotent_requests, raft_groups};
+use kalam_model::{Command, FileTask, RaftGroup, Scope, Slot, Timestamp, UserId};
+use kalam_state::{Catalog, Error};
+use kalam_store::system_records::{EmptyKey, FILE_TASKS, REPLACED};
+use kalam_store::{
+    Slice, Snapshot, Store, Sync, erased_users, idempotent_requests, purges, raft_groups,
+};
+use serde_json::json;
+
+use crate::registry::{Job, JobKind, JobStatus, Jobs};
+
+/// How long an erasure waits for the purge of the user's owned rows. After that, their other data is erased separately.
+const OWNED_ROWS_WAIT: Duration = Duration::from_secs(60);
+
+/// The pause after an erasure, as a multiple of its duration. It bounds the work that users cause by deleting their accounts.
+const PAUSE_PER_ERASURE: u32 = 4;
 
 /// Purged accounts whose data may still be in files.
 #[derive(Default)]
@@ -13,8 +27,22 @@ pub(super) struct Erasure {
     pub users: BTreeSet<UserId>,
     /// RocksDB's sequence number after the last of their deletes. `None` until their request records are deleted.
     deleted_at: Option<u64>,
-    /// Whether a cluster member must search the accounts for further purges.
+    /// Whether the accounts must be searched for further purges.
     pub may_be_incomplete: bool,
+    pub not_before: Option<Instant>,
+    /// The users who may still own rows, each with the time at which their other data is due, unless it has been queued.
+    owners: BTreeMap<UserId, Option<Instant>>,
+    /// The unfinished job, and its users.
+    job: Option<(Job, BTreeSet<UserId>)>,
+}
+
+/// The node whose files are erased.
+#[derive(Clone, Copy)]
+pub(super) struct ErasedNode<'a> {
+    pub store: &'a Store,
+    pub catalog: &'a Catalog,
+    pub jobs: &'a Jobs,
+    pub is_member: bool,
 }
 
 impl Erasure {
@@ -23,71 +51,146 @@ impl Erasure {
         self.deleted_at = None;
     }
 
-    /// Erases every purged account that this cluster member has not erased yet, whichever node purged it.
-    pub fn run_as_member(
+    /// Returns whether work is left to a later call of [`run`](Self::run).
+    pub fn is_waiting(&self) -> bool {
+        self.may_be_incomplete || !self.users.is_empty() || self.job.is_some()
+    }
+
+    /// Erases the queued accounts, and those that any node has purged since. While a snapshot from before the purge keeps
+    /// their data readable, the work is left to a later call.
+    pub fn run(
         &mut self,
-        store: &Store,
+        node: ErasedNode<'_>,
         purged_until: Timestamp,
         propose: impl Fn(&Command) -> Result<bool, Error>,
     ) -> Result<(), Error> {
+        let store = node.store;
+        if self.not_before.is_none_or(|time| time <= Instant::now()) {
+            self.queue_users(node)?;
+            // A user group deletes the rows only when the purge reaches it.
+            if !self.users.is_empty()
+                && raft_groups::are_up_to_date(&store.snapshot())?
+                && let Some(deleted_at) = self.delete_requests(store, propose)?
+                && !store.has_snapshot_before(deleted_at)?
+            {
+                self.erase(node, purged_until)?;
+            }
+        }
+        if let Some((job, users)) = &self.job
+            && !has_files_to_delete(&store.snapshot(), users)?
+        {
+            job.finish(JobStatus::Completed, None);
+            self.job = None;
+        }
+        Ok(())
+    }
+
+    fn queue_users(&mut self, node: ErasedNode<'_>) -> Result<(), Error> {
+        let (snapshot, now) = (node.store.snapshot(), Instant::now());
         if self.may_be_incomplete {
-            for user in erased_users::unerased(&store.snapshot())? {
-                if !self.users.contains(&user) {
+            let purged = if node.is_member {
+                erased_users::unerased(&snapshot)?
+            } else {
+                purges::markers(RaftGroup::MAIN).all(&snapshot)?
+            };
+            for user in purged {
+                if purges::PENDING.get(&snapshot, &user)?.is_some() {
+                    self.owners
+                        .entry(user)
+                        .or_insert(Some(now + OWNED_ROWS_WAIT));
+                } else if self.owners.remove(&user).is_some()
+                    || !(self.users.contains(&user) || erased_users::is_erased(&snapshot, &user)?)
+                {
                     self.add(user);
                 }
             }
             self.may_be_incomplete = false;
         }
-        // A user group deletes the rows only when the purge reaches it.
-        if !self.users.is_empty() && !raft_groups::are_up_to_date(&store.snapshot())? {
-            return Ok(());
+        let due = self
+            .owners
+            .iter_mut()
+            .filter_map(|(user, due)| due.take_if(|due| *due <= now).map(|_| user.clone()));
+        for user in Vec::from_iter(due) {
+            self.add(user);
         }
-        let users = self.users.clone();
-        self.run(store, purged_until, propose)?;
-        let mut batch = store.batch();
-        for user in users.difference(&self.users) {
-            erased_users::mark_erased(&mut batch, user);
-        }
-        Ok(batch.commit(Sync::Yes)?)
-    }
-
-    /// Erases the queued accounts. While a snapshot from before the purge keeps their data readable, the work is left
-    /// to a later call.
-    pub fn run(
-        &mut self,
-        store: &Store,
-        purged_until: Timestamp,
-        propose: impl Fn(&Command) -> Result<bool, Error>,
-    ) -> Result<(), Error> {
-        if self.users.is_empty() {
-            return Ok(());
-        }
-        let deleted_at = match self.deleted_at {
-            Some(sequence) => sequence,
-            None => {
-                // The search runs here, so that the writer scans only the slots that have such records.
-                let slots = idempotent_requests::slots_of_users(&store.snapshot(), &self.users)?;
-                let mut are_deleted = true;
-                for slot in slots {
-                    let users = self.users.clone();
-                    are_deleted &= propose(&Command::PurgeRequestsOfUsers { slot, users })?;
-                }
-                // A follower waits until its leader has deleted the records.
-                if !are_deleted {
-                    return Ok(());
-                }
-                *self.deleted_at.insert(store.sequence())
-            }
-        };
-        if store.has_snapshot_before(deleted_at)? {
-            return Ok(());
-        }
-
-        store.erase_deleted(
-            &self.users.iter().map(Slot::of_user).collect(),
-            purged_until,
-        )?;
-        *self = Self::default();
         Ok(())
     }
+
+    /// Returns RocksDB's sequence number after the last delete, or `None` while a follower waits for its leader.
+    fn delete_requests(
+        &mut self,
+        store: &Store,
+        propose: impl Fn(&Command) -> Result<bool, Error>,
+    ) -> Result<Option<u64>, Error> {
+        if self.deleted_at.is_none() {
+            // The search runs here, so that the writer scans only the slots that have such records.
+            let slots = idempotent_requests::slots_of_users(&store.snapshot(), &self.users)?;
+            let mut are_deleted = true;
+            for slot in slots {
+                let users = self.users.clone();
+                are_deleted &= propose(&Command::PurgeRequestsOfUsers { slot, users })?;
+            }
+            for user in purges::PENDING.all(&store.snapshot())? {
+                self.owners
+                    .extend(self.users.contains(&user).then_some((user, None)));
+            }
+            self.deleted_at = are_deleted.then(|| store.sequence());
+        }
+        Ok(self.deleted_at)
+    }
+
+    fn erase(&mut self, node: ErasedNode<'_>, purged_until: Timestamp) -> Result<(), Error> {
+        let (store, started) = (node.store, Instant::now());
+        let shared = node.catalog.purged_tables().into_iter();
+        let shared = shared.map(|table| Slice::new(table, &Scope::Shared).slot());
+        let slots = self.users.iter().map(Slot::of_user).chain(shared);
+        store.erase_deleted(&slots.collect(), purged_until)?;
+
+        let (mut batch, mut erased) = (store.batch(), BTreeSet::new());
+        for user in self
+            .users
+            .iter()
+            .filter(|user| !self.owners.contains_key(user))
+        {
+            if node.is_member
+                || purges::markers(RaftGroup::MAIN)
+                    .get(&batch, user)?
+                    .is_some()
+            {
+                erased_users::mark_erased(&mut batch, user);
+                erased.insert(user.clone());
+            }
+        }
+        batch.commit(Sync::Yes)?;
+        (self.users, self.deleted_at) = (BTreeSet::new(), None);
+        self.not_before = Some(Instant::now() + started.elapsed() * PAUSE_PER_ERASURE);
+        if erased.is_empty() {
+            return Ok(());
+        }
+        let (job, mut users) = match self.job.take() {
+            Some(unfinished) => unfinished,
+            None => (
+                node.jobs.add(JobKind::UserErasure, json!({}))?,
+                BTreeSet::new(),
+            ),
+        };
+        users.append(&mut erased);
+        job.run_for_users(&Vec::from_iter(users.iter().cloned()));
+        self.job = Some((job, users));
+        Ok(())
+    }
+}
+
+/// Returns whether the cold tier thread may still have to delete files of these users. A replaced file without a time is due.
+fn has_files_to_delete(snapshot: &Snapshot, users: &BTreeSet<UserId>) -> Result<bool, Error> {
+    let oldest = REPLACED.page(snapshot, None, 1)?.pop();
+    let mut is_found = oldest.is_some_and(|file| file.at == Timestamp::default());
+    FILE_TASKS.visit(snapshot, &EmptyKey, |(task, _)| {
+        is_found |= match (&task, task.directory().map(|directory| &directory.scope)) {
+            (FileTask::PurgedUser(user), _) | (_, Some(Scope::User(user))) => users.contains(user),
+            (task, _) => matches!(task, FileTask::AbandonedUpload(_)),
+        };
+        ControlFlow::Continue(())
+    })?;
+    Ok(is_found)
 }

@@ -124,6 +124,8 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         last_seen: None,
         impersonation: None,
         quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }
 
@@ -216,6 +218,7 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
         store: store.clone(),
         proposer: JobProposer::new(Arc::new(ApplyImmediately(store.clone()))),
         state: Arc::new(node_state()),
+        jobs: Arc::new(Jobs::new(None)),
         signal: Signal::default(),
         schedule: new_schedule(),
         jumps: JumpFilter::default(),

@@ -40,6 +40,7 @@ impl Command {
             Self::DropTable { .. }
             | Self::PutIndexes { .. }
             | Self::PurgeUser { .. }
+            | Self::MarkPurged { .. }
             | Self::ExpireStream { .. }
             | Self::PurgeRequests { .. }
             | Self::ExpireAnswers { .. }
@@ -53,6 +54,7 @@ impl Command {
             | Self::Meta(_)
             | Self::AllUsers { .. }
             | Self::Connector(_)
+            | Self::FinishPurges { .. }
             | Self::Audited { .. } => group.is_main(),
         }
     }

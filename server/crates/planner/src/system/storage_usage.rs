@@ -1,4 +1,4 @@
-//! `system.storage_usage`: the size of each account's rows, and its quota. Administrators see all accounts, and other
+//! `system.storage_usage`: the size of each account's rows and files, and its quota. Administrators see all accounts, and other
 //! users see their own. Hot rows are counted by scanning them.
 
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("hot_bytes", DataType::BigInt),
         ("cold_bytes", DataType::BigInt),
         ("quota_bytes", DataType::BigInt),
+        ("file_bytes", DataType::BigInt),
     ],
     rows: Rows::Pages(open),
 };
@@ -77,6 +78,7 @@ impl UsageReader {
                 unsigned(usage.hot_bytes),
                 unsigned(usage.cold_bytes),
                 self.engine.quota_bytes(&user).map_or(Value::Null, unsigned),
+                unsigned(usage.file_bytes),
             ]);
         }
         Ok(rows)

@@ -177,5 +177,6 @@ pub(crate) fn drop_user(input: &mut TokenReader<'_>) -> Result<Statement, Error>
     Ok(Statement::DropUser {
         user: input.user()?,
         if_exists,
+        purges: input.eat("PURGE"),
     })
 }

@@ -419,6 +419,7 @@ fn users() {
         Statement::DropUser {
             user: "u".into(),
             if_exists: IfExists::Fail,
+            purges: false,
         },
     );
     check(
@@ -426,6 +427,7 @@ fn users() {
         Statement::DropUser {
             user: "u".into(),
             if_exists: IfExists::Ignore,
+            purges: false,
         },
     );
     check(

@@ -44,7 +44,7 @@ pub struct Effects {
     pub(crate) has_changed_connectors: bool,
     /// The changes to the storage usage of users with a quota.
     pub(crate) usage_changes: Vec<UsageChange>,
-    /// Whether rows were dropped, expired or flushed, which `usage_changes` does not report.
+    /// Whether rows were dropped, expired or flushed, or uploads released, which `usage_changes` does not report.
     pub(crate) may_lower_usage: bool,
     /// The data group's newest sequence number after the commit.
     pub(crate) last_seq: SeqId,

@@ -24,6 +24,8 @@ pub struct Draft {
     slices: BTreeSet<Slice>,
     /// The owners of rows whose change in storage usage the draft has not collected.
     uncounted_users: Vec<UserId>,
+    /// Whether it has collected the changes in the usage of owned rows.
+    counts_owned_rows: bool,
 }
 
 impl Applier {
@@ -48,6 +50,7 @@ impl Applier {
                 Scope::Shared => None,
             });
         let uncounted_users = Vec::from_iter(owners.filter(|user| !self.usage.contains(user)));
+        let counts_owned_rows = self.usage.is_used();
         batch.record_reads();
         for slice in &slices {
             // The write uses the copy of this record in memory, so it must conflict with a change to the record.
@@ -66,6 +69,7 @@ impl Applier {
             first_seq,
             slices,
             uncounted_users,
+            counts_owned_rows,
         };
         Ok((draft, reads))
     }
@@ -90,6 +94,8 @@ impl Applier {
         Arc::ptr_eq(&self.catalog, &draft.copy.catalog)
             && self.definitions_received() == draft.copy.definitions_received()
             && self.cluster_buckets == draft.copy.cluster_buckets
+            && self.has_purge_markers == draft.copy.has_purge_markers
+            && self.usage.is_used() == draft.counts_owned_rows
             && self.last_seq < draft.first_seq
             && !draft
                 .uncounted_users

@@ -3,7 +3,7 @@
 
 use kalam_model::topic::TopicCommand;
 use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber};
-use kalam_store::Batch;
+use kalam_store::{Batch, cluster_records, purges};
 
 use super::Applier;
 use crate::error::Error;
@@ -24,15 +24,16 @@ impl Applier {
         batch: &mut Batch,
         command: Command,
     ) -> Result<ApplyResult, ApplyFailure> {
-        let when_done = follow_ups_of(command.without_audit());
+        let unapplied = |error| ApplyFailure {
+            error,
+            is_half_applied: false,
+        };
+        let when_done = follow_ups_of(batch, command.without_audit()).map_err(unapplied)?;
         let has_indexes = matches!(
             command.without_audit(),
             Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
         );
-        let applied = self.apply(batch, command).map_err(|error| ApplyFailure {
-            error,
-            is_half_applied: false,
-        })?;
+        let applied = self.apply(batch, command).map_err(unapplied)?;
         self.fill_outbox(batch);
         let follow_ups = match &applied {
             ApplyResult::Table(table) => vec![Command::PutSchema {
@@ -72,8 +73,8 @@ impl Applier {
 }
 
 /// Returns the follow-up commands of a command whose result is `Done`.
-fn follow_ups_of(command: &Command) -> Vec<Command> {
-    match command {
+fn follow_ups_of(batch: &Batch, command: &Command) -> Result<Vec<Command>, Error> {
+    Ok(match command {
         Command::Meta(MetaCommand::DropTable { number, .. }) => {
             vec![Command::DropTable { table: *number }]
         }
@@ -81,13 +82,20 @@ fn follow_ups_of(command: &Command) -> Vec<Command> {
             topic: *number,
             command: TopicCommand::Forget,
         }],
-        Command::Meta(MetaCommand::PurgeUser { id, .. }) => {
-            vec![Command::PurgeUser { user: id.clone() }]
+        Command::Meta(
+            MetaCommand::PurgeUser { id, .. } | MetaCommand::DropAndPurgeUser { id, .. },
+        ) => {
+            let has_markers = cluster_records::level(batch)? >= purges::LEVEL;
+            let marker = has_markers.then(|| Command::MarkPurged { user: id.clone() });
+            marker
+                .into_iter()
+                .chain([Command::PurgeUser { user: id.clone() }])
+                .collect()
         }
         Command::Meta(MetaCommand::ChangeDefinitions(change)) => {
             let tables = change.tables.iter().cloned();
             tables.map(|table| Command::PutSchema { table }).collect()
         }
         _ => Vec::new(),
-    }
+    })
 }

@@ -6,9 +6,9 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::Command;
+use kalam_model::{Command, RaftGroup};
 use kalam_store::system_records::{EmptyKey, INDEXES, USERS};
-use kalam_store::{Batch, Store, Sync, raft_groups, replicated_keys};
+use kalam_store::{Batch, Store, Sync, purges, raft_groups, replicated_keys};
 
 use super::Applier;
 use crate::error::Error;
@@ -72,7 +72,8 @@ impl Applier {
 
 /// Returns the commands that remove the data of all purged accounts.
 pub(super) fn purges_of_accounts(batch: &Batch) -> Result<Vec<Command>, Error> {
-    let mut commands = Vec::new();
+    let marked = purges::markers(RaftGroup::MAIN).all(batch)?.into_iter();
+    let mut commands = Vec::from_iter(marked.map(|user| Command::MarkPurged { user }));
     USERS.visit(batch, &EmptyKey, |account| {
         commands.extend(
             account

@@ -50,6 +50,7 @@ impl Applier {
             M::CreateUser { user } => self.create_user(batch, &user),
             M::PutUser { user } => self.put_user(batch, &user),
             M::PurgeUser { id, revision, at } => self.purge_user(batch, &id, revision, at),
+            M::DropAndPurgeUser { id, at } => self.drop_and_purge_user(batch, &id, at),
             M::CreateApiKey { key } => api_key::create(batch, &key),
             M::DropApiKey { id } => self.drop_api_key(batch, &id),
             M::PutLastSeen { users } => put_last_seen(batch, &users),

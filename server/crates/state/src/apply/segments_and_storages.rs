@@ -193,6 +193,8 @@ impl Applier {
     /// Records work for the cold tier thread. A database that never had a segment has no files, so nothing is recorded
     /// and older servers can still read it.
     pub(super) fn request_file_work(&mut self, batch: &mut Batch, work: FileTask) {
+        self.effects.may_lower_usage |=
+            matches!(work, FileTask::Upload(_) | FileTask::AbandonedUpload(_));
         if batch.may_have_segments() {
             // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
             // tier thread is processing and is about to delete.

@@ -13,7 +13,7 @@ use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{
     EmptyKey, INDEX_COPIES, LAST_SEQ, RESUME_FLOOR, SCHEMAS, STORAGES, TABLE_FLOORS,
 };
-use kalam_store::{Batch, Outbox, cluster_records, presence_records, raft_groups, topic};
+use kalam_store::{Batch, Outbox, cluster_records, presence_records, purges, raft_groups, topic};
 
 use super::{Applier, ApplyError};
 
@@ -57,6 +57,9 @@ impl Applier {
         }
         presence_records::split(batch, layout)?;
         user_group::split(batch, layout)?;
+        for user in purges::markers(self.group).all(batch)? {
+            purges::markers(layout.group_of_user(&user)).put(batch, &user, &user);
+        }
         self.layout = layout;
         self.outbox = Arc::new(Outbox::new(self.group, layout));
         self.outbox.write(batch);

@@ -5,9 +5,10 @@ use kalam_model::{
     UploadCommand, UploadId, UploadPlace, UploadState, UserId, Value, upload,
 };
 use kalam_store::uploads::{self, Selection};
-use kalam_store::{Batch, Slice};
+use kalam_store::{Batch, Slice, cluster_records, purges};
 
 use super::{Applier, ApplyError};
+use crate::usage_cache::UsageChange;
 
 impl Applier {
     pub(super) fn apply_upload(
@@ -24,6 +25,10 @@ impl Applier {
                 unattached_max,
             } => {
                 self.check_new_upload(batch, &place)?;
+                self.check_not_purged(
+                    batch,
+                    uploads::charged_user(&place.directory.scope, &uploader),
+                )?;
                 if let Some(max) = unattached_max
                     && uploads::unattached_of(batch, &Slice::of(&place.directory), &uploader)?.len()
                         >= max
@@ -34,13 +39,10 @@ impl Applier {
             }
             UploadCommand::Finish { place, info } => {
                 let begun = uploads::get_at(batch, &place)?.filter(|upload| upload.info.is_none());
-                uploads::put(
-                    batch,
-                    &Upload {
-                        info: Some(info),
-                        ..begun.ok_or(Rejection::Stale)?
-                    },
-                );
+                let mut upload = begun.ok_or(Rejection::Stale)?;
+                self.charge_upload(batch, &upload, info.size)?;
+                upload.info = Some(info);
+                uploads::put(batch, &upload);
                 if self.cluster_buckets.is_some() && !self.is_in_cluster_bucket(&place.directory) {
                     tasks.push(FileTask::Upload(place));
                 }
@@ -81,6 +83,26 @@ impl Applier {
             }
         }
         Ok(tasks)
+    }
+
+    /// Counts a finished upload towards a quota.
+    fn charge_upload(
+        &mut self,
+        batch: &mut Batch,
+        upload: &Upload,
+        bytes: u64,
+    ) -> Result<(), ApplyError> {
+        if let UploadState::Unattached { uploader } = &upload.state {
+            let scope = &upload.place.directory.scope;
+            if *scope == Scope::Shared && cluster_records::level(batch)? >= purges::LEVEL {
+                uploads::put_uploader(batch, &upload.place, uploader);
+            }
+            let user = uploads::charged_user(scope, uploader).clone();
+            self.effects
+                .usage_changes
+                .push(UsageChange::File(user, bytes));
+        }
+        Ok(())
     }
 
     fn check_new_upload(&self, batch: &Batch, place: &UploadPlace) -> Result<(), ApplyError> {
@@ -205,6 +227,9 @@ impl<'a> AttachmentWriter<'a> {
 /// Deletes an upload's records, and returns the task that deletes its file.
 fn release(batch: &mut Batch, upload: Upload) -> Result<FileTask, ApplyError> {
     uploads::delete(batch, &upload)?;
+    if upload.place.directory.scope == Scope::Shared {
+        uploads::delete_uploader(batch, upload.place.id)?;
+    }
     Ok(match upload.state {
         UploadState::Unattached { .. } => FileTask::AbandonedUpload(upload.place),
         UploadState::Attached { .. } => FileTask::Upload(upload.place),

@@ -47,6 +47,7 @@ impl Applier {
         if !self.record_progress(batch, &command)? {
             return Ok(ApplyResult::Done);
         }
+        self.check_purge_markers(batch, &command)?;
         if first_stale_read(batch, |_| command.as_of, &command.reads)?.is_some() {
             return Err(Rejection::Stale.into());
         }
@@ -73,8 +74,7 @@ impl Applier {
         } {
             let layouts = self.check_schema(&write)?;
             references.collect(&self.foreign_keys, &*batch, &write, next)?;
-            let usage = self.usage.change_of(batch, &layouts, &write)?;
-            pending.usage.extend(usage);
+            (self.usage).collect_changes(batch, &layouts, &write, &mut pending.usage)?;
             if layouts.current().kind == TableKind::Stream {
                 streams.push(write.table);
             } else {
@@ -245,7 +245,7 @@ impl Applier {
     }
 
     /// Checks the write against the data group's own copy of the schema, so that every replica decides the same way.
-    fn check_schema(&self, write: &TableWrite) -> Result<Arc<Layouts>, Rejection> {
+    pub(super) fn check_schema(&self, write: &TableWrite) -> Result<Arc<Layouts>, Rejection> {
         let table = write.table;
         let layouts = self
             .schemas

@@ -42,6 +42,7 @@ pub(crate) fn check_retryable(
         Rejection::TooManyPostings => Err(Error::TooManyPostings),
         Rejection::UnusableUpload { column } => Err(FileError::Unusable { column }.into()),
         Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
+        Rejection::UserPurged { user } => Err(kalam_engine::Error::WriteForPurgedUser(user).into()),
         Rejection::WriteNumberUsed => Err(Error::WriterConflict),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
         other => Err(

@@ -24,6 +24,7 @@ use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::generated_query::{numbered, select_from};
+use super::owner_column::OwnerColumn;
 use super::{PendingResult, file_values, serials};
 use crate::statements::routines::triggers::RowTriggers;
 
@@ -85,6 +86,7 @@ pub(crate) async fn evaluate(
     if table.def.has_file_column() {
         Box::pin(file_values::resolve_rows(env, &table.def, &mut rows)).await?;
     }
+    OwnerColumn::of(env, &table.def).map_or(Ok(()), |owner| owner.check_inserted(env, &rows))?;
     check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
@@ -266,6 +268,9 @@ async fn upsert(
                     && !fire_update(env, table, triggers, write_set, (&found.row, new)).await?
                 {
                     continue;
+                }
+                if let Some((owner, new)) = OwnerColumn::of(env, &table.def).zip(new.as_ref()) {
+                    owner.check_unchanged(owner.value(&found.row), new)?;
                 }
                 new.iter()
                     .try_for_each(|new| policies.after.check_new(table, new, NewRow::Updated))?;

@@ -20,6 +20,7 @@ use kalam_sql::{RowValues, ScanBudget};
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
+use super::owner_column::OwnerColumn;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{PendingResult, file_values};
 use crate::statements::routines::triggers::{RowTriggers, can_fire};
@@ -67,6 +68,7 @@ pub(crate) async fn update(
     for Change {
         key,
         base,
+        old_owner,
         old,
         mut new,
         mut joined,
@@ -76,6 +78,9 @@ pub(crate) async fn update(
             && !fire_update(env, table, triggers, write_set, (old, &mut new)).await?
         {
             continue;
+        }
+        if let Some((owner, old)) = OwnerColumn::of(env, &table.def).zip(old_owner) {
+            owner.check_unchanged(&old, &new)?;
         }
         after.check_new(table, &new, NewRow::Updated)?;
         new.0.append(&mut joined);
@@ -124,6 +129,8 @@ fn move_row(
 struct Change {
     key: RowKey,
     base: Option<SeqId>,
+    /// The value of the owner column, if the caller may not change it.
+    old_owner: Option<Value>,
     /// The replaced row, if the table has triggers.
     old: Option<Row>,
     new: Row,
@@ -172,6 +179,8 @@ async fn changes_by_key(
             Ok(Change {
                 key,
                 base: found.seq,
+                old_owner: OwnerColumn::of(env, &table.def)
+                    .map(|owner| owner.value(&found.row).clone()),
                 old: can_fire(env, table, TriggerEvent::Update).then_some(found.row),
                 new,
                 joined: Vec::new(),
@@ -245,6 +254,8 @@ async fn changes_by_scan(
             changes.push(Change {
                 key: key_of(table, &scanned.row)?,
                 base: Some(scanned.seq),
+                old_owner: OwnerColumn::of(env, &table.def)
+                    .map(|owner| owner.value(&scanned.row).clone()),
                 old: can_fire(env, table, TriggerEvent::Update).then_some(scanned.row),
                 new,
                 joined: scanned.joined,

@@ -1,0 +1,316 @@
+//! Applies ON_PURGE to the rows that purged users own, on a single node or a cluster's leader, and removes the old versions from
+//! indexes, tombstones and segments. The retention job of each node then erases them from its files.
+//!
+//! Every step is idempotent, and purge markers keep new rows out, so the task can be stopped at any moment.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kalam_engine::users::ROOT;
+use kalam_engine::{
+    Engine, Job, JobInfo, JobKind, JobRequest, JobStatus, Table, table_job_parameters,
+};
+use kalam_link_core::quote;
+use kalam_model::{
+    ApplyResult, Caller, Command, ErrorCode, GroupId, OnPurge, Role, Scope, SeqId, TableDef,
+    Timestamp, UserId,
+};
+use kalam_planner::Error;
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::long_polls;
+use kalam_query::request::routine_context::RoutineContext;
+use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
+use kalam_store::cold_tier::ColdSummary;
+use kalam_store::system_records::{PENDING_SEGMENTS, SWEEPS};
+use kalam_store::{Slice, owned_rows, purges, raft_groups};
+use serde_json::json;
+
+use super::dml;
+
+/// The number of owned rows per write. It is halved while the rows and their cascades exceed a limit.
+const BATCH_ROWS: u64 = 1_024;
+
+const USERS_PER_COMMAND: usize = 1_000;
+
+/// The pause after a failure. It doubles up to `PAUSE_MAX`.
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The pause after a removal of old versions, as a multiple of its duration. The purges meanwhile share the next one.
+const PAUSE_PER_REWRITE: u32 = 4;
+
+/// The number of failed writes after which a round stops searching a table for the rows that nothing blocks.
+const FAILURES_MAX: usize = 256;
+
+const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The state that one round passes to the next.
+struct Progress {
+    job: Option<Job>,
+    /// The pending users who own no live row.
+    cleared: BTreeSet<UserId>,
+    rewrite_at: Instant,
+}
+
+/// Purges rows until the future is dropped. It uses no CPU while no purge is pending.
+pub(crate) async fn run(state: Arc<ExecutorState>) {
+    let (mut changes, mut retry_pause) = (state.engine.watch_purges(), RETRY_PAUSE_FIRST);
+    let mut progress = Progress {
+        job: None,
+        cleared: BTreeSet::new(),
+        rewrite_at: Instant::now(),
+    };
+    loop {
+        changes.mark_unchanged();
+        let pause = match Box::pin(run_round(&state, &mut progress)).await {
+            Err(error) => {
+                tracing::warn!(code = %error.code(), "the purge of owned rows failed and will be retried: see system.jobs");
+                if let Some(job) = &progress.job {
+                    job.update(|info| {
+                        (info.status, info.error) = (JobStatus::Retrying, Some(error.for_job()))
+                    });
+                }
+                let next = PAUSE_MAX.min(retry_pause * 2);
+                std::mem::replace(&mut retry_pause, next)
+            }
+            Ok(()) if progress.cleared.is_empty() => {
+                if let Some(job) = progress.job.take() {
+                    job.finish(JobStatus::Completed, None);
+                }
+                retry_pause = RETRY_PAUSE_FIRST;
+                Duration::MAX
+            }
+            Ok(()) => progress
+                .rewrite_at
+                .saturating_duration_since(Instant::now()),
+        };
+        let _ = tokio::time::timeout(pause, changes.changed()).await;
+    }
+}
+
+/// Works on all pending purges. One that fails does not stop the others.
+async fn run_round(state: &ExecutorState, progress: &mut Progress) -> Result<(), Error> {
+    let (
+        engine,
+        Progress {
+            job,
+            cleared,
+            rewrite_at,
+        },
+    ) = (&state.engine, progress);
+    let users = purges::PENDING.all(&engine.store().snapshot())?;
+    if users.is_empty() || !engine.runs_jobs() {
+        if let Some(job) = job.as_ref().filter(|_| !users.is_empty()) {
+            job.fail(&kalam_engine::Error::NotLeader);
+        }
+        cleared.clear();
+        return Ok(());
+    }
+    let unfinished = match job.take().filter(|job| !job.is_finished()) {
+        Some(job) => job,
+        None => engine.cold().jobs().add(JobKind::UserPurge, json!({}))?,
+    };
+    job.insert(unfinished).run_for_users(&users);
+    engine.catch_up(Duration::ZERO).await?;
+    let mut outcome = Ok(());
+    for user in users {
+        if !cleared.contains(&user) {
+            let result = clear_tables(state, &user).await;
+            cleared.extend(result.is_ok().then_some(user));
+            outcome = outcome.and(result);
+        }
+    }
+    let (catalog, started) = (engine.catalog(), Instant::now());
+    if cleared.is_empty() || started < *rewrite_at {
+        return outcome;
+    }
+    for number in catalog.purged_tables() {
+        if let Some(table) = catalog.table_by_number(number) {
+            remove_old_versions(engine, &table.def).await?;
+        }
+    }
+    *rewrite_at = Instant::now() + started.elapsed() * PAUSE_PER_REWRITE;
+    for users in Vec::from_iter(std::mem::take(cleared)).chunks(USERS_PER_COMMAND) {
+        let users = users.to_vec();
+        engine
+            .propose(GroupId::LOCAL, Command::FinishPurges { users })
+            .await?;
+    }
+    outcome
+}
+
+/// Applies ON_PURGE in every table. If the user's rows in a later table block a delete, the next round succeeds.
+async fn clear_tables(state: &ExecutorState, user: &UserId) -> Result<(), Error> {
+    let (catalog, mut outcome) = (state.engine.catalog(), Ok(()));
+    let mut tables = Vec::from_iter(catalog.tables());
+    // A child table is usually newer than its parent.
+    tables.sort_by_key(|table| std::cmp::Reverse(table.def.number));
+    for table in tables {
+        if let Some(sql) = statement_for(&table.def) {
+            let result = run_in_batches(state, &table.def, &sql, user).await;
+            if result.as_ref().is_err_and(is_caused_by_rows) {
+                clear_unblocked_rows(state, table, &sql, user).await?;
+            }
+            outcome = outcome.and(result);
+        }
+    }
+    outcome
+}
+
+/// Returns the statement up to its filter, or `None` if the table has no ON_PURGE. `$1` is the user.
+fn statement_for(table: &TableDef) -> Option<String> {
+    let name = quote::qualified(table.id.namespace.as_str(), &table.id.name);
+    let owner = quote::identifier(&table.columns[table.owner_position()?].name);
+    Some(match table.options.on_purge? {
+        OnPurge::SetNull => format!("UPDATE {name} SET {owner} = NULL WHERE {owner} = $1"),
+        OnPurge::Delete => format!("DELETE FROM {name} WHERE {owner} = $1"),
+    })
+}
+
+/// Bisects the user's rows, so that a blocked row does not keep the others. The newest go first, because they can reference
+/// older ones.
+async fn clear_unblocked_rows(
+    state: &ExecutorState,
+    table: &Table,
+    statement: &str,
+    user: &UserId,
+) -> Result<(), Error> {
+    let Some(listed) = owned_rows::list(&state.engine.store().snapshot(), &table.layouts, user)?
+    else {
+        return Ok(());
+    };
+    let (mut parts, mut failures) = (Vec::from_iter(listed.seqs.chunks(BATCH_ROWS as usize)), 0);
+    while failures < FAILURES_MAX
+        && let Some(part) = parts.pop()
+    {
+        let sql = format!(
+            "{statement} AND _seq BETWEEN {} AND {}",
+            part[0].0,
+            part[part.len() - 1].0
+        );
+        match run_in_batches(state, &table.def, &sql, user).await {
+            Err(error) if is_caused_by_rows(&error) => {
+                failures += 1;
+                if part.len() > 1 {
+                    parts.extend(part.chunks(part.len().div_ceil(2)));
+                }
+            }
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+fn is_caused_by_rows(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::ConstraintViolation | ErrorCode::StatementTooLarge | ErrorCode::QuotaExceeded
+    )
+}
+
+async fn run_in_batches(
+    state: &ExecutorState,
+    table: &TableDef,
+    statement: &str,
+    user: &UserId,
+) -> Result<(), Error> {
+    let root = UserId::new(ROOT).expect("`root` is a valid user name");
+    let (caller, params) = (Caller::new(root, Role::System), [json!(user)]);
+    let mut limit = BATCH_ROWS;
+    loop {
+        let sql = format!("{statement} LIMIT {limit}");
+        let prepared = Prepared::of(&sql)?;
+        let env = StatementEnv {
+            sql: &sql,
+            params: &params,
+            routines: RoutineContext::WITHOUT_TRIGGERS,
+            // Another node would fire the triggers.
+            is_forwarded: true,
+            ..StatementEnv::new(
+                state,
+                &caller,
+                table.id.namespace.clone(),
+                RequestMeta::default(),
+            )
+        };
+        let write = Box::pin(dml::run_one(
+            &env,
+            &prepared,
+            &prepared.parsed.statement,
+            None,
+        ));
+        match long_polls::write(sql.len(), write).await {
+            Ok(result) if result.row_count == 0 => return Ok(()),
+            Ok(_) => limit = BATCH_ROWS.min(limit + limit.div_ceil(8)),
+            Err(error) if limit > 1 && may_succeed_with_fewer_rows(&error) => limit /= 2,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn may_succeed_with_fewer_rows(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::StatementTooLarge
+            | ErrorCode::ResultTooLarge
+            | ErrorCode::StatementTimeout
+            | ErrorCode::Conflict
+            // A cascade that omits its old rows counts as growth.
+            | ErrorCode::QuotaExceeded
+    )
+}
+
+/// Removes what is left of all deleted and replaced rows of a table, because the users may have deleted some themselves.
+async fn remove_old_versions(engine: &Engine, table: &TableDef) -> Result<(), Error> {
+    let (store, slice) = (engine.store(), Slice::new(table.number, &Scope::Shared));
+    // A tombstone has the primary key of its row.
+    let tombstones = Command::PurgeTombstones {
+        table: table.number,
+        below: SeqId(raft_groups::last_seq(&store.snapshot(), &slice)?.0 + 1),
+        scopes: vec![Scope::Shared],
+    };
+    while engine.propose(GroupId::LOCAL, tombstones.clone()).await? == ApplyResult::Unfinished {}
+    let swept = tokio::time::timeout(PAUSE_MAX, wait_for_sweep(engine, table, &slice)).await;
+    swept.map_err(|_| kalam_engine::Error::OnLeader {
+        code: ErrorCode::StatementTimeout,
+        message: format!("the indexes of `{}` are still being swept", table.id),
+    })??;
+    let is_flushing = PENDING_SEGMENTS.get(&store.snapshot(), &slice)?.is_some();
+    let segments = ColdSummary::of(&store.snapshot(), &slice)?.segments;
+    if !is_flushing && segments.iter().all(|(_, dead_rows)| *dead_rows == 0) {
+        return Ok(());
+    }
+    let parameters = table_job_parameters(&table.id, json!({"automatic": true}));
+    let job = engine
+        .cold()
+        .start_job(JobRequest::Compact, vec![table.number], parameters)?;
+    let info = job.settled().await;
+    if info.status == JobStatus::Completed {
+        return Ok(());
+    }
+    // The next round starts another job, so this one must not keep waiting for its storage.
+    job.finish(JobStatus::Cancelled, None);
+    let (code, cause) = info
+        .error
+        .unwrap_or_else(|| (ErrorCode::SqlExecutionError, "it was cancelled".to_owned()));
+    let (id, state) = (info.id, format!("did not complete: {cause}"));
+    Err(Error::Job { id, code, state })
+}
+
+/// Waits until the index entries that are stale now are removed. Later writes can keep renewing the request for a sweep.
+async fn wait_for_sweep(engine: &Engine, table: &TableDef, slice: &Slice) -> Result<(), Error> {
+    let (since, parameters) = (
+        Timestamp::now(),
+        table_job_parameters(&table.id, json!({"work": "sweep"})),
+    );
+    let is_later_sweep = |job: &JobInfo| {
+        job.status == JobStatus::Completed && job.created_at > since && job.parameters == parameters
+    };
+    while SWEEPS.get(&engine.store().snapshot(), slice)?.is_some()
+        && !engine.cold().jobs().all().iter().any(is_later_sweep)
+    {
+        tokio::time::sleep(SWEEP_POLL_INTERVAL).await;
+    }
+    Ok(())
+}

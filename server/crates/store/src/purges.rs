@@ -1,0 +1,19 @@
+//! The replicated records of purged accounts. [`erased_users`](crate::erased_users) has each node's own progress.
+//!
+//! An older server can ignore these records, so they do not raise the storage format.
+
+use kalam_model::{RaftGroup, UserId};
+
+use crate::system_records::Space;
+
+/// The first cluster level that has these records, and those of the uploaders of shared files.
+pub const LEVEL: u32 = 13;
+
+/// The purged users who may still own rows of shared tables.
+pub const PENDING: Space<UserId, UserId> = Space::new(151, "pending purge");
+
+/// Returns the purged users whose writes a group rejects. The main group has all of them, and a user group has its own.
+#[must_use]
+pub const fn markers(group: RaftGroup) -> Space<UserId, UserId> {
+    Space::new(150, "purge marker").in_group(group)
+}
