@@ -12,16 +12,19 @@ use crate::migrate::is_history_namespace;
 use crate::output::escape_for_terminal;
 use crate::shell::{OutputSink, Pager, names};
 
+/// The statements that would act on imported rows.
+const POST_DATA: [&str; 3] = ["CREATE TRIGGER ", "CREATE SCHEDULE ", "ALTER SCHEDULE "];
+
 /// Print SQL that recreates the schema
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Dump namespaces, tables, indexes, constraints, views, routines, triggers, policies and topics; `kalam export` writes rows
+    /// Dump namespaces, tables, indexes, constraints, views, routines, triggers, policies, topics and schedules; `kalam export` writes rows
     #[arg(long, required = true)]
     schema: bool,
     /// Dump only this namespace; can be repeated [default: all namespaces]
     #[arg(long = "namespace", short = 'n', value_name = "NAME")]
     namespaces: Vec<String>,
-    /// Dump only the triggers (post-data) or only the rest (pre-data), to import rows in between
+    /// Dump only triggers and schedules (post-data) or only the rest (pre-data), to import rows in between
     #[arg(long, value_enum)]
     section: Option<Section>,
     /// Output file [default: standard output]
@@ -51,8 +54,9 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     };
     let mut statements = names(&response, 0);
     if let Some(section) = args.section {
-        statements
-            .retain(|sql| sql.starts_with("CREATE TRIGGER ") == (section == Section::PostData));
+        statements.retain(|sql| {
+            POST_DATA.iter().any(|start| sql.starts_with(start)) == (section == Section::PostData)
+        });
     }
     sink.write(script(&statements).as_bytes(), Pager::Off)?;
     sink.finish()?;

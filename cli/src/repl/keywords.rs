@@ -91,6 +91,7 @@ pub const KEYWORDS: &[&str] = &[
     "ROLE",
     "ROLLBACK",
     "SAVEPOINT",
+    "SCHEDULE",
     "SELECT",
     "SET",
     "SHARED",

@@ -29,7 +29,7 @@ fn the_chat_example_survives_a_round_trip() {
     for (part, count) in [
         (" TABLE chat_app.messages (", 1),
         ("REFERENCES chat_app.rooms (id) ON DELETE CASCADE", 3),
-        ("CREATE POLICY", 25),
+        ("CREATE POLICY", 26),
         ("ADD SOURCE", 1),
         ("kalam_migrations", 0),
         ("anna", 0),
@@ -99,9 +99,14 @@ fn routines_survive_a_round_trip_and_triggers_skip_the_imported_rows() {
         END; $f$;
         CREATE TRIGGER mark BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION mark();
         CREATE PROCEDURE put(INT, words TEXT DEFAULT 'a') LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO t VALUES ($1, $2)';
-        GRANT EXECUTE ON PROCEDURE put TO user; CALL put(1)"]);
+        GRANT EXECUTE ON PROCEDURE put TO user; CALL put(1);
+        CREATE SHARED TABLE log (at DATETIME PRIMARY KEY); CREATE TOPIC news; ALTER TOPIC news ADD SOURCE t ON INSERT;
+        CREATE SCHEDULE tidy CRON '0 3 * * *' AS DELETE FROM public.log WHERE at < $1 -- old
+        ; ALTER SCHEDULE tidy PAUSE;
+        CREATE SCHEDULE copy FROM TOPIC news WITH (ON_ERROR = 'skip') AS INSERT INTO log SELECT _at FROM batch"]);
     let load = |section| {
         let dump = source.out(&["dump", "--schema", "--section", section]);
+        assert_eq!(dump.contains("SCHEDULE"), section == "post-data");
         assert!(target.run(&[], &dump).status.success(), "{dump}");
     };
     let rows = source.path("t.csv").display().to_string();

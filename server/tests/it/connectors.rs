@@ -1,4 +1,4 @@
-//! Sinks and sources, against receivers and brokers that the tests start on loopback.
+//! Schedules, and sinks and sources against receivers and brokers that the tests start on loopback.
 
 mod faulty_broker;
 pub mod kafka_broker;
@@ -8,6 +8,7 @@ mod kafka_security;
 mod kafka_sink;
 mod kafka_source;
 mod receiver;
+mod schedules;
 mod webhook_faults;
 mod webhooks;
 

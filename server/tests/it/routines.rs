@@ -49,6 +49,13 @@ async fn jobs_and_sources_fire_triggers_but_restores_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schedules_run_writes_and_calls() {
+    let mut database = one_node().await;
+    database.run("schedules", &[]).await;
+    database.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_runaway_routine_fails_and_blocks_nobody() {
     let mut database = one_node().await;
     database.run("limits", &[]).await;
@@ -75,7 +82,7 @@ async fn i21_the_rules_hold_on_every_node_of_a_split_cluster() {
     .await;
     let mut database = Database::new(nodes.into()).await;
     check_background_writes(&mut database).await;
-    for script in ["permissions", "split", "limits"] {
+    for script in ["permissions", "split", "limits", "schedules"] {
         database.run(script, &[]).await;
     }
     for table_type in TABLE_TYPES {

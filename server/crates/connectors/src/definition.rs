@@ -13,6 +13,7 @@ use crate::kafka::consume::Bound;
 use crate::kafka_sink::KafkaSink;
 use crate::kafka_source::KafkaSource;
 use crate::options::{Options, SECRETS};
+use crate::schedule::Scheduler;
 use crate::webhook_sink::WebhookSink;
 
 /// The options that decide who receives the secrets. Only an administrator who supplies the secrets again may change one.
@@ -41,6 +42,9 @@ pub async fn configure_new(
         ],
     )?;
     validate_and_store(engine, def, options).await?;
+    if def.schedule().is_some() && def.topic().is_none() && !changes.contains_key("START") {
+        return Ok(NewPositions::default());
+    }
     positions(engine, def, None, start).await
 }
 
@@ -94,6 +98,9 @@ pub async fn positions(
             by_partition: chosen.map(|partition| (partition, start)).collect(),
             topic_id: None,
         });
+    }
+    if def.schedule().is_some() {
+        return Err(Error::NoTopic);
     }
     let topic = KafkaSource::new(Options::load(engine, def)?)?
         .kafka
@@ -159,7 +166,11 @@ async fn validate_and_store(
     def: &mut ConnectorDef,
     options: Options,
 ) -> Result<(), Error> {
-    let kafka = match def.kind {
+    let kafka = match &def.kind {
+        ConnectorKind::Schedule(schedule) => {
+            Scheduler::new(schedule, options.clone())?;
+            return options.store(engine, def);
+        }
         ConnectorKind::WebhookSink { .. } => {
             def.endpoint = WebhookSink::new(options.clone())?.endpoint.public_url();
             return options.store(engine, def);

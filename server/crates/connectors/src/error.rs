@@ -7,7 +7,7 @@ use kalam_model::{ErrorCode, ServerError, UserId};
 pub enum Error {
     #[error(transparent)]
     Engine(#[from] kalam_engine::Error),
-    /// The failure of a source's transaction.
+    /// The failure of a source's transaction or a schedule's statement.
     #[error(transparent)]
     Write(#[from] ServerError),
     #[error("option {name} {problem}")]
@@ -45,6 +45,20 @@ pub enum Error {
         offset: u64,
         reason: String,
     },
+    #[error("invalid cron pattern: {0}")]
+    Cron(#[from] croner::errors::CronError),
+    #[error("the cron pattern matches no date")]
+    NoTick,
+    #[error("a schedule cannot read the topic `{topic}`, which must have {requirement}")]
+    UnfitTopic {
+        topic: String,
+        requirement: &'static str,
+    },
+    #[error("START and REPLAY need a schedule with FROM TOPIC")]
+    NoTopic,
+    /// A schedule cannot get past this tick or message, however often it retries.
+    #[error("{at}: {reason}")]
+    FailedRun { at: String, reason: String },
     #[error("internal error: the connector panicked")]
     Panicked,
 }
@@ -61,6 +75,11 @@ impl Error {
             | Self::Tls(_)
             | Self::NoPartition { .. }
             | Self::AmbiguousOffset
+            | Self::Cron(_)
+            | Self::NoTick
+            | Self::UnfitTopic { .. }
+            | Self::NoTopic
+            | Self::FailedRun { .. }
             | Self::Unreadable { .. } => ErrorCode::InvalidInput,
             // A code with status 503 would make clients retry, or fail over to another node.
             Self::Request { .. }
@@ -74,7 +93,10 @@ impl Error {
 
     /// Returns whether the connector must wait for an administrator, because a retry cannot help.
     pub(crate) const fn stops_connector(&self) -> bool {
-        matches!(self, Self::Unreadable { .. } | Self::Gone)
+        matches!(
+            self,
+            Self::Unreadable { .. } | Self::Gone | Self::FailedRun { .. }
+        )
     }
 
     pub(crate) fn option(name: &str, problem: impl Into<String>) -> Self {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, try_join_all};
 use kalam_model::connector::{KafkaTopicId, SourcePosition, SourceStep};
-use kalam_model::{Caller, ErrorCode, ServerError, TableDef, TableNumber, Timestamp};
+use kalam_model::{Caller, ErrorCode, ServerError, TableDef, TableNumber};
 use kalam_store::connectors::source_position;
 
 pub use self::map_record::RowWrite;
@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::kafka::consume::FetchedPartition;
 use crate::kafka::log_identity::check_topic_id;
 use crate::kafka::{CommittedRecords, FetchedRecord, KafkaTopic, PartitionLeader};
+use crate::on_error::{OnError, is_bad_record, is_overload};
 use crate::options::Options;
 use crate::reconnect_timer::ReconnectTimer;
 use crate::task::TaskContext;
@@ -44,13 +45,6 @@ pub(crate) struct KafkaSource {
     encoding: Encoding,
 }
 
-/// The treatment of a record that the table cannot store.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnError {
-    Stop,
-    Skip,
-}
-
 /// The state that the partitions of a running source share.
 struct RunningSource<'a> {
     source: KafkaSource,
@@ -64,10 +58,7 @@ impl KafkaSource {
     pub fn new(mut options: Options) -> Result<Self, Error> {
         let source = Self {
             kafka: KafkaTopic::new(&mut options)?,
-            on_error: options.choice(
-                "ON_ERROR",
-                &[("stop", OnError::Stop), ("skip", OnError::Skip)],
-            )?,
+            on_error: OnError::read(&mut options)?,
             unknown_fields: options.choice(
                 "UNKNOWN_FIELDS",
                 &[
@@ -248,7 +239,14 @@ impl RunningSource<'_> {
                     continue;
                 }
                 (Err(Error::Write(error)), [record]) if is_bad_record(&error) => {
-                    self.report_bad_record(to.partition, record.offset, error.message)?;
+                    let on_error = self.source.on_error.for_record(&error);
+                    let error = Error::Unreadable {
+                        partition: to.partition,
+                        offset: record.offset,
+                        reason: error.message,
+                    };
+                    on_error.report(self.task, error)?;
+                    tracing::warn!(connector = %self.task.def.id, partition = to.partition, offset = record.offset, "a bad record is skipped");
                     to.skipped += 1;
                     self.commit(&[], position.next, to).await?;
                 }
@@ -265,7 +263,7 @@ impl RunningSource<'_> {
         from: u64,
         to: SourcePosition,
     ) -> Result<(), Error> {
-        let (def, table) = (&self.task.def, self.table_def()?);
+        let table = self.table_def()?;
         let writing = async {
             let writes: Result<_, _> = records
                 .iter()
@@ -280,13 +278,7 @@ impl RunningSource<'_> {
                 .collect();
             let writes =
                 writes.map_err(|reason| ServerError::new(ErrorCode::InvalidInput, reason))?;
-            let step = SourceStep {
-                source: def.id.clone(),
-                number: def.number,
-                revision: def.revision,
-                from,
-                to,
-            };
+            let step = self.task.step(from, to);
             Ok((self.write_batch)(SourceBatch {
                 table: Arc::clone(&table),
                 owner: self.task.owner()?,
@@ -315,39 +307,4 @@ impl RunningSource<'_> {
                 .def,
         ))
     }
-
-    /// Fails unless the record is to be skipped. The reason can quote a value, so it is not logged.
-    fn report_bad_record(&self, partition: u32, offset: u64, reason: String) -> Result<(), Error> {
-        let error = Error::Unreadable {
-            partition,
-            offset,
-            reason,
-        };
-        if self.source.on_error == OnError::Stop {
-            return Err(error);
-        }
-        tracing::warn!(connector = %self.task.def.id, partition, offset, "a bad record is skipped");
-        self.task
-            .activity(|activity| activity.last_error = Some((error.to_string(), Timestamp::now())));
-        Ok(())
-    }
-}
-
-/// Returns whether the content of a record has caused the error. Any other error is retried, so that it loses no record.
-const fn is_bad_record(error: &ServerError) -> bool {
-    matches!(
-        error.code,
-        ErrorCode::InvalidInput
-            | ErrorCode::InvalidParameter
-            | ErrorCode::ConstraintViolation
-            | ErrorCode::SqlExecutionError
-            | ErrorCode::StatementTooLarge
-    )
-}
-
-const fn is_overload(error: &ServerError) -> bool {
-    matches!(
-        error.code,
-        ErrorCode::StatementTimeout | ErrorCode::ResultTooLarge
-    )
 }

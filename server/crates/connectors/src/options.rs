@@ -32,7 +32,10 @@ impl Options {
 
     pub fn without_secrets(def: &ConnectorDef) -> Self {
         let mut options = def.options.clone();
-        if !matches!(def.kind, ConnectorKind::WebhookSink { .. }) {
+        if matches!(
+            def.kind,
+            ConnectorKind::KafkaSink { .. } | ConnectorKind::KafkaSource { .. }
+        ) {
             options.insert("BROKERS".to_owned(), def.endpoint.clone());
         }
         Self(options)

@@ -1,6 +1,6 @@
 //! Keeps one task running for each active connector, while this node runs the background jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,18 @@ use crate::error::Error;
 use crate::kafka_sink::KafkaSink;
 use crate::kafka_source::{KafkaSource, WriteBatch};
 use crate::options::Options;
+use crate::schedule::{RunStatement, Runner, Scheduler};
 use crate::task::{RESTART_SECONDS_MAX, TaskContext, backoff_seconds};
 use crate::webhook_sink::WebhookSink;
 
 /// The tasks by connector and revision.
 type Tasks = BTreeMap<(ConnectorNumber, u32), JoinHandle<()>>;
+
+/// The executor's functions, which all tasks share.
+struct Writers {
+    write_batch: WriteBatch,
+    runner: Runner,
+}
 
 /// The owner of the connectors' tasks. It uses no CPU until a definition or the leader changes.
 pub struct Supervisor {
@@ -32,11 +39,19 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    pub fn start(engine: Arc<Engine>, write_batch: WriteBatch) -> Self {
+    pub fn start(
+        engine: Arc<Engine>,
+        write_batch: WriteBatch,
+        run_statement: RunStatement,
+    ) -> Self {
+        let writers = Arc::new(Writers {
+            write_batch,
+            runner: Runner::new(run_statement),
+        });
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
-            task: tokio::spawn(supervise(engine, write_batch, stopped)),
+            task: tokio::spawn(supervise(engine, writers, stopped)),
         }
     }
 
@@ -47,14 +62,10 @@ impl Supervisor {
     }
 }
 
-async fn supervise(
-    engine: Arc<Engine>,
-    write_batch: WriteBatch,
-    mut stopped: oneshot::Receiver<()>,
-) {
+async fn supervise(engine: Arc<Engine>, writers: Arc<Writers>, mut stopped: oneshot::Receiver<()>) {
     let (mut changes, mut tasks) = (engine.watch_connectors(), Tasks::new());
     loop {
-        let outcome = reconcile(&engine, &write_batch, &mut tasks)
+        let outcome = reconcile(&engine, &writers, &mut tasks)
             .await
             .inspect_err(|error| tracing::error!(%error, "could not read the connectors"));
         tokio::select! {
@@ -67,7 +78,7 @@ async fn supervise(
 
 async fn reconcile(
     engine: &Arc<Engine>,
-    write_batch: &WriteBatch,
+    writers: &Arc<Writers>,
     tasks: &mut Tasks,
 ) -> Result<(), Error> {
     let all = if engine.runs_jobs() {
@@ -82,9 +93,10 @@ async fn reconcile(
     );
     let outdated = Tasks::from_iter(tasks.extract_if(.., |key, _| !active.contains_key(key)));
     cancel(outdated).await;
+    let numbers = BTreeSet::from_iter(all.iter().map(|def| def.number));
     engine
         .connector_activities()
-        .retain(|number, _| all.iter().any(|def| def.number == *number));
+        .retain(|number, _| numbers.contains(number));
     for (key, def) in active {
         tasks.entry(key).or_insert_with(|| {
             tokio::spawn(keep_running(
@@ -92,7 +104,7 @@ async fn reconcile(
                     engine: Arc::clone(engine),
                     def: def.clone(),
                 },
-                Arc::clone(write_batch),
+                Arc::clone(writers),
             ))
         });
     }
@@ -107,14 +119,11 @@ async fn cancel(tasks: Tasks) {
 }
 
 /// Restarts a connector after each failure, until its definition changes.
-async fn keep_running(task: TaskContext, write_batch: WriteBatch) {
+async fn keep_running(task: TaskContext, writers: Arc<Writers>) {
     let (engine, def) = (&task.engine, &task.def);
     task.record_success(0);
     loop {
-        let outcome = match AssertUnwindSafe(run(&task, &write_batch))
-            .catch_unwind()
-            .await
-        {
+        let outcome = match AssertUnwindSafe(run(&task, &writers)).catch_unwind().await {
             Ok(Err(error)) if error.stops_connector() => {
                 // The reason can quote a value, so it is not logged.
                 tracing::error!(connector = %def.id, "a connector has stopped: system.connectors has the reason");
@@ -144,14 +153,19 @@ async fn keep_running(task: TaskContext, write_batch: WriteBatch) {
     }
 }
 
-async fn run(task: &TaskContext, write_batch: &WriteBatch) -> Result<(), Error> {
+async fn run(task: &TaskContext, writers: &Arc<Writers>) -> Result<(), Error> {
     let options = Options::load(&task.engine, &task.def)?;
     match &task.def.kind {
         ConnectorKind::WebhookSink { topic } => WebhookSink::new(options)?.run(task, topic).await,
         ConnectorKind::KafkaSink { topic } => KafkaSink::new(options)?.run(task, topic).await,
+        ConnectorKind::Schedule(schedule) => {
+            Scheduler::new(schedule, options)?
+                .run(task, &writers.runner)
+                .await
+        }
         ConnectorKind::KafkaSource { table } => {
             KafkaSource::new(options)?
-                .run(task, *table, write_batch)
+                .run(task, *table, &writers.write_batch)
                 .await
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_engine::Engine;
 use kalam_engine::connectors::Activity;
 use kalam_engine::topics::SinkConsumer;
-use kalam_model::connector::ConnectorDef;
+use kalam_model::connector::{ConnectorDef, SourcePosition, SourceStep};
 use kalam_model::{Caller, Role, TableId, Timestamp};
 
 use crate::error::Error;
@@ -37,6 +37,16 @@ impl TaskContext {
             self.engine.topic(topic)?,
             self.owner()?,
         )?)
+    }
+
+    pub fn step(&self, from: u64, to: SourcePosition) -> SourceStep {
+        SourceStep {
+            source: self.def.id.clone(),
+            number: self.def.number,
+            revision: self.def.revision,
+            from,
+            to,
+        }
     }
 
     pub fn activity<T>(&self, access: impl FnOnce(&mut Activity) -> T) -> T {

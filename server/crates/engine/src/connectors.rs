@@ -8,7 +8,8 @@ use kalam_model::topic::StartPosition;
 use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp};
 use kalam_state::cluster::Call;
 use kalam_state::{Error, expect_done};
-use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS};
+use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS, source_position};
+use kalam_store::topic;
 use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -28,6 +29,8 @@ pub struct ConnectorProgress {
     pub skipped: u64,
     /// The lowest unfinished offset in each partition.
     pub positions: BTreeMap<u32, u64>,
+    /// The last committed tick of a schedule without a topic.
+    pub last_tick: Option<Timestamp>,
 }
 
 /// The positions to which a statement moves a connector. The default moves nothing.
@@ -109,6 +112,9 @@ impl Engine {
         def: &ConnectorDef,
         activity: Option<&Activity>,
     ) -> Result<ConnectorProgress, Error> {
+        if def.schedule().is_some() {
+            return self.schedule_progress(def);
+        }
         if let Some(topic) = def.topic() {
             let (catalog, group) = (self.catalog(), def.group());
             // The topic may have been dropped since the definition was read.
@@ -125,6 +131,7 @@ impl Engine {
                 oldest_at: status.oldest_at,
                 missed: status.missed,
                 skipped: status.skipped,
+                last_tick: None,
                 positions: status
                     .positions
                     .into_iter()
@@ -150,6 +157,30 @@ impl Engine {
             positions,
             ..ConnectorProgress::default()
         })
+    }
+
+    fn schedule_progress(&self, def: &ConnectorDef) -> Result<ConnectorProgress, Error> {
+        let snapshot = self.snapshot();
+        let position = source_position(&snapshot, def.number, 0)?;
+        let mut progress = ConnectorProgress {
+            missed: position.missed.unwrap_or(0),
+            skipped: position.skipped,
+            ..ConnectorProgress::default()
+        };
+        let Some(id) = def.topic() else {
+            progress.last_tick =
+                (position.next > 0).then_some(Timestamp(position.next.cast_signed()));
+            return Ok(progress);
+        };
+        if let Some(def) = self.catalog().topics().get(id) {
+            let extent = topic::extent(&snapshot, def.partition(0))?;
+            let next = position.next.max(extent.first);
+            let oldest = topic::headers(&snapshot, def.partition(0), next, 1)?.pop();
+            progress.lag = Some(extent.end.saturating_sub(next));
+            progress.oldest_at = oldest.map(|header| header.at);
+            progress.positions.insert(0, position.next);
+        }
+        Ok(progress)
     }
 
     pub(crate) fn serve_connector_calls(self: &Arc<Self>) {

@@ -10,7 +10,7 @@
 //! | `disk_monitor` | Watches the free disk space, and frees space at the reserve. |
 //! | `socket_monitor` | In a cluster, releases the topic leases and deletes the presence rows of closed connections. |
 //! | `presence` | Rows that are deleted when the WebSocket connection that inserted them closes. |
-//! | `connectors` | The definitions and the status of sinks and sources. |
+//! | `connectors` | The definitions and the status of sinks, sources and schedules. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
 //! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
 //! | `id_generator` | The ids that a statement generates, which a replay repeats. |
@@ -42,7 +42,7 @@ pub use kalam_jobs::{
     table_job_parameters,
 };
 pub use kalam_live as live;
-pub use kalam_state::concurrency::supervise;
+pub use kalam_state::concurrency::{run_blocking, supervise};
 pub use kalam_state::{
     Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
     ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions, PolicyCache, Table,

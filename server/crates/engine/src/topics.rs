@@ -15,6 +15,7 @@ mod access_control;
 mod acknowledge;
 mod consume;
 mod forward;
+mod schedule_reads;
 mod sink_consumer;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ pub use consume::ConsumeResult;
 pub use kalam_sql::parse::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
+pub use schedule_reads::MessageBatch;
 pub use sink_consumer::{Pacing, SinkConsumer};
 
 pub use kalam_state::consumers::{Delivery, InFlight, LeaseStatistics, Worker};

@@ -1,8 +1,10 @@
-//! Connectors: sinks, which send a topic's messages to another system, and sources, which write its records to a table.
+//! Connectors: sinks, which send a topic's messages to another system, sources, which write its records to a table, and
+//! schedules, which run a statement.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use kalam_link_core::UserId;
+use kalam_link_core::{UserId, quote};
 use serde::{Deserialize, Serialize};
 
 use crate::object_name::TableId;
@@ -15,13 +17,13 @@ use crate::topic::{GroupName, StartPosition};
 #[serde(transparent)]
 pub struct ConnectorNumber(pub u64);
 
-/// The definition of a sink or a source.
+/// The definition of a sink, a source or a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectorDef {
     pub number: ConnectorNumber,
     pub id: TableId,
     pub kind: ConnectorKind,
-    /// The webhook's URL without its query string, or the Kafka brokers separated by commas.
+    /// The webhook's URL without its query string, or the Kafka brokers separated by commas. Empty for a schedule.
     pub endpoint: String,
     /// The options that are not secret, by their names in upper case. `kalam-connectors` interprets them.
     pub options: BTreeMap<String, String>,
@@ -36,13 +38,14 @@ pub struct ConnectorDef {
 }
 
 impl ConnectorDef {
+    /// The maximum number of sinks and sources.
     pub const COUNT_MAX: usize = 64;
     /// The cluster level that connectors need.
     pub const LEVEL: u32 = 8;
     /// The cluster level from which a source's positions have a topic id and a leader epoch.
     pub const LOG_IDENTITY_LEVEL: u32 = 9;
 
-    /// Returns the topic of a sink, or `None` for a source.
+    /// Returns the topic that a sink or a schedule reads.
     #[must_use]
     pub const fn topic(&self) -> Option<&TableId> {
         match &self.kind {
@@ -50,14 +53,24 @@ impl ConnectorDef {
                 Some(topic)
             }
             ConnectorKind::KafkaSource { .. } => None,
+            ConnectorKind::Schedule(schedule) => schedule.topic.as_ref(),
+        }
+    }
+
+    #[must_use]
+    pub const fn schedule(&self) -> Option<&Schedule> {
+        match &self.kind {
+            ConnectorKind::Schedule(schedule) => Some(schedule),
+            _ => None,
         }
     }
 
     #[must_use]
     pub const fn direction(&self) -> Direction {
-        match self.topic() {
-            Some(_) => Direction::Sink,
-            None => Direction::Source,
+        match self.kind {
+            ConnectorKind::WebhookSink { .. } | ConnectorKind::KafkaSink { .. } => Direction::Sink,
+            ConnectorKind::KafkaSource { .. } => Direction::Source,
+            ConnectorKind::Schedule(_) => Direction::Schedule,
         }
     }
 
@@ -92,6 +105,7 @@ pub enum ConnectorKind {
     WebhookSink { topic: TableId },
     KafkaSink { topic: TableId },
     KafkaSource { table: TableNumber },
+    Schedule(Schedule),
 }
 
 impl ConnectorKind {
@@ -101,6 +115,45 @@ impl ConnectorKind {
             Self::WebhookSink { .. } => "webhook_sink",
             Self::KafkaSink { .. } => "kafka_sink",
             Self::KafkaSource { .. } => "kafka_source",
+            Self::Schedule(_) => "schedule",
+        }
+    }
+}
+
+/// A statement that runs at each tick, or for each batch of a topic's messages. It has a timing, a topic or both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub timing: Option<Timing>,
+    pub topic: Option<TableId>,
+    /// The SQL text, whose names resolve in the schedule's namespace.
+    pub statement: String,
+}
+
+impl Schedule {
+    pub const COUNT_MAX: usize = 2_000;
+    pub const STATEMENT_BYTES_MAX: usize = 16 << 10;
+    /// The cluster level that schedules need.
+    pub const LEVEL: u32 = 13;
+    /// The name of the table in which a run finds its messages.
+    pub const BATCH: &str = "batch";
+}
+
+/// The clause that defines a schedule's ticks. It displays as SQL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timing {
+    /// A tick at each multiple of `micros` since 1970.
+    Every {
+        text: String,
+        micros: i64,
+    },
+    Cron(String),
+}
+
+impl fmt::Display for Timing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Every { text, .. } => write!(f, "EVERY {}", quote::literal(text)),
+            Self::Cron(pattern) => write!(f, "CRON {}", quote::literal(pattern)),
         }
     }
 }
@@ -110,6 +163,7 @@ impl ConnectorKind {
 pub enum Direction {
     Sink,
     Source,
+    Schedule,
 }
 
 impl Direction {
@@ -118,6 +172,7 @@ impl Direction {
         match self {
             Self::Sink => "sink",
             Self::Source => "source",
+            Self::Schedule => "schedule",
         }
     }
 }
@@ -157,11 +212,11 @@ pub enum ConnectorCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaTopicId(pub u64, pub u64);
 
-/// A source's progress in one Kafka partition.
+/// A source's progress in one Kafka partition, or a schedule's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourcePosition {
     pub partition: u32,
-    /// The offset from which the source continues.
+    /// The offset from which the source continues. A schedule without a topic stores its last tick, in microseconds.
     pub next: u64,
     /// The number of bad records that were skipped.
     pub skipped: u64,
@@ -171,6 +226,9 @@ pub struct SourcePosition {
     /// The leader epoch of the record before `next`, if the source has read that record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<u32>,
+    /// The number of messages that expired before a schedule read them, if any did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<u64>,
 }
 
 /// The offsets that a source's write covers. They commit together with its rows (I23).

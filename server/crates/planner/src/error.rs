@@ -552,6 +552,11 @@ impl Error {
             Self::Forwarded(error) | Self::Routine { error, .. } => error.hint.clone(),
             Self::File(error) => error.hint().map(str::to_owned),
             Self::Constraint(error) => error.hint(),
+            Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, .. })
+                if constraint == kalam_model::TableOptions::OWNER_CONSTRAINT =>
+            {
+                Some("create another index that starts with the owner column first".to_owned())
+            }
             Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
                 format!("ALTER TABLE {table} DROP CONSTRAINT {} first", quote::identifier(constraint)),
             ),
@@ -691,6 +696,9 @@ impl Error {
                 Some(format!("NOT_NULL {column}"))
             }
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
+            Self::Engine(kalam_engine::Error::WriteForPurgedUser(_)) => {
+                Some(kalam_connectors::USER_PURGED.to_owned())
+            }
             Self::WriterConflict => Some("WRITER_CONFLICT".to_owned()),
             Self::Job { id, .. } if id.starts_with(AllUsersJob::ID_PREFIX) => {
                 Some("JOB_STARTED".to_owned())

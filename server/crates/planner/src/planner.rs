@@ -349,6 +349,7 @@ impl PlannerState {
             ids: IdGenerator::new(Arc::clone(&self.engine)),
             read_view: ReadView::now(&self.engine),
             cte_results: Vec::new(),
+            batch: None,
             memory: None,
             deadline: self.limits.deadline(),
         };

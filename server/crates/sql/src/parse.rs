@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
+use kalam_model::connector::Direction;
 use kalam_model::topic::ExpressionRules;
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
@@ -149,8 +150,9 @@ fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Pars
     let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     let statement = statement(&mut input)?;
     input.expect_end()?;
-    // In a definition, `$1` is an argument of the routine.
-    let is_definition = matches!(statement.without_execute_as(), Statement::Routine(_));
+    // In a definition, `$1` is an argument of the routine, or a tick of the schedule.
+    let is_definition = matches!(statement.without_execute_as(), Statement::Routine(_))
+        || matches!(&statement, Statement::Connector(inner) if inner.direction == Direction::Schedule);
     Ok(Parsed {
         statement,
         range: 0..text.len(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use kalam_connectors::{RowWrite, SourceBatch, Supervisor, WriteBatch};
+use kalam_connectors::{RowWrite, RunStatement, SourceBatch, Supervisor, WriteBatch};
 use kalam_model::{ErrorCode, ServerError, TableDef};
 use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -13,6 +13,7 @@ use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use super::Executor;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
+use crate::statements::schedules;
 
 /// The columns of a write, which determine its SQL text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +23,7 @@ enum Shape {
 }
 
 impl Executor {
-    /// Starts the sinks and sources. Stop them before the engine shuts down.
+    /// Starts the sinks, sources and schedules. Stop them before the engine shuts down.
     #[must_use]
     pub fn start_connectors(&self) -> Supervisor {
         let executor = self.clone();
@@ -35,7 +36,16 @@ impl Executor {
                     .map_err(|error| error.to_server_error())
             })
         });
-        Supervisor::start(Arc::clone(&self.state.engine), write_batch)
+        let executor = self.clone();
+        let run_statement: RunStatement = Box::new(move |run| {
+            let executor = executor.clone();
+            Box::pin(async move {
+                schedules::run(&executor.state, run)
+                    .await
+                    .map_err(|error| error.to_server_error())
+            })
+        });
+        Supervisor::start(Arc::clone(&self.state.engine), write_batch, run_statement)
     }
 
     async fn write_batch(&self, batch: SourceBatch) -> Result<(), Error> {

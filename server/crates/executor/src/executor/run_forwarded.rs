@@ -103,6 +103,7 @@ impl Executor {
             read_view: None,
             has_pending_writes: false,
             cte_results: &[],
+            batch: None,
             deadline,
             result_budget: call.result_budget,
             meta: RequestMeta {

@@ -1,10 +1,10 @@
-//! CREATE, ALTER and DROP of sinks and sources. `kalam-connectors` validates the options and runs the connectors.
+//! CREATE, ALTER and DROP of sinks, sources and schedules. `kalam-connectors` validates the options and runs the connectors.
 
 use std::collections::BTreeMap;
 
 use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{
-    ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction,
+    ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule,
 };
 use kalam_model::{Role, TableId, TableKind, UserId};
 use kalam_planner::Error;
@@ -13,19 +13,20 @@ use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::connector::{
     AlterConnector, ConnectorAction, ConnectorOptions, ConnectorStatement, NewConnector,
+    scheduled_text,
 };
 use kalam_sql::statement::IfExists;
 use kalam_store::connectors::CONNECTORS;
 
 use super::ddl::tables;
-use super::topics;
 use super::users::{require_admin, require_rank, user_id};
+use super::{schedules, topics};
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     statement: &ConnectorStatement,
 ) -> Result<StatementResult, Error> {
-    require_admin(env, "manage sinks and sources")?;
+    require_admin(env, "manage sinks, sources and schedules")?;
     let ConnectorStatement {
         direction,
         name,
@@ -39,6 +40,7 @@ pub(crate) async fn run(
     let noun = match direction {
         Direction::Sink => "Sink",
         Direction::Source => "Source",
+        Direction::Schedule => "Schedule",
     };
     let (suffix, target) = (noun.to_uppercase(), id.to_string());
     let outcome = match (action, stored) {
@@ -54,7 +56,8 @@ pub(crate) async fn run(
         }
         (ConnectorAction::Create { kind, options, .. }, _) => {
             let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, name)?;
-            let creating = create(env, id, kind, options);
+            let (kind, owner) = resolve(env, &id, kind).await?;
+            let creating = create(env, id, kind, owner, options);
             env.audited(&format!("CREATE_{suffix}"), &target, creating)
                 .await?;
             "created"
@@ -78,14 +81,14 @@ pub(crate) async fn run(
     Ok(env.message(format!("{noun} '{id}' {outcome}")))
 }
 
-async fn create(
+/// Returns the kind and the owner of a new connector.
+async fn resolve(
     env: &StatementEnv<'_>,
-    id: TableId,
+    id: &TableId,
     kind: &NewConnector,
-    options: &ConnectorOptions,
-) -> Result<(), Error> {
-    let (engine, caller) = (&env.state.engine, env.caller.user.clone());
-    let (kind, owner) = match kind {
+) -> Result<(ConnectorKind, UserId), Error> {
+    let caller = env.caller.user.clone();
+    Ok(match kind {
         NewConnector::WebhookSink { topic } => (
             ConnectorKind::WebhookSink {
                 topic: topics::existing(env, topic)?.id.clone(),
@@ -102,7 +105,7 @@ async fn create(
             let table = &tables::target_table(env, table)?.def;
             if table.kind != TableKind::Shared {
                 return Err(Error::definition(
-                    &id,
+                    id,
                     "a source can write only to a SHARED table",
                 ));
             }
@@ -113,7 +116,35 @@ async fn create(
                 new_owner(env, owner)?,
             )
         }
-    };
+        NewConnector::Schedule { timing, topic } => {
+            env.state
+                .engine
+                .require_level(Schedule::LEVEL, "a schedule")?;
+            let topic = topic
+                .as_ref()
+                .map(|name| topics::existing(env, name))
+                .transpose()?;
+            let schedule = Schedule {
+                timing: timing.clone(),
+                topic: topic.map(|topic| topic.id.clone()),
+                statement: scheduled_text(env.sql)
+                    .ok_or(Error::internal("a schedule has no statement"))?
+                    .to_owned(),
+            };
+            schedules::validate(env, id, &schedule).await?;
+            (ConnectorKind::Schedule(schedule), caller)
+        }
+    })
+}
+
+async fn create(
+    env: &StatementEnv<'_>,
+    id: TableId,
+    kind: ConnectorKind,
+    owner: UserId,
+    options: &ConnectorOptions,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
     let mut def = ConnectorDef {
         number: ConnectorNumber::default(),
         id,

@@ -13,7 +13,7 @@ use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
 pub(crate) use parameter_types::ParameterTypes;
-use write_probe::WriteProbe;
+pub(crate) use write_probe::WriteProbe;
 
 /// Adds the types that a query or write determines for its parameters.
 #[deny(clippy::wildcard_enum_match_arm)]

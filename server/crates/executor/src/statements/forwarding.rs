@@ -98,7 +98,9 @@ pub(crate) async fn write(
     let own = || vec![ForwardedStatement::of(env)];
     let call = match unit {
         CommitUnit::Statement(_) => ForwardedCall::new(env, ForwardedAction::Write(key), own()),
-        CommitUnit::ForAllUsers { .. } | CommitUnit::Source { .. } => {
+        CommitUnit::ForAllUsers { .. }
+        | CommitUnit::Source { .. }
+        | CommitUnit::Schedule { .. } => {
             return Err(Error::internal("the write of a job was forwarded"));
         }
         // The caller then runs the statements singly, which forwards them.

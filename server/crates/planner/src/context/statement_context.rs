@@ -39,6 +39,8 @@ pub struct StatementContext {
     pub read_view: ReadView,
     /// The rows that the earlier writes of the statement's WITH clause have returned.
     pub cte_results: Vec<CteResult>,
+    /// The messages of a schedule's run.
+    pub batch: Option<CteResult>,
     /// The memory of the request's syntax trees and plans.
     pub memory: Option<Arc<RequestReservation>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.

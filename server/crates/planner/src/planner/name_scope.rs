@@ -31,6 +31,7 @@ use kalam_dialect::{
     table_function,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
+use kalam_model::connector::Schedule;
 use kalam_model::{
     Caller, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
 };
@@ -65,6 +66,7 @@ pub(crate) struct NameScope<'a> {
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
     cte_results: Vec<CteResult>,
+    batch: Option<CteResult>,
     /// The tables and views used by the query that is being planned.
     sources: RefCell<PlanDependencies>,
     /// Whether only the columns of a view are being looked up. A view over `information_schema` then does not need that
@@ -97,6 +99,7 @@ impl<'a> NameScope<'a> {
             all_users_tables: RefCell::default(),
             functions,
             cte_results: context.cte_results.clone(),
+            batch: context.batch.clone(),
             sources: RefCell::default(),
             describing: Cell::new(false),
             relations: Cell::new(0),
@@ -395,6 +398,14 @@ impl NameResolver<'_> {
             scope.sources.borrow_mut().tables.push(Arc::clone(table));
             return view_binding::provider(table, self.binding(table), name, self.seq)
                 .map_err(|error| scope.convert_error(error));
+        }
+        // A table or view with the name takes precedence, as it does in direct reads and cached plans.
+        if let Some(rows) = &scope.batch
+            && (namespace, name.table()) == (self.namespace.as_str(), Schedule::BATCH)
+            && id.as_ref().is_some_and(|id| !scope.catalog.is_taken(id))
+        {
+            scope.sources.borrow_mut().has_rows = true;
+            return Ok(Arc::clone(&rows.0));
         }
         match id.as_ref().and_then(|id| scope.catalog.view(id)) {
             Some(view)

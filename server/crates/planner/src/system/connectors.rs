@@ -1,4 +1,4 @@
-//! `system.connectors`: the sinks and sources, with their progress and their last errors.
+//! `system.connectors`: the sinks, sources and schedules, with their progress and their last errors.
 
 use std::cell::LazyCell;
 
@@ -33,6 +33,9 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("last_error", DataType::Text),
         ("last_error_at", DataType::DateTime),
         ("created_at", DataType::DateTime),
+        ("schedule", DataType::Text),
+        ("statement", DataType::Text),
+        ("last_tick_at", DataType::DateTime),
     ],
     rows: Rows::All(rows),
 };
@@ -61,7 +64,9 @@ fn row(
     let progress = context.engine.connector_progress(def, activity)?;
     let table = match def.kind {
         ConnectorKind::KafkaSource { table } => context.catalog.table_by_number(table),
-        ConnectorKind::WebhookSink { .. } | ConnectorKind::KafkaSink { .. } => None,
+        ConnectorKind::WebhookSink { .. }
+        | ConnectorKind::KafkaSink { .. }
+        | ConnectorKind::Schedule(_) => None,
     };
     let mut error = activity.and_then(|activity| activity.last_error.clone());
     let state = match (&def.state, activity) {
@@ -75,12 +80,13 @@ fn row(
         (ConnectorState::Active, Some(_)) => "running",
     };
     let (message, failed_at) = error.unzip();
+    let schedule = def.schedule();
     Ok(vec![
         text(def.id.to_string()),
         text(def.kind.as_str()),
         optional_text(def.topic().map(ToString::to_string)),
         optional_text(table.map(|table| table.def.id.to_string())),
-        text(&def.endpoint),
+        optional_text(schedule.is_none().then(|| def.endpoint.clone())),
         Value::Json(json!(def.options).to_string()),
         text(def.owner.as_str()),
         text(state),
@@ -94,5 +100,8 @@ fn row(
         optional_text(message),
         optional_time(failed_at),
         time(def.created_at),
+        optional_text(schedule.and_then(|schedule| Some(schedule.timing.as_ref()?.to_string()))),
+        optional_text(schedule.map(|schedule| schedule.statement.clone())),
+        optional_time(progress.last_tick),
     ])
 }

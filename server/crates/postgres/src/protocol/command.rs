@@ -99,8 +99,8 @@ impl Command {
         };
         Ok(Self {
             action,
-            // In a definition, `$1` is an argument of the function.
-            parameters: if keywords == "CREATE FUNCTION" {
+            // In a definition, `$1` is an argument of the function, or a tick of the schedule.
+            parameters: if is_any(&keywords, &["CREATE FUNCTION", "CREATE SCHEDULE"]) {
                 0
             } else {
                 parameters

@@ -158,6 +158,8 @@ pub struct StatementEnv<'a> {
     pub has_pending_writes: bool,
     /// The rows that the earlier writes of the statement's WITH clause have returned.
     pub cte_results: &'a [CteResult],
+    /// The messages of a schedule's run, which the statements of its routines can read too.
+    pub batch: Option<&'a CteResult>,
     pub deadline: Instant,
     pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,
@@ -191,6 +193,7 @@ impl<'a> StatementEnv<'a> {
             read_view: None,
             has_pending_writes: false,
             cte_results: &[],
+            batch: None,
             deadline: state.limits.deadline(),
             result_budget: ResultBudget::new(&state.limits),
             meta,
@@ -230,6 +233,7 @@ impl<'a> StatementEnv<'a> {
             ids: self.ids.clone(),
             read_view,
             cte_results: self.cte_results.to_vec(),
+            batch: self.batch.cloned(),
             memory: self.meta.memory.cloned(),
             deadline: self.deadline,
         }

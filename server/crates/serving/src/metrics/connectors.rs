@@ -1,4 +1,4 @@
-//! The metrics of sinks and sources. Only the node that runs them reports them.
+//! The metrics of connectors. Only the node that runs them reports them.
 
 use kalam_engine::connectors::{Activity, ConnectorProgress};
 use kalam_engine::{Engine, Error};
@@ -60,9 +60,12 @@ pub(super) fn render(engine: &Engine) -> Result<String, Error> {
         |sample| {
             let age =
                 |at: Timestamp| Timestamp::now().unix_ms().saturating_sub(at.unix_ms()) / 1_000;
+            // Messages that wait for a tick are not late.
+            let timing = sample.def.schedule().and_then(|one| one.timing.as_ref());
             sample
                 .def
                 .topic()
+                .filter(|_| timing.is_none())
                 .map(|_| sample.progress.oldest_at.map_or(0, age))
         },
     );

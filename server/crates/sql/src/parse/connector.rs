@@ -1,15 +1,22 @@
-//! Parses CREATE, ALTER and DROP of sinks and sources. `kalam-connectors` validates their options.
+//! Parses CREATE, ALTER and DROP of sinks, sources and schedules. `kalam-connectors` validates their options.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use kalam_model::connector::Direction;
+use kalam_model::connector::{Direction, Timing};
 use kalam_model::topic::StartPosition;
 
 use super::{option_list, topic};
+use crate::code_pieces;
 use crate::error::Error;
+use crate::functions::Interval;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::TokenReader;
+
+/// The first keywords of the statements that a schedule can run.
+const SCHEDULED: [&str; 8] = [
+    "INSERT", "UPDATE", "DELETE", "TRUNCATE", "WITH", "CALL", "DO", "SELECT",
+];
 
 /// A statement that manages a connector.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,12 +42,24 @@ pub enum ConnectorAction {
 /// The type of a new connector, and its topic or table.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NewConnector {
-    WebhookSink { topic: TableRef },
-    KafkaSink { topic: TableRef },
-    KafkaSource { table: TableRef, owner: String },
+    WebhookSink {
+        topic: TableRef,
+    },
+    KafkaSink {
+        topic: TableRef,
+    },
+    KafkaSource {
+        table: TableRef,
+        owner: String,
+    },
+    /// [`scheduled_text`] returns the statement.
+    Schedule {
+        timing: Option<Timing>,
+        topic: Option<TableRef>,
+    },
 }
 
-/// The change that ALTER SINK or ALTER SOURCE makes.
+/// The change that ALTER makes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AlterConnector {
     Pause,
@@ -64,31 +83,47 @@ impl fmt::Debug for ConnectorOptions {
     }
 }
 
+/// Returns the statement of a valid CREATE SCHEDULE as it was written, without a final comment.
+#[must_use]
+pub fn scheduled_text(create: &str) -> Option<&str> {
+    let (starts, code) = code_pieces(create);
+    let is_verb = |word: &str| SCHEDULED.iter().any(|verb| word.eq_ignore_ascii_case(verb));
+    let at = code
+        .windows(2)
+        .position(|pair| pair[0].eq_ignore_ascii_case("AS") && is_verb(pair[1]))?;
+    let last = code.iter().rposition(|piece| *piece != ";")?;
+    create.get(starts[at + 1]..starts[last] + code[last].len())
+}
+
 /// Parses a connector statement. Returns `None` for any other statement, without consuming a token.
 pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ConnectorStatement>, Error> {
-    const NAME: &str = "the name of a connector";
     let Some(verb) = ["CREATE", "ALTER", "DROP"]
         .into_iter()
         .find(|verb| input.is(verb))
     else {
         return Ok(None);
     };
-    let Some(direction) = [Direction::Sink, Direction::Source]
+    let Some(direction) = [Direction::Sink, Direction::Source, Direction::Schedule]
         .into_iter()
         .find(|direction| input.eat(&format!("{verb} {}", direction.as_str())))
     else {
         return Ok(None);
     };
-    input.redact_errors();
+    let what = if direction == Direction::Schedule {
+        "the name of a schedule"
+    } else {
+        input.redact_errors();
+        "the name of a connector"
+    };
     let (name, action) = match verb {
         "CREATE" => {
             let if_exists = input.if_not_exists();
-            (input.new_table(NAME)?, create(input, direction, if_exists)?)
+            (input.new_table(what)?, create(input, direction, if_exists)?)
         }
-        "ALTER" => (input.table(NAME)?, ConnectorAction::Alter(alter(input)?)),
+        "ALTER" => (input.table(what)?, ConnectorAction::Alter(alter(input)?)),
         _ => {
             let if_exists = input.if_exists();
-            (input.table(NAME)?, ConnectorAction::Drop(if_exists))
+            (input.table(what)?, ConnectorAction::Drop(if_exists))
         }
     };
     Ok(Some(ConnectorStatement {
@@ -103,6 +138,9 @@ fn create(
     direction: Direction,
     if_exists: IfExists,
 ) -> Result<ConnectorAction, Error> {
+    if direction == Direction::Schedule {
+        return create_schedule(input, if_exists);
+    }
     let (kind, option, endpoint) = if direction == Direction::Source {
         input.expect("FROM KAFKA")?;
         let brokers = input.string("the brokers")?;
@@ -148,6 +186,51 @@ fn create(
         kind,
         options: ConnectorOptions(options),
     })
+}
+
+fn create_schedule(
+    input: &mut TokenReader<'_>,
+    if_exists: IfExists,
+) -> Result<ConnectorAction, Error> {
+    let timing = match input.after("EVERY", every)? {
+        None => input.after("CRON", |input| {
+            input.string("a cron pattern").map(Timing::Cron)
+        })?,
+        every => every,
+    };
+    let topic = input.after("FROM TOPIC", |input| input.table("the name of a topic"))?;
+    if timing.is_none() && topic.is_none() {
+        return Err(input.expected("EVERY, CRON or FROM TOPIC"));
+    }
+    let options = input.after("WITH", option_list::uninterpreted)?;
+    input.expect("AS")?;
+    // The keyword is checked first, so that nesting cannot exhaust the stack.
+    let is_allowed = SCHEDULED.iter().any(|verb| input.is(verb));
+    let inner = is_allowed.then(|| super::statement(input)).transpose()?;
+    if !inner.is_some_and(|inner| inner.as_write().is_some() && inner.returning().is_empty()) {
+        return Err(Error::invalid_with_hint(
+            "a schedule runs one write or call, without RETURNING",
+            "use INSERT, UPDATE, DELETE, TRUNCATE, CALL, or a DO block without DDL",
+        ));
+    }
+    Ok(ConnectorAction::Create {
+        if_exists,
+        kind: NewConnector::Schedule { timing, topic },
+        options: ConnectorOptions(options.unwrap_or_default()),
+    })
+}
+
+fn every(input: &mut TokenReader<'_>) -> Result<Timing, Error> {
+    const MICROS_MIN: i64 = 1_000_000;
+    let text = input.string("an interval")?;
+    let fixed = Interval::parse(&text).filter(|interval| interval.months == 0);
+    match fixed.map(Interval::fixed_micros) {
+        Some(Ok(micros @ MICROS_MIN..)) => Ok(Timing::Every { text, micros }),
+        _ => Err(Error::invalid_with_hint(
+            "EVERY needs a fixed interval of at least one second, such as '5 minutes'",
+            "for months and years, use CRON",
+        )),
+    }
 }
 
 fn alter(input: &mut TokenReader<'_>) -> Result<AlterConnector, Error> {

@@ -38,8 +38,12 @@ fn show_create(input: &mut TokenReader<'_>) -> Result<ShowCreate, Error> {
         input
             .table("the name of a routine")
             .map(ShowCreate::Routine)
+    } else if input.eat("SCHEDULE") {
+        input
+            .table("the name of a schedule")
+            .map(ShowCreate::Schedule)
     } else {
-        Err(input.expected("TABLE, VIEW, FUNCTION, PROCEDURE or NAMESPACE"))
+        Err(input.expected("TABLE, VIEW, FUNCTION, PROCEDURE, SCHEDULE or NAMESPACE"))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::parse::backup::BackupStatement;
 use crate::parse::call::Call;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
-use crate::parse::connector::ConnectorAction;
+use crate::parse::connector::{ConnectorAction, NewConnector};
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
@@ -290,6 +290,10 @@ fn of_topic(statement: &TopicStatement) -> Properties<'_> {
 fn of_connector(action: &ConnectorAction) -> Properties<'_> {
     use ConnectorAction as A;
     match action {
+        A::Create {
+            kind: NewConnector::Schedule { .. },
+            ..
+        } => COMMAND.top_level(),
         A::Create { .. } | A::Alter(_) | A::Drop(_) => COMMAND,
     }
 }

@@ -1,13 +1,13 @@
 //! Applies the commands of connectors, and decides whether a source's write is the next one (I23).
 
 use kalam_model::connector::{
-    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, KafkaTopicId, SourcePosition,
-    SourceStep,
+    ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, KafkaTopicId, Schedule,
+    SourcePosition, SourceStep,
 };
 use kalam_model::topic::{Operation, Payload, StartPosition, TopicDef, TopicRejection};
 use kalam_model::{ApplyResult, Rejection, TableKind, Timestamp};
 use kalam_store::connectors::{self, CONNECTOR_COUNTER, CONNECTORS, SOURCE_POSITIONS};
-use kalam_store::topic::consumer_progress;
+use kalam_store::topic::{consumer_progress, extent};
 use kalam_store::{Batch, system_records};
 
 use super::ddl::missing;
@@ -30,6 +30,9 @@ impl Applier {
                 self.put_connector(batch, &mut def)?;
                 for (partition, start) in positions {
                     match self.topic_of(&def)? {
+                        Some(topic) if def.schedule().is_some() => {
+                            move_schedule(batch, def.number, topic, start)?
+                        }
                         Some(topic) => move_sink(batch, &def, topic, partition, start, at)?,
                         None => move_source(batch, def.number, partition, start, topic_id)?,
                     }
@@ -124,7 +127,12 @@ impl Applier {
                 .into());
             }
             None if def.revision == 1 => {
-                if CONNECTORS.all(batch)?.len() >= ConnectorDef::COUNT_MAX {
+                let mut peers = CONNECTORS.all(batch)?;
+                peers.retain(|peer| peer.schedule().is_some() == def.schedule().is_some());
+                let count_max = def
+                    .schedule()
+                    .map_or(ConnectorDef::COUNT_MAX, |_| Schedule::COUNT_MAX);
+                if peers.len() >= count_max {
                     return Err(Rejection::ListFull.into());
                 }
                 def.number =
@@ -144,6 +152,9 @@ impl Applier {
                 .ok_or(Rejection::Stale)?;
         }
         batch.use_format_13()?;
+        if def.schedule().is_some() {
+            batch.use_format_16()?;
+        }
         CONNECTORS.put(batch, &def.id, def);
         self.topic_of(def)?
             .map_or(Ok(()), |topic| self.check_upsert_sinks(batch, topic))
@@ -190,6 +201,25 @@ fn move_sink(
     let mut position = join(batch, partition, &def.group(), start, at)?;
     (position.missed, position.skipped) = counters;
     Ok(position.start_consuming(batch)?)
+}
+
+fn move_schedule(
+    batch: &mut Batch,
+    schedule: ConnectorNumber,
+    topic: &TopicDef,
+    start: StartPosition,
+) -> Result<(), ApplyError> {
+    let extent = extent(batch, topic.partition(0))?;
+    let (first, end) = (extent.first, extent.end);
+    let next = match start {
+        StartPosition::Latest => end,
+        StartPosition::Earliest => first,
+        StartPosition::Offset(offset) if offset <= end => offset,
+        StartPosition::Offset(offset) => {
+            return Err(TopicRejection::NoSuchOffset { offset, end }.into());
+        }
+    };
+    move_source(batch, schedule, 0, StartPosition::Offset(next), None)
 }
 
 fn move_source(

@@ -25,7 +25,7 @@ live         | link-core model sql segment store state | futures tokio
 jobs         | model segment store state | futures tokio
 engine       | link-core model sql segment store state live jobs | futures tokio
 raft         | model store state live | futures openraft tokio
-connectors   | model segment store engine | futures kafka-protocol reqwest tokio
+connectors   | link-core model segment store engine | futures kafka-protocol reqwest tokio
 backup       | model sql segment store engine | arrow futures tokio
 dialect      | link-core search model sql store | arrow datafusion futures
 planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio

@@ -2,7 +2,7 @@
 
 use kalam_model::connector::{
     ConnectorCommand, ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, KafkaTopicId,
-    SourcePosition, SourceStep,
+    Schedule, SourcePosition, SourceStep, Timing,
 };
 use kalam_model::topic::StartPosition;
 use kalam_model::{Command, TableKind, WriteCommand};
@@ -24,6 +24,7 @@ impl LogGenerator {
         let topic_id = (cluster_records::level(&snapshot).unwrap()
             >= ConnectorDef::LOG_IDENTITY_LEVEL)
             .then_some(KafkaTopicId(u64::MAX, 1));
+        let has_schedules = cluster_records::level(&snapshot).unwrap() >= Schedule::LEVEL;
         let def = match CONNECTORS.get(&snapshot, &id).unwrap() {
             Some(def) if self.one_in(8) => {
                 return Some(Command::Connector(ConnectorCommand::Drop {
@@ -31,7 +32,7 @@ impl LogGenerator {
                     number: def.number,
                 }));
             }
-            Some(def) if def.topic().is_none() && !self.one_in(4) => {
+            Some(def) if (def.topic().is_none() || def.schedule().is_some()) && !self.one_in(4) => {
                 let from = source_position(&snapshot, def.number, 0)
                     .unwrap()
                     .next
@@ -47,6 +48,7 @@ impl LogGenerator {
                         skipped: 1,
                         topic_id,
                         leader_epoch: topic_id.map(|_| 3),
+                        missed: def.schedule().map(|_| 2),
                     },
                 };
                 return Some(Command::Write(WriteCommand {
@@ -62,6 +64,11 @@ impl LogGenerator {
                     .try_pick(&TOPICS.all(&snapshot).unwrap())
                     .filter(|_| self.one_in(2))
                 {
+                    topic if has_schedules && self.one_in(2) => ConnectorKind::Schedule(Schedule {
+                        timing: Some(Timing::Cron("@daily".to_owned())),
+                        topic: topic.map(|topic| topic.id),
+                        statement: "CALL f()".to_owned(),
+                    }),
                     Some(topic) => ConnectorKind::KafkaSink { topic: topic.id },
                     None => ConnectorKind::KafkaSource {
                         table: self.table(|_| true)?.number,

@@ -98,6 +98,7 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (TopicDef::COMMAND_BYTES_MAX, 128 << 20),
         (ApiKey::COUNT_MAX, 1_000),
         (ConnectorDef::COUNT_MAX, 64),
+        (kalam_model::connector::Schedule::COUNT_MAX, 2_000),
         (QueryList::ENTRIES_MAX, 200),
         (QueryList::BYTES_MAX, 1 << 20),
         (AllUsersJob::UNFINISHED_MAX, 100),

@@ -16,6 +16,7 @@ use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
 use crate::statements::dml::{self, PendingResult, Step};
+use crate::statements::schedules;
 use crate::statements::transaction::{StepResult, Transaction, merged, one_request, replay};
 
 /// The statements that commit atomically.
@@ -34,6 +35,11 @@ pub(crate) enum CommitUnit<'a> {
         steps: &'a [Step<'a>],
         offsets: &'a SourceStep,
         table: &'a TableDef,
+    },
+    /// The autocommit statement of a schedule, which is applied only if `offsets` are the schedule's next ones.
+    Schedule {
+        step: &'a Step<'a>,
+        offsets: &'a SourceStep,
     },
     /// BEGIN … COMMIT within one request. The client has seen no result, so a retry may change the results.
     Request {
@@ -66,7 +72,9 @@ impl<'a> CommitUnit<'a> {
     /// Returns the statements whose results the client has not received yet.
     pub(super) fn steps(self) -> &'a [Step<'a>] {
         match self {
-            Self::Statement(step) | Self::ForAllUsers { step, .. } => std::slice::from_ref(step),
+            Self::Statement(step)
+            | Self::ForAllUsers { step, .. }
+            | Self::Schedule { step, .. } => std::slice::from_ref(step),
             Self::Request { steps, .. } | Self::Source { steps, .. } | Self::Merged(steps) => steps,
             Self::Session { .. } => &[],
         }
@@ -99,6 +107,7 @@ impl<'a> CommitUnit<'a> {
             | Self::ForAllUsers { .. }
             | Self::Source { .. }
             | Self::Merged(_)
+            | Self::Schedule { .. }
             | Self::Request { .. } => 1,
         }
     }
@@ -107,7 +116,10 @@ impl<'a> CommitUnit<'a> {
     /// within one request does not, so it is only retried once.
     pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
         match self {
-            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Merged(_) => false,
+            Self::Statement(_)
+            | Self::ForAllUsers { .. }
+            | Self::Schedule { .. }
+            | Self::Merged(_) => false,
             Self::Request { .. } | Self::Source { .. } => earlier_violations == 0,
             Self::Session { .. } => true,
         }
@@ -121,6 +133,7 @@ impl<'a> CommitUnit<'a> {
             | Self::ForAllUsers { .. }
             | Self::Source { .. }
             | Self::Merged(_)
+            | Self::Schedule { .. }
             | Self::Session { .. } => error,
         }
     }
@@ -129,9 +142,9 @@ impl<'a> CommitUnit<'a> {
     #[inline]
     pub(super) async fn evaluate(self, env: &StatementEnv<'_>) -> Result<Attempt, Error> {
         match self {
-            Self::Statement(step) | Self::ForAllUsers { step, .. } => {
-                evaluate_statement(step).await
-            }
+            Self::Statement(step)
+            | Self::ForAllUsers { step, .. }
+            | Self::Schedule { step, .. } => evaluate_statement(step).await,
             Self::Request { steps, modes } => {
                 let (transaction, results) =
                     Box::pin(one_request::evaluate(env, steps, modes)).await?;
@@ -172,7 +185,9 @@ impl<'a> CommitUnit<'a> {
     /// Returns the offsets that a source stores, even if the unit changes no row.
     pub(super) fn source_step(self) -> Option<Box<SourceStep>> {
         match self {
-            Self::Source { offsets, .. } => Some(Box::new(offsets.clone())),
+            Self::Source { offsets, .. } | Self::Schedule { offsets, .. } => {
+                Some(Box::new(offsets.clone()))
+            }
             _ => None,
         }
     }
@@ -182,7 +197,7 @@ impl<'a> CommitUnit<'a> {
         match self {
             // The job has finished, or has changed this user through another attempt.
             Self::ForAllUsers { .. } => Ok(Vec::new()),
-            Self::Source { .. } => Err(Error::Conflict),
+            Self::Schedule { .. } | Self::Source { .. } => Err(Error::Conflict),
             _ => Err(Error::internal("a write was ignored")),
         }
     }
@@ -192,6 +207,11 @@ impl<'a> CommitUnit<'a> {
         results: Vec<PendingResult>,
         sealed: &SealedWrites,
     ) -> Result<Vec<WriteResult>, Error> {
+        if let Self::Schedule { .. } = self {
+            for write in &sealed.writes {
+                schedules::check_scope(&write.scope)?;
+            }
+        }
         // Each attempt resolves the table's name, which another table may have taken since the job started.
         if let Self::ForAllUsers { table, .. } | Self::Source { table, .. } = self
             && !sealed.writes.is_empty()

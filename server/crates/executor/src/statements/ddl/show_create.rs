@@ -14,6 +14,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::{Notice, Severity};
 use kalam_link_core::quote::literal;
 use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::connector::{ConnectorDef, ConnectorState};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
 use kalam_planner::Error;
@@ -25,6 +26,7 @@ use kalam_sql::statement::{ShowCreate, TableRef};
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::views::dependents;
 use super::{namespaces, require_permission, routines};
+use crate::statements::schedules;
 
 /// The rows of the result, and the notes for its message.
 #[derive(Default)]
@@ -47,6 +49,16 @@ pub(crate) async fn run(
         }
         ShowCreate::Routine(name) => {
             script.add(routine::statements(routines::find(env, &catalog, name)?))
+        }
+        ShowCreate::Schedule(name) => {
+            require_permission(env, Action::Administer)?;
+            let id = table_lookup::table_id(&env.namespace, name);
+            let all = env.state.engine.connectors()?;
+            let def = all
+                .iter()
+                .find(|def| Some(&def.id) == id.as_ref() && def.schedule().is_some())
+                .ok_or_else(|| Error::not_found("schedule", &name.name))?;
+            script.add_connector(env, &catalog, def).await?;
         }
         ShowCreate::Namespaces(names) => script.add_namespaces(env, &catalog, names).await?,
     }
@@ -110,18 +122,40 @@ impl Script {
         for topic in topics {
             self.add(topic_statements(catalog, topic));
         }
-        // A copy of the schema must not send to the original's endpoints, and it lacks their secrets.
-        for connector in env
-            .state
-            .engine
-            .connectors()?
-            .iter()
-            .filter(|def| is_chosen(&def.id))
-        {
-            self.statements.extend(
-                connector::statement(catalog, connector)
-                    .map(|sql| commented_out(&escape_strings(&sql))),
-            );
+        for def in env.state.engine.connectors()? {
+            if is_chosen(&def.id) {
+                self.add_connector(env, catalog, &def).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a connector. Like a broken view, a broken schedule becomes a comment and a warning.
+    async fn add_connector(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        def: &ConnectorDef,
+    ) -> Result<(), Error> {
+        let Some(sql) = connector::statement(catalog, def).map(|sql| escape_strings(&sql)) else {
+            return Ok(());
+        };
+        let Some(schedule) = def.schedule() else {
+            // A copy of the schema must not send to the original's endpoints, and it lacks their secrets.
+            self.statements.push(commented_out(&sql));
+            return Ok(());
+        };
+        match Box::pin(schedules::validate(env, &def.id, schedule)).await {
+            Ok(()) => {
+                self.statements.push(sql);
+                if def.state == ConnectorState::Paused {
+                    self.add(vec![format!("ALTER SCHEDULE {} PAUSE", qualified(&def.id))]);
+                }
+            }
+            Err(error) if is_broken(&error) => {
+                self.add_broken(format!("schedule `{}` is broken: {error}", def.id), &sql)
+            }
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -186,21 +220,43 @@ impl Script {
             Err(error) if error.code() == ErrorCode::InvalidSql => error.to_string(),
             Err(error) => return Err(error),
         };
+        self.add_broken(
+            format!("view `{}` is broken: {cause}", view.id),
+            &format!("{statement};"),
+        );
+        Ok(())
+    }
+
+    fn add_broken(&mut self, message: String, statement: &str) {
         let warning = Notice {
             severity: Severity::Warning,
-            message: format!("view `{}` is broken: {cause}", view.id),
+            message,
         };
-        let comment = commented_out(&format!("{warning}\n{statement};"));
-        self.statements.push(comment);
+        self.statements
+            .push(commented_out(&format!("{warning}\n{statement}")));
         self.notes.push(warning.to_string());
         self.warnings.push(warning);
-        Ok(())
     }
 
     fn add(&mut self, statements: Vec<String>) {
         let finish = |statement: &String| escape_strings(statement) + ";";
         self.statements.extend(statements.iter().map(finish));
     }
+}
+
+/// Returns whether the error is about a definition, and not about the server's state.
+fn is_broken(error: &Error) -> bool {
+    use ErrorCode as C;
+    matches!(
+        error.code(),
+        C::InvalidSql
+            | C::InvalidInput
+            | C::NotFound
+            | C::TableNotFound
+            | C::NamespaceNotFound
+            | C::Unsupported
+            | C::SqlExecutionError
+    )
 }
 
 fn namespace_statements(namespace: &NamespaceDef) -> Vec<String> {

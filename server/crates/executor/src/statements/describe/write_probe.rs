@@ -19,7 +19,7 @@ use super::ParameterTypes;
 use crate::statements::dml::generated_query::{numbered, quoted, select_of};
 
 /// A write with its table, and the clauses that all writes have.
-pub(super) struct WriteProbe<'a> {
+pub(crate) struct WriteProbe<'a> {
     statement: &'a Statement,
     table: Arc<Table>,
     alias: Option<&'a str>,
@@ -61,6 +61,25 @@ impl<'a> WriteProbe<'a> {
             joined,
             returning: statement.returning(),
         }))
+    }
+
+    /// Checks the names in the query that supplies or selects the rows.
+    pub async fn check_query(&self, env: &StatementEnv<'_>) -> Result<(), Error> {
+        let null = || numbered([Expr::value(ast::Value::Null)].into_iter()).collect();
+        let query = match self.statement {
+            Statement::Insert(insert) => match &insert.source {
+                InsertSource::Query(query) => ast::Query::clone(query),
+                InsertSource::Values(_) => return Ok(()),
+            },
+            Statement::Update(update) => self.select(null(), update.filter.as_ref())?,
+            Statement::Delete(delete) => self.select(null(), delete.filter.as_ref())?,
+            _ => return Ok(()),
+        };
+        let planner = &env.state.planner;
+        planner
+            .logical_fields(env.caller, &query, &env.context())
+            .await
+            .map(drop)
     }
 
     /// Returns the columns of RETURNING.

@@ -115,7 +115,7 @@ fn check(env: &StatementEnv<'_>, change: Change<'_>) -> Result<(), Error> {
         false => Ok(()),
         true => Err(Error::Unsupported {
             what: format!("in a split cluster, {name}, which can write both shared and per-user tables,"),
-            hint: Some("a commit stays within one Raft group: write the other tables from a topic's consumer".to_owned()),
+            hint: Some("a commit stays within one Raft group: write the other tables from a topic's schedule or consumer".to_owned()),
         }),
     }
     };

@@ -1,4 +1,4 @@
-//! Writes the CREATE statement of a sink or a source, without its secrets.
+//! Writes the CREATE statement of a connector, without its secrets.
 
 use kalam_engine::Catalog;
 use kalam_link_core::quote::literal;
@@ -15,6 +15,20 @@ pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String>
             .map(|(name, value)| format!("{name} = {}", literal(value))),
     );
     let (head, secret) = match &def.kind {
+        ConnectorKind::Schedule(schedule) => {
+            let mut clauses = vec![name];
+            clauses.extend(schedule.timing.as_ref().map(ToString::to_string));
+            clauses.extend(
+                def.topic()
+                    .map(|id| format!("FROM TOPIC {}", qualified(id))),
+            );
+            clauses.extend((!options.is_empty()).then(|| format!("WITH ({})", options.join(", "))));
+            return Some(format!(
+                "CREATE SCHEDULE {} AS\n{};",
+                clauses.join(" "),
+                schedule.statement
+            ));
+        }
         ConnectorKind::WebhookSink { topic } => (
             format!(
                 "SINK {name} FROM TOPIC {} TO WEBHOOK {endpoint}",
