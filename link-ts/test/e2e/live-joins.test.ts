@@ -91,6 +91,22 @@ test("an aggregate has one row, or one row per group", async () => {
   expect([...lengths]).toEqual([1]);
 });
 
+test("a join and a count see every STREAM row of a key until it expires", async () => {
+  const client = connect();
+  await client.query(
+    "CREATE STREAM TABLE pings (who TEXT PRIMARY KEY) WITH (TTL_SECONDS=3600); INSERT INTO pings VALUES ('ann'), ('ann')",
+  );
+  const total = client.live("SELECT count(*) AS n FROM pings");
+  const named = client.live(
+    "SELECT p.who, a.name FROM pings p JOIN people a ON a.id = p.who",
+  );
+  expect(await total.ready()).toMatchObject([{ n: 2n }]);
+  expect(await named.ready()).toHaveLength(2);
+  await client.query("ALTER TABLE pings SET TBLPROPERTIES (TTL_SECONDS=1)");
+  await becomes(() => total.rows).toMatchObject([{ n: 0n }]);
+  await becomes(() => named.rows).toEqual([]);
+});
+
 test("a row whose expression fails closes the query with the column's name", async () => {
   const live = connect().live(
     "SELECT 6 / id AS ratio FROM posts WHERE room = 'zero'",

@@ -62,6 +62,35 @@ async fn an_administrator_who_misses_other_users_rows_gets_a_notice() {
         ("SELECT * FROM t WHERE id = 1", read),
         ("SELECT count(*) FROM t", read),
         ("SELECT * FROM v", read),
+        ("SUBSCRIBE TO t", read),
+        ("SUBSCRIBE TO own", None),
+        (
+            "CREATE SHARED TABLE a (id INT PRIMARY KEY)",
+            Some("until it has a policy"),
+        ),
+        (
+            "CREATE SHARED TABLE b (LIKE a) WITH (ACCESS_LEVEL='PRIVATE')",
+            None,
+        ),
+        (
+            "CREATE STREAM TABLE c (LIKE a) WITH (TTL_SECONDS=1, ACCESS_LEVEL='PUBLIC')",
+            Some("newest row per key"),
+        ),
+        (
+            "CREATE STREAM TABLE s (n INT) WITH (TTL_SECONDS=3600)",
+            Some("only their own rows"),
+        ),
+        ("INSERT INTO s VALUES (1); SUBSCRIBE TO s", None),
+        (
+            "EXECUTE AS USER 'carol' (INSERT INTO s VALUES (2)); SELECT count(*) FROM s",
+            None,
+        ),
+        (
+            "SUBSCRIBE TO SELECT count(*) FROM s",
+            Some("the subscription receives only"),
+        ),
+        ("DELETE FROM s", Some("ALL USERS (DELETE")),
+        ("SELECT count(*) FROM s", Some("all_users('default.s')")),
         ("INSERT INTO own SELECT id FROM t", read),
         ("UPDATE t SET n = 1", Some("Updated 0 row(s). Notice: ")),
         ("BEGIN; DELETE FROM t; COMMIT", Some("ALL USERS (DELETE")),

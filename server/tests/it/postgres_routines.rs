@@ -140,7 +140,8 @@ impl Comparison {
                 if is_error(report) {
                     !has_own_error
                 } else {
-                    !has_own_notices
+                    // PostgreSQL has no access levels, about which CREATE TABLE returns a notice.
+                    !has_own_notices && !report[&'M'].contains("ACCESS_LEVEL")
                 }
             });
             let raised = Vec::from_iter(

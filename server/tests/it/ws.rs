@@ -2,7 +2,7 @@
 
 mod chaos;
 pub mod client_rows;
-mod derived;
+pub mod derived;
 mod fault_proxy;
 mod idle_memory;
 mod json_values;
@@ -14,7 +14,7 @@ mod protocol;
 pub mod raw_client;
 mod restarts;
 mod rfc6455_conformance;
-mod rust_client_live;
+pub mod rust_client_live;
 mod rust_client_offline;
 pub mod test_client;
 mod transactions;

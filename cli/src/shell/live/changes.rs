@@ -29,6 +29,15 @@ const ROW_NUMBER: &str = "_row";
 pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     let sql = qualified(sql, shell)?;
     let params = shell.params_of(&sql).unwrap_or_default();
+    // Only the statement returns notices. The subscription reports the same errors.
+    if shell.is_prompt() {
+        let checking = async { Ok(shell.client.query(&*sql, &params).await) };
+        if let Ok(mut response) = shell.interrupts.interruptible(checking).await?
+            && let Some(notice) = response.results.pop().and_then(|result| result.message)
+        {
+            shell.print_message(&notice);
+        }
+    }
     let options = SubscribeOptions::default();
     let mut events = shell.client.subscribe(sql, &params, options).await?;
     let mut printer = Printer::default();

@@ -168,6 +168,7 @@ impl ForeignKey {
         };
         child.kind == parent.kind
             && child.kind != TableKind::Stream
+            && parent.options.retention_seconds.is_none()
             && self.columns.len() == parent.primary_key.len()
             && (self.columns.iter().zip(parent.key_indexes())).all(column_fits)
     }

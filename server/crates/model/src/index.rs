@@ -85,6 +85,8 @@ pub enum IndexOrigin {
     UniqueConstraint,
     /// A foreign key needed the index to find the children of a parent.
     ForeignKey,
+    /// An owner column needed the index to find the rows of a user.
+    OwnerColumn,
 }
 
 impl IndexOrigin {
@@ -133,6 +135,12 @@ pub struct IndexValues {
 }
 
 impl IndexDef {
+    /// Returns whether the index finds the rows with a given value in this column, once it is built.
+    #[must_use]
+    pub fn starts_with(&self, column: ColumnId) -> bool {
+        self.method.is_btree() && self.columns.first().is_some_and(|first| first.id == column)
+    }
+
     /// Returns whether the column is indexed or included.
     #[must_use]
     pub fn has_column(&self, id: ColumnId) -> bool {

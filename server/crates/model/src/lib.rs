@@ -97,8 +97,8 @@ pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::{
-    AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
-    TableOptions, WriteLevel,
+    AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, OnPurge, TableDef, TableKind,
+    TableNumber, TableOptions, WriteLevel,
 };
 pub use timestamp::Timestamp;
 pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};

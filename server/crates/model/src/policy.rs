@@ -161,10 +161,12 @@ impl TableDef {
             && self.read_policies().eq(other.read_policies())
     }
 
-    /// Returns whether a server without storage format 16 would ignore a trigger, or leave a policy outdated.
+    /// Returns whether a server without storage format 16 would ignore a trigger or an option, or leave a policy outdated.
     #[must_use]
     pub fn needs_format_16(&self) -> bool {
         !self.triggers.is_empty()
+            || self.options.retention_seconds.is_some()
+            || self.options.owner_column.is_some()
             || self
                 .each_policy()
                 .any(|policy| !policy.expansion.is_empty())

@@ -56,6 +56,13 @@ pub enum WriteLevel {
     Public,
 }
 
+/// The ON_PURGE option. It controls what the purge of an account does to the user's rows in a SHARED table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnPurge {
+    Delete,
+    SetNull,
+}
+
 macro_rules! spelled {
     ($type:ident { $($variant:ident = $text:literal),+ $(,)? }) => {
         impl $type {
@@ -92,6 +99,7 @@ spelled!(RoutineKind { Function = "FUNCTION", Procedure = "PROCEDURE" });
 spelled!(Language { Sql = "sql", PlPgSql = "plpgsql" });
 spelled!(TriggerTiming { Before = "BEFORE", After = "AFTER" });
 spelled!(TriggerEvent { Insert = "INSERT", Delete = "DELETE", Update = "UPDATE" });
+spelled!(OnPurge { Delete = "DELETE", SetNull = "SET NULL" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The error for an option value that is not one of the allowed words.
@@ -192,11 +200,22 @@ pub struct TableOptions {
     /// The columns that the role `user` may update.
     #[serde(default, skip_serializing_if = "UpdatableColumns::is_unrestricted")]
     pub updatable_columns: UpdatableColumns,
+    /// The time after its last write at which a row of a USER or SHARED table may be deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_seconds: Option<u32>,
+    /// The TEXT column that names the user who owns a row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_column: Option<ColumnId>,
+    /// Set if, and only if, a SHARED table has an owner column.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_purge: Option<OnPurge>,
 }
 
 impl TableOptions {
     /// The storage that always exists.
     pub const LOCAL_STORAGE: &str = "local";
+    /// The constraint name under which an owner column depends on its index.
+    pub const OWNER_CONSTRAINT: &str = "OWNER_COLUMN";
     /// One week.
     pub const DELETED_RETENTION_HOURS_DEFAULT: u32 = 168;
 }
@@ -217,6 +236,9 @@ impl Default for TableOptions {
             pending_not_null: BTreeSet::new(),
             serial_restarts: BTreeMap::new(),
             updatable_columns: UpdatableColumns::default(),
+            retention_seconds: None,
+            owner_column: None,
+            on_purge: None,
         }
     }
 }
@@ -282,6 +304,19 @@ impl TableDef {
     #[must_use]
     pub fn column(&self, id: ColumnId) -> Option<&ColumnDef> {
         self.columns.iter().find(|column| column.id == id)
+    }
+
+    /// Returns the position of the owner column.
+    #[must_use]
+    pub fn owner_position(&self) -> Option<usize> {
+        self.position_of(self.options.owner_column?)
+    }
+
+    /// Returns the owner column of a SHARED table, unless the primary key already finds the rows of an owner.
+    #[must_use]
+    pub fn owner_to_index(&self) -> Option<ColumnId> {
+        let owner = self.options.owner_column;
+        owner.filter(|id| self.kind == TableKind::Shared && self.primary_key.first() != Some(id))
     }
 
     /// Returns whether a statement may write NULL to the column.

@@ -19,8 +19,9 @@ use self::pack::PackBuilder;
 pub use self::scan::Scan;
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::hot_tier::Slots;
+use crate::hot_tier::{Direction, Slots};
 use crate::key_encoding::{self, Bucket, Slice};
+use crate::snapshot::Snapshot;
 use crate::write_batch::Batch;
 
 /// The number of buckets that cover one TTL. Each bucket costs one seek when reading a sparse slice, and expired rows
@@ -198,6 +199,39 @@ pub fn list(
         })?;
     }
     Ok(rows)
+}
+
+/// Returns whether a scope that satisfies `is_wanted` has rows at or above `floor`. Skips the rows of other scopes.
+pub fn any_scope(
+    reader: &impl Reader,
+    table: TableNumber,
+    floor: SeqId,
+    is_wanted: impl Fn(&Scope) -> Result<bool, Error>,
+) -> Result<bool, Error> {
+    let mut slots = Slots::new(Family::Stream, table);
+    while let Some(slot) = slots.next(reader)? {
+        let Range { mut start, end } =
+            key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
+        while let Some((key, _)) = reader.first(Family::Stream, &start..&end)? {
+            let scope = key_encoding::scope_at(&key, key_encoding::BUCKET_BYTES)?;
+            let next = if key_encoding::seq_of(&key)? < floor {
+                floor
+            } else if is_wanted(&scope)? {
+                return Ok(true);
+            } else {
+                SeqId(u64::MAX)
+            };
+            let bucket = key_encoding::bucket_of(&key)?;
+            start = key_encoding::stream_key(&Slice::new(table, &scope), bucket, next);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the sequence number of a slice's oldest row at or above `floor`.
+pub fn oldest(snapshot: &Snapshot, slice: &Slice, floor: SeqId) -> Result<Option<SeqId>, Error> {
+    let mut rows = Scan::new(snapshot, slice, floor, Direction::Forward)?;
+    Ok(rows.next()?.map(|(seq, _)| seq))
 }
 
 /// Removes every row of a slice.

@@ -50,7 +50,7 @@ async fn post(node: &TestNode, room: u32, id: u32) {
 }
 
 /// Returns how often the node has executed live joins and aggregates.
-async fn executions(node: &TestNode) -> u64 {
+pub async fn executions(node: &TestNode) -> u64 {
     let response = TestResponse::of(node.get("/metrics")).await;
     let mut lines = response.text().lines();
     let value = lines.find_map(|line| line.strip_prefix("kalamdb_live_query_executions_total "));

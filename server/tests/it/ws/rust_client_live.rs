@@ -8,7 +8,7 @@ use super::prepared;
 use super::raw_client::HANG_TIMEOUT;
 
 /// Waits until the selected columns of the rows equal `expected`, in order.
-async fn wait_for(live: &mut Live, expected: &Value) {
+pub async fn wait_for(live: &mut Live, expected: &Value) {
     loop {
         let schema = live.schema();
         let cells = |row: &Row| -> Value {

@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{Either, select};
-use kalam_model::{Command, FileRecordChange, GroupLayout, RaftGroup, Scope};
+use kalam_model::{
+    Command, FileRecordChange, GroupLayout, RaftGroup, Scope, TableNumber, Timestamp,
+};
 use kalam_segment::{Storage, block_on};
 use kalam_state::{EngineOptions, Error, NodeState, expect_done};
 use kalam_store::cold_tier::file_records::Maintainer;
@@ -18,6 +20,7 @@ use super::leases::Leases;
 use super::peers::Peers;
 use super::requests::UrgentRequest;
 use crate::job_proposer::{JobProposer, Terms};
+use crate::retention::windows;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -175,6 +178,19 @@ impl ColdTierHandles {
     /// Returns how long a replaced file is kept.
     pub fn keep_replaced_ms(&self, maintainer: Maintainer) -> u64 {
         self.keep_replaced_ms.max(keep_replaced_ms_min(maintainer))
+    }
+
+    /// Returns the value of `ReplacedFile::at` for a file that is replaced now. It is backdated so that the file is not kept
+    /// for longer than the table's RETENTION_SECONDS. In an older copy of the database, all its rows have expired.
+    pub fn replaced_at(&self, maintainer: Maintainer, table: TableNumber) -> Timestamp {
+        let catalog = self.state.catalog();
+        let period_ms = catalog
+            .table_by_number(table)
+            .and_then(|table| windows::period_ms(&table.def.options));
+        let kept_ms = period_ms
+            .unwrap_or(u64::MAX)
+            .max(keep_replaced_ms_min(maintainer));
+        Timestamp::now().minus_ms(self.keep_replaced_ms(maintainer).saturating_sub(kept_ms))
     }
 
     /// Returns the value of `ReplacedFile::sequence` for a file that is replaced now.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_model::{
-    FileRecordChange, FileTask, RaftGroup, ReplacedFile, SeqId, SliceDirectory, Timestamp, UploadId,
+    FileRecordChange, FileTask, RaftGroup, ReplacedFile, SeqId, SliceDirectory, UploadId,
 };
 use kalam_segment::{block_on_all, file_names, uploaded_file};
 use kalam_state::{Error, SliceName};
@@ -141,7 +141,7 @@ fn reconcile_concurrently<'a>(
             snapshot,
             directory,
             &unlisted,
-            Timestamp::now(),
+            handles.replaced_at(maintainer, directory.table),
             sequence,
         )?;
         replaced.extend(records.into_iter().map(FileRecordChange::PutReplaced));

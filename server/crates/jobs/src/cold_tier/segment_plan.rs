@@ -4,6 +4,8 @@ use kalam_model::{Segment, SeqId, SeqRange, SliceDirectory, Timestamp};
 use kalam_store::cold_tier::{self, HotRun, directories};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
+use crate::retention::windows;
+
 /// The size limits of one segment. Its file is built in memory and uploaded with a single request.
 pub(super) const SEGMENT_ROWS_MAX: u64 = 1 << 20;
 const HOT_BYTES_MAX: u64 = 64 << 20;
@@ -65,9 +67,10 @@ impl SegmentPlan {
         self.hot_rows + self.merged_rows
     }
 
-    /// Adds an adjacent segment. Returns false if the result would exceed the size limits.
-    fn merge(&mut self, segment: &Segment) -> bool {
-        let fits = self.rows() + segment.rows <= SEGMENT_ROWS_MAX
+    /// Adds an adjacent segment. Returns false if the result would exceed the size limits, or leave the retention window.
+    fn merge(&mut self, segment: &Segment, window: SeqRange) -> bool {
+        let fits = window.covers(segment.seqs)
+            && self.rows() + segment.rows <= SEGMENT_ROWS_MAX
             && self.merged_bytes + segment.bytes <= MERGED_BYTES_MAX;
         if fits {
             self.seqs = SeqRange::new(
@@ -106,10 +109,7 @@ impl SegmentPlanner<'_> {
         if first.is_some() {
             return Ok(first);
         }
-        for segment in segments
-            .iter()
-            .filter(|segment| !(self.is_damaged)(segment))
-        {
+        for segment in &segments {
             if self.needs_rewriting(segment, goal)? {
                 return Ok(Some(SegmentPlan::of_segment(segment)));
             }
@@ -122,10 +122,18 @@ impl SegmentPlanner<'_> {
     /// about once each time its segment doubles.
     fn flush(&self, segments: &[Segment], until: SeqId) -> Result<Option<SegmentPlan>, Error> {
         let seqs = cold_tier::hot_part(SeqRange::new(SeqId::ZERO, until), segments);
+        let slice = Slice::of(self.directory);
+        let Some(oldest) = cold_tier::hot_rows(self.snapshot, &slice, seqs, |_| true)? else {
+            return Ok(None);
+        };
+        let window = self.window_of(oldest.seqs);
+        // Windows that have already expired share a segment, because a new period can make thousands expire.
+        let cutoff = windows::cutoff(&self.layouts.current().options, Timestamp::now().unix_ms());
+        let last = window.last.max(SeqId(cutoff.0.saturating_sub(1)));
+        let seqs = SeqRange::new(oldest.seqs.first, until.min(last));
         let is_full = |hot: &HotRun| hot.rows >= SEGMENT_ROWS_MAX || hot.bytes >= HOT_BYTES_MAX;
         let Some(mut plan) =
-            cold_tier::hot_rows(self.snapshot, &Slice::of(self.directory), seqs, is_full)?
-                .map(SegmentPlan::of_hot)
+            cold_tier::hot_rows(self.snapshot, &slice, seqs, is_full)?.map(SegmentPlan::of_hot)
         else {
             return Ok(None);
         };
@@ -133,7 +141,7 @@ impl SegmentPlanner<'_> {
             // Another storage may be unavailable, and must not block a flush to this one.
             let is_mergeable = segment.place.storage == self.directory.place.storage
                 && !(self.is_damaged)(segment);
-            if !is_mergeable || segment.rows >= 2 * plan.rows() || !plan.merge(segment) {
+            if !is_mergeable || segment.rows >= 2 * plan.rows() || !plan.merge(segment, window) {
                 break;
             }
         }
@@ -147,24 +155,38 @@ impl SegmentPlanner<'_> {
         runs.flat_map(|run| (0..run.len()).map(|start| &run[start..]))
             .find_map(|run| {
                 let mut plan = SegmentPlan::of_segment(&run[0]);
-                let merged = run[1..].iter().take_while(|next| plan.merge(next)).count();
+                let window = self.window_of(plan.seqs);
+                let merged = run[1..]
+                    .iter()
+                    .take_while(|next| plan.merge(next, window))
+                    .count();
                 (merged > 0).then_some(plan)
             })
+    }
+
+    fn window_of(&self, seqs: SeqRange) -> SeqRange {
+        windows::containing(&self.layouts.current().options, seqs.first)
     }
 
     fn needs_rewriting(&self, segment: &Segment, goal: SliceGoal) -> Result<bool, Error> {
         let dead = || cold_tier::dead_rows(self.snapshot, &Slice::of(self.directory), segment);
         Ok(match goal {
             SliceGoal::Flush { .. } => false,
+            // Only a segment without live rows can be replaced unread.
+            _ if (self.is_damaged)(segment) && dead()? < segment.rows => false,
             SliceGoal::Export { until } | SliceGoal::Compact { until } => {
                 segment.name <= until
                     && (dead()? > 0
                         || !directories::is_current(self.layouts, self.directory, segment)?)
             }
             SliceGoal::Clean { until, now } => {
-                let kept_ms =
-                    u64::from(self.layouts.current().options.deleted_retention_hours) * HOUR_MS;
-                let dead_threshold = if segment.written_at.plus_ms(kept_ms) < now {
+                let options = &self.layouts.current().options;
+                let kept_ms = u64::from(options.deleted_retention_hours) * HOUR_MS;
+                let dead_threshold = if segment.seqs.last < windows::cutoff(options, now.unix_ms())
+                {
+                    // The retention job is deleting all rows of the segment.
+                    segment.rows
+                } else if segment.written_at.plus_ms(kept_ms) < now {
                     1
                 } else {
                     segment.rows.div_ceil(4)

@@ -51,7 +51,7 @@ pub(super) fn step(
             changes = schedule_deletion(
                 &handles.snapshot_for(maintainer),
                 place,
-                Timestamp::now(),
+                handles.replaced_at(maintainer, place.directory.table),
                 handles.replaced_sequence(maintainer),
             )?;
         }

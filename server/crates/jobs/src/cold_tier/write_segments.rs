@@ -310,6 +310,9 @@ fn encode_segment(
     let Some(layouts) = cold_tier::layouts(snapshot, pending.folder.table)? else {
         return Ok(None);
     };
+    if !has_live_rows(snapshot, pending)? {
+        return Ok(None);
+    }
     let mut builder = SegmentBuilder::new(snapshot, &layouts, pending.clone())?;
     while block_on(builder.step())? {
         handles.check_open()?;
@@ -318,6 +321,19 @@ fn encode_segment(
         }
     }
     Ok(builder.finish(Timestamp::now())?)
+}
+
+/// Returns whether the range of a segment has live rows, without opening a file.
+fn has_live_rows(snapshot: &Snapshot, pending: &PendingSegment) -> Result<bool, Error> {
+    let slice = Slice::of(&pending.folder);
+    let segments = cold_tier::segments(snapshot, &slice, pending.seqs)?;
+    for segment in &segments {
+        if cold_tier::dead_rows(snapshot, &slice, segment)? < segment.rows {
+            return Ok(true);
+        }
+    }
+    let hot = cold_tier::hot_part(pending.seqs, &segments);
+    Ok(cold_tier::hot_rows(snapshot, &slice, hot, |_| true)?.is_some())
 }
 
 fn try_again(run: &mut RunningJob, mut task: Task, result: ApplyResult) -> Result<(), Error> {

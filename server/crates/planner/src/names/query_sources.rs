@@ -1,5 +1,5 @@
 //! Finds the tables and views of a query, and rejects a query whose result can change without a write to them. Such a
-//! query can neither be live nor use the result cache.
+//! query can neither be live nor use the result cache. A query of a STREAM table can be live, because its feed has a timer.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub fn resolve(
     expand(catalog, query, ids)
 }
 
-/// Like [`resolve`], without checking permissions. Returns `None` if the query is rejected.
+/// Like [`resolve`], without checking permissions. Returns `None` if the query is rejected or reads a STREAM table.
 pub fn resolve_for_any_caller(
     catalog: &Catalog,
     namespace: &Namespace,
@@ -45,7 +45,12 @@ pub fn resolve_for_any_caller(
     }
     // This includes tables with the name of a CTE, which DataFusion reads in the first term of a recursive CTE.
     let ids = visibility::sources(catalog, query, namespace)?;
-    expand(catalog, query, Vec::from_iter(ids)).ok()
+    let sources = expand(catalog, query, Vec::from_iter(ids)).ok()?;
+    let has_stream = sources
+        .tables
+        .iter()
+        .any(|def| def.kind == TableKind::Stream);
+    (!has_stream).then_some(sources)
 }
 
 /// Looks up the tables and views that `query` names, and those that the views name.
@@ -58,13 +63,10 @@ fn expand(catalog: &Catalog, query: &ast::Query, ids: Vec<TableId>) -> Result<Qu
             continue;
         }
         if system::is_reserved(id.namespace.as_str()) {
-            return Err(not_live("system table", &id));
+            return Err(not_live(&id));
         }
         // Planning reports a view that names a missing table.
         if let Some(table) = catalog.table(&id) {
-            if table.def.kind == TableKind::Stream {
-                return Err(not_live("STREAM table", &id));
-            }
             sources.tables.push(Arc::clone(&table.def));
         } else if let Some(view) = catalog.view(&id) {
             let query = kalam_sql::parse_query(&view.query)?;
@@ -104,10 +106,10 @@ fn check_functions(query: &ast::Query, sources: &mut QuerySources) -> Result<(),
     Ok(kalam_sql::check_deterministic(query)?)
 }
 
-/// Returns the error for a table whose rows change without a write.
-fn not_live(kind: &str, id: &TableId) -> Error {
+/// Returns the error for a system table, whose rows change without a write.
+fn not_live(id: &TableId) -> Error {
     Error::Sql(kalam_sql::Error::Invalid {
-        message: format!("the {kind} `{id}` can only be live in a simple query"),
+        message: format!("the system table `{id}` can only be live in a simple query"),
         hint: Some(
             "select from that table alone, without aggregates, views or subqueries, and use only row expressions",
         ),

@@ -77,8 +77,27 @@ fn options(table: &TableDef) -> serde_json::Value {
         "write_level": table.write_level().as_str(),
         "use_user_storage": options.use_user_storage,
     });
+    if let Some(seconds) = options.retention_seconds {
+        shown["retention_seconds"] = json!(seconds);
+    }
+    if let Some(position) = table.owner_position() {
+        shown["owner_column"] = json!(table.columns[position].name);
+    }
+    if let Some(action) = options.on_purge {
+        shown["on_purge"] = json!(action.as_str());
+    }
     if options.deletes_on_disconnect {
         shown["on_disconnect"] = json!("DELETE");
+    }
+    if table.policies.is_some() {
+        shown["row_security"] = json!(true);
+    }
+    let is_updatable =
+        |column: &&kalam_model::ColumnDef| options.updatable_columns.contains(column.id);
+    let updatable = table.columns.iter().filter(is_updatable);
+    let names = Vec::from_iter(updatable.map(|column| &column.name));
+    if names.len() < table.columns.len() {
+        shown["updatable_columns"] = json!(names);
     }
     shown
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, IdGenerator, ReadView};
 use kalam_link_core::{Field, SeqId, UserId, Value};
 use kalam_model::{
-    Change, ChangeKind, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, Timestamp,
+    Change, ChangeKind, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind, Timestamp,
 };
 use kalam_planner::Error;
 use kalam_sql::ast::{
@@ -93,8 +93,10 @@ impl Counters {
         let is_self_join = (others.iter()).any(|table| table.def.number == first.def.number);
         let has_same_types = (rows.fields().iter().zip(fields).zip(&is_count))
             .all(|((own, field), is_count)| *is_count || own.data_type == field.data_type);
+        // The expiry of a row is no change, so it could not be subtracted.
+        let has_stream = (rows.tables.iter()).any(|table| table.def.kind == TableKind::Stream);
         let joined = vec![BTreeMap::new(); others.len()];
-        (has_same_types && !is_self_join).then_some(Self {
+        (has_same_types && !is_self_join && !has_stream).then_some(Self {
             rows,
             is_count,
             is_grouped,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | An aggregate without GROUP BY | None, because there is one row |
 //! | GROUP BY | The grouped expressions |
-//! | Tables, joined or not | Their primary keys |
+//! | Tables, joined or not | Their primary keys, or `_seq` for STREAM tables, whose keys can repeat |
 //! | Any other | All columns, and the number of the row among its duplicates |
 
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 use kalam_dialect::{aggregate_functions, folded_name, is_rewritten_scalar};
 use kalam_engine::Catalog;
 use kalam_link_core::Field;
-use kalam_model::{Namespace, OrderColumn};
+use kalam_model::{Namespace, OrderColumn, TableKind};
 use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
@@ -23,6 +23,7 @@ use kalam_sql::ast::{
 use kalam_sql::plain_query::QueryShape;
 use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::walk;
+use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::result_columns::ResultColumns;
 use crate::prepared::direct_plan::DirectPlan;
@@ -194,8 +195,16 @@ fn primary_keys(
             return None;
         }
         let table = &catalog.table(&id)?.def;
-        for column in table.key_indexes() {
-            let column = Ident::with_quote('"', table.columns[column].name.as_str());
+        let names = match table.kind {
+            TableKind::Stream => vec![SEQ_COLUMN],
+            _ => Vec::from_iter(
+                table
+                    .key_indexes()
+                    .map(|at| table.columns[at].name.as_str()),
+            ),
+        };
+        for name in names {
+            let column = Ident::with_quote('"', name);
             let parts = qualifier.iter().cloned().chain([column]);
             columns.push(Expr::CompoundIdentifier(parts.collect()));
         }

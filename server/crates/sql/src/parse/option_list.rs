@@ -128,7 +128,18 @@ pub(crate) fn uninterpreted(
 
 /// Sets an option that can change after creation. Returns false if `name` is not such an option.
 fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<bool, Error> {
+    let is_null = matches!(value, Value::Word(word) if word.eq_ignore_ascii_case("NULL"));
     match name {
+        "RETENTION_SECONDS" if is_null => options.retention_seconds = Some(None),
+        "RETENTION_SECONDS" => {
+            options.retention_seconds = Some(Some(value.number(name, SECONDS_MAX)?))
+        }
+        "OWNER_COLUMN" if is_null => options.owner_column = Some(None),
+        "OWNER_COLUMN" => options.owner_column = Some(Some(value.text(name)?)),
+        "ON_PURGE" => {
+            let expected = |_| invalid_value(name, "expected 'DELETE' or 'SET NULL'");
+            options.on_purge = Some(value.parsed(name).map_err(expected)?);
+        }
         "ACCESS_LEVEL" => options.access_level = Some(value.parsed(name)?),
         "WRITE_LEVEL" => options.write_level = Some(value.parsed(name)?),
         "FLUSH_POLICY" => options.flush_policy = Some(value.parsed(name)?),

@@ -1,7 +1,10 @@
 //! Rejects DDL that would break a constraint. A constraint depends on its columns. A foreign key also depends on its
-//! parent table, and on the index that finds the children of a parent.
+//! parent table, and on the index that finds the children of a parent. An owner column depends on its index too.
 
-use kalam_model::{Constraint, ConstraintRule, IndexDef, IndexNumber, Rejection, TableDef};
+use kalam_model::{
+    Constraint, ConstraintRule, IndexDef, IndexNumber, IndexState, Rejection, TableDef,
+    TableOptions,
+};
 
 use crate::catalog::{Catalog, Table};
 
@@ -11,6 +14,9 @@ pub(super) fn check_definition(
     new: &TableDef,
     indexes: &[&IndexDef],
 ) -> Result<(), Rejection> {
+    if new.options.retention_seconds.is_some() {
+        check_drop_table(catalog, new)?;
+    }
     let is_sound = |constraint: &Constraint| match &constraint.rule {
         ConstraintRule::ForeignKey(key) => {
             let other = || catalog.table_by_number(key.parent).map(|table| &*table.def);
@@ -47,6 +53,16 @@ pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<()
 }
 
 pub(super) fn check_drop_index(table: &Table, index: IndexNumber) -> Result<(), Rejection> {
+    if let Some(owner) = table.def.owner_to_index() {
+        let usable = (table.indexes.iter())
+            .filter(|one| one.state != IndexState::Building && one.starts_with(owner));
+        if usable.map(|one| one.number).eq([index]) {
+            return Err(Rejection::NeededByConstraint {
+                constraint: TableOptions::OWNER_CONSTRAINT.to_owned(),
+                table: table.def.id.clone(),
+            });
+        }
+    }
     for (constraint, key) in table.def.foreign_keys() {
         let indexes = table.indexes.iter().map(AsRef::as_ref);
         let others = indexes.filter(|other: &&IndexDef| other.number != index);

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row,
-    RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
+    AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState,
+    Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
 };
 use kalam_store::index::{
     self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX,
@@ -143,6 +143,9 @@ pub(super) fn store_new_index(
     }
     if !index.included.is_empty() {
         batch.use_format_15()?;
+    }
+    if index.origin == IndexOrigin::OwnerColumn {
+        batch.use_format_16()?;
     }
     if !index.origin.is_statement() {
         batch.use_format_8()?;

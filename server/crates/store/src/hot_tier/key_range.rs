@@ -30,7 +30,7 @@ impl KeyRange {
     }
 
     /// Restricts the range to keys that sort after all keys starting with `prefix`.
-    pub(crate) fn above(&mut self, prefix: &RowKey) {
+    pub fn above(&mut self, prefix: &RowKey) {
         match key_encoding::after_prefix(&prefix.0) {
             Some(from) => self.raise(from),
             None => self.to = Some(Vec::new()),

@@ -1,4 +1,4 @@
-//! Tells an administrator that a write or an empty result covers only the administrator's own rows.
+//! Tells an administrator that a write, a subscription or an empty result covers only the administrator's own rows.
 //!
 //! The notice is part of the result's `message`, which every released client can show.
 
@@ -20,7 +20,7 @@ use kalam_sql::statement::{
 use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
-use kalam_store::{Slice, SliceReader};
+use kalam_store::{Slice, SliceReader, stream_table};
 
 /// Adds the notice to the results that need it. There is one result for each statement.
 pub(crate) fn add(
@@ -51,8 +51,7 @@ pub(crate) fn add(
 fn has_plan_without_user_tables(env: &StatementEnv<'_>, prepared: &Prepared) -> bool {
     matches!(prepared.parsed.statement, Statement::Select(_))
         && (prepared.cached_direct(&env.state.engine.catalog())).is_some_and(|plan| {
-            let mut types = plan.tables.iter().map(|table| table.def.kind);
-            plan.query.is_ok() && types.all(|kind| kind != TableKind::User)
+            plan.query.is_ok() && plan.tables.iter().all(|table| table.def.has_one_scope())
         })
 }
 
@@ -64,14 +63,24 @@ fn notice(
     let tables = AccessedTables::of(env, statement, row_count);
     let is_aggregate = matches!(statement, Statement::Select(_)) && row_count > 0;
     for id in tables.changed.iter().chain(&tables.read) {
-        let is_user_table = tables
-            .catalog
-            .table(id)
-            .is_some_and(|table| table.def.kind == TableKind::User);
-        if is_user_table && has_missed_rows(env, id, is_aggregate)? {
+        if let Some(table) = tables.catalog.table(id)
+            && !table.def.has_one_scope()
+            && has_missed_rows(env, id, is_aggregate)?
+        {
+            let kind = match table.def.kind {
+                TableKind::Stream => "private STREAM",
+                _ => "USER",
+            };
+            let effect = match statement {
+                Statement::Subscribe(_) => "subscription receives",
+                _ => "statement saw",
+            };
             let read = format!("read them with SELECT … FROM all_users('{id}')");
             let advice = match (statement, tables.changed.contains(id)) {
                 (Statement::Select(_), _) => read,
+                (Statement::Subscribe(_), _) => {
+                    format!("{read}, or capture their changes in a topic")
+                }
                 (Statement::Update(_), true) => {
                     "change them with EXECUTE FOR ALL USERS (UPDATE …)".to_owned()
                 }
@@ -81,7 +90,7 @@ fn notice(
                 _ => format!("{read}, or write for each user with EXECUTE FOR ALL USERS (…)"),
             };
             return Ok(Some(format!(
-                "`{id}` is a USER table, so the statement saw only your own rows. Other users have rows in it: {advice}"
+                "`{id}` is a {kind} table, so the {effect} only your own rows. Other users have rows in it: {advice}"
             )));
         }
     }
@@ -116,6 +125,9 @@ impl<'a> AccessedTables<'a> {
             && (self.row_count == 0 || (self.row_count == 1 && calls_function(query)))
         {
             self.add_reads(query);
+        }
+        if let Statement::Subscribe(select) = statement {
+            self.add_reads(&select.query);
         }
         if let Statement::CreateTableFrom(create) = statement
             && let ColumnSource::Query {
@@ -178,7 +190,7 @@ impl<'a> AccessedTables<'a> {
         }
         if let Some(id) = table_lookup::table_id(self.namespace, table)
             && let Some(table) = self.catalog.table(&id)
-            && table.def.kind == TableKind::User
+            && !table.def.has_one_scope()
             && (self.row_count == 0
                 || filter
                     .and_then(|filter| primary_key_lookup(filter, &table.def, alias))
@@ -206,7 +218,7 @@ fn calls_function(query: &ast::Query) -> bool {
     found.is_break()
 }
 
-/// Returns whether a USER table has rows of other users whom the caller can reach. An aggregate counts only if the
+/// Returns whether a per-user table has rows of other users whom the caller can reach. An aggregate counts only if the
 /// caller has no rows.
 fn has_missed_rows(
     env: &StatementEnv<'_>,
@@ -218,6 +230,24 @@ fn has_missed_rows(
         return Ok(false);
     };
     let number = table.def.number;
+    let is_missed = |scope: &Scope| -> Result<bool, kalam_store::Error> {
+        let account = match scope {
+            Scope::User(owner) if *scope != own => USERS.get(&snapshot, owner)?,
+            _ => None,
+        };
+        Ok(account.is_some_and(|one| one.purged_at.is_none() && env.caller.may_impersonate(&one)))
+    };
+    if table.def.kind == TableKind::Stream {
+        let floor = stream_table::floor_of(&table.def.options, env.now);
+        if is_aggregate
+            && stream_table::oldest(&snapshot, &Slice::new(number, &own), floor)?.is_some()
+        {
+            return Ok(false);
+        }
+        return Ok(stream_table::any_scope(
+            &snapshot, number, floor, is_missed,
+        )?);
+    }
     if is_aggregate {
         let reader = SliceReader::new(&snapshot, &table.layouts, Slice::new(number, &own), env.now);
         if reader.count_rows_up_to(0)?.is_none() {
@@ -226,12 +256,7 @@ fn has_missed_rows(
     }
     let mut slices = SliceLister::new(number, SlicesWith::Keys);
     while let Some(scope) = slices.next_scope(&snapshot)? {
-        if let Scope::User(owner) = &scope
-            && scope != own
-            && let Some(account) = USERS.get(&snapshot, owner)?
-            && account.purged_at.is_none()
-            && env.caller.may_impersonate(&account)
-        {
+        if is_missed(&scope)? {
             return Ok(true);
         }
     }

@@ -18,6 +18,7 @@ use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
 
 use self::not_null::NullCheck;
+use super::constraints::owner_column;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
@@ -76,6 +77,7 @@ fn may_take_several_commands(change: &AlterTable) -> bool {
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
         AlterTable::Constraint(_) => true,
+        AlterTable::SetOptions(options) => options.owner_column.is_some(),
         _ => false,
     }
 }
@@ -106,6 +108,14 @@ async fn alter(
         }
         AlterTable::Constraint(change) => {
             Box::pin(constraints::alter(env, reference, change)).await?
+        }
+        AlterTable::SetOptions(options) if options.owner_column.is_some() => {
+            if let PlannedChange::Changed { def, .. } = plan_change(env, table, change)? {
+                Box::pin(owner_column::ensure_index(env, table, &def)).await?;
+            }
+            let outcome = apply(env, reference, change).await?;
+            Box::pin(owner_column::drop_unused_indexes(env, reference)).await?;
+            outcome
         }
         _ => apply(env, reference, change).await?,
     };
@@ -273,6 +283,7 @@ fn plan_change(
             ));
         }
     };
+    owner_column::check(&def)?;
     constraints::follow_column_changes(table, &mut def)?;
     triggers::follow_column_changes(&table.def, &mut def)?;
     Ok(PlannedChange::Changed {
@@ -329,6 +340,10 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
         return Err(Error::KeyColumn {
             column: name.to_owned(),
         });
+    }
+    if def.owner_position() == Some(index) {
+        let reason = "it is the owner column: use SET TBLPROPERTIES (OWNER_COLUMN = NULL) first";
+        return Err(Error::definition(name, reason));
     }
     constraints::check_drop_column(table, def.columns[index].id)?;
     if let Some(dependent) = table
@@ -466,6 +481,15 @@ fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> 
         let next = env.state.engine.last_seq()?.next(0);
         options.expired_below = Some(stream_table::floor_of(&def.options, env.now).min(next));
     }
+    if options.retention_seconds.is_some()
+        && let [link, ..] = env.catalog().foreign_keys().referencing(def.number)
+    {
+        let reason = format!(
+            "it cannot have RETENTION_SECONDS, because foreign key '{}' references it: schedule a DELETE instead",
+            link.name
+        );
+        return Err(Error::definition(&def.id, reason));
+    }
     def.options = options;
-    Ok(())
+    owner_column::set(env, def, new)
 }

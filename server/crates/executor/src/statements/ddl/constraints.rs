@@ -2,7 +2,7 @@
 //!
 //! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
 //! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
-//! `new_column` adds the constraints of ADD COLUMN.
+//! `new_column` adds the constraints of ADD COLUMN, and `owner_column` defines the column that names a row's owner.
 
 mod add;
 mod column_changes;
@@ -10,6 +10,7 @@ mod definition;
 mod existing_rows;
 mod names;
 mod new_column;
+pub(super) mod owner_column;
 mod remove;
 
 use std::sync::Arc;
@@ -114,6 +115,11 @@ fn with_constraints(
         if !key.is_prefix_of(&def.primary_key) && !indexes.iter().any(|one| key.can_use(one)) {
             indexes.push(definition::foreign_key_index(env, &table, key, &mut names)?);
         }
+    }
+    if let Some(owner) = def.owner_to_index()
+        && !indexes.iter().any(|index| index.starts_with(owner))
+    {
+        indexes.push(definition::owner_index(env, &table, owner, &mut names)?);
     }
     check_index_count(&def, indexes.len())?;
     for index in &mut indexes {

@@ -59,6 +59,7 @@ pub(crate) async fn run(
     let row_count = fill(env, table, query).await?;
     let mut result = env.message(format!("Table '{id}' created with {row_count} row(s)"));
     result.row_count = row_count;
+    tables::add_notices(&mut result, &create);
     Ok(result)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_engine::Table;
+use kalam_link_core::diagnostics::Severity;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{
     Action, ColumnDef, ColumnId, DataType, TableDef, TableId, TableKind, TableNumber, TableOptions,
@@ -15,6 +16,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
+use super::constraints::owner_column;
 use super::{column_definition, constraints, require_permission, storages};
 
 /// The maximum number of columns in a primary key.
@@ -29,10 +31,30 @@ pub(crate) async fn create(
     match create_unless_taken(env, &id, statement).await? {
         Some(_) => {
             let mut result = env.message(format!("Table '{id}' created successfully"));
-            column_definition::add_identity_notice(&mut result, &statement.columns);
+            add_notices(&mut result, statement);
             Ok(result)
         }
         None => exists(env, &id, statement.if_exists),
+    }
+}
+
+/// Reports the properties of a new table that often surprise its creator.
+pub(super) fn add_notices(result: &mut StatementResult, statement: &CreateTable) {
+    column_definition::add_identity_notice(result, &statement.columns);
+    let privacy = match (statement.kind, statement.options.access_level) {
+        (TableKind::User, _) | (_, Some(_)) => None,
+        (TableKind::Shared, None) => Some(
+            "the role `user` cannot see the table until it has a policy or ACCESS_LEVEL='PUBLIC'",
+        ),
+        (TableKind::Stream, None) => Some(
+            "each user sees only their own rows, unless the table is created with ACCESS_LEVEL='PUBLIC'",
+        ),
+    };
+    let key = (statement.kind == TableKind::Stream && !statement.primary_key.is_empty()).then_some(
+        "the key of a STREAM table is not unique: simple live queries show the newest row per key, but SQL sees all rows",
+    );
+    for notice in privacy.into_iter().chain(key) {
+        result.notify(Severity::Notice, notice.to_owned());
     }
 }
 
@@ -106,7 +128,7 @@ fn definition(
         &TableOptions::default(),
         &statement.options,
     )?;
-    Ok(TableDef {
+    let mut def = TableDef {
         number: TableNumber(0),
         id,
         kind: statement.kind,
@@ -121,7 +143,10 @@ fn definition(
         created_at: env.now,
         updated_at: env.now,
         constraints: Vec::new(),
-    })
+    };
+    owner_column::set(env, &mut def, &statement.options)?;
+    owner_column::check(&def)?;
+    Ok(def)
 }
 
 /// Returns the ids of the primary key columns, and makes those columns NOT NULL.
@@ -190,6 +215,10 @@ pub(crate) fn options(
         .deleted_retention_hours
         .unwrap_or(current.deleted_retention_hours);
     options.ttl_seconds = new.ttl_seconds.or(current.ttl_seconds);
+    if let Some(seconds) = new.retention_seconds {
+        env.state.engine.require_level(13, "RETENTION_SECONDS")?;
+        options.retention_seconds = seconds;
+    }
     options.access_level = new.access_level.unwrap_or(current.access_level);
     options.write_level = new.write_level.unwrap_or(current.write_level);
     options.deletes_on_disconnect |= new.deletes_on_disconnect;

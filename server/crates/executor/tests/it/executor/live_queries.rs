@@ -147,6 +147,7 @@ async fn every_table_type_can_be_subscribed_to() {
     for (caller, sql) in [
         (alice(), "SUBSCRIBE TO chat.notes"),
         (alice(), "SUBSCRIBE TO chat.bodies"),
+        (alice(), "SUBSCRIBE TO SELECT count(*) FROM chat.typing"),
         (alice(), "SUBSCRIBE TO SELECT count(*) FROM chat.notes"),
         (alice(), "SUBSCRIBE TO chat.typing WHERE who <> 'me'"),
         (
@@ -184,7 +185,7 @@ async fn subscribe_rejects_unsupported_live_queries() {
             E::InvalidSql,
         ),
         (
-            "SUBSCRIBE TO SELECT count(*) FROM chat.typing",
+            "SUBSCRIBE TO SELECT count(*), random() FROM chat.typing",
             E::InvalidSql,
         ),
         ("SUBSCRIBE TO chat.notes WHERE id = $1", E::InvalidParameter),

@@ -11,9 +11,13 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::{Caller, Change, GroupId, LookupKey, PolicyPurpose, SeqId, TableNumber};
+use kalam_model::{
+    Caller, Change, GroupId, LookupKey, PolicyPurpose, SeqId, TableNumber, Timestamp,
+};
 use kalam_state::NodeState;
-use kalam_store::{ReadLog, ReadTracking, Slice, Snapshot, Store, raft_groups, system_records};
+use kalam_store::{
+    ReadLog, ReadTracking, Slice, Snapshot, Store, raft_groups, stream_table, system_records,
+};
 
 use super::WatchedTables;
 use super::dependencies::Dependencies;
@@ -30,6 +34,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// The minimum pause as a multiple of the last execution's duration.
 const PAUSE_PER_RUN: u32 = 4;
+
+/// The minimum time from an execution to the next one that the expiry of STREAM rows causes.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that only the task of a feed uses.
 pub(super) struct FeedTask {
@@ -53,6 +60,8 @@ pub(super) struct FeedTask {
     last_run: (Instant, Duration),
     /// Whether an execution has timed out since the last one that succeeded.
     has_timed_out: bool,
+    /// The time at which to execute again because a STREAM row has expired. `None` if there are no such rows.
+    expires_at: Option<Instant>,
     memory: Option<MemoryCharge>,
     /// The listener for memberships, and for changes whose rows are unknown.
     _permanent: Listener,
@@ -103,6 +112,7 @@ impl FeedTask {
             seqs: BTreeMap::new(),
             last_run: (Instant::now(), Duration::ZERO),
             has_timed_out: false,
+            expires_at: None,
             memory: None,
             _permanent: registry.derived.triggers.listen(feed, triggers),
             _watched: watched,
@@ -123,7 +133,19 @@ impl FeedTask {
     async fn work(&mut self) -> Delivery {
         let feed = Arc::clone(&self.feed);
         loop {
-            let outcome = match feed.next_work().await {
+            if self
+                .expires_at
+                .take_if(|at| *at <= Instant::now())
+                .is_some()
+            {
+                feed.request_run();
+            }
+            let work = match self.expires_at {
+                Some(at) => Box::pin(tokio::time::timeout_at(at.into(), feed.next_work())).await,
+                None => Ok(feed.next_work().await),
+            };
+            let Ok(work) = work else { continue };
+            let outcome = match work {
                 Work::Changes(changes) => self.update(changes).map_err(Delivery::Failed),
                 // Boxed, because most tasks are idle.
                 Work::Run => Box::pin(self.run_in_turn()).await,
@@ -207,6 +229,11 @@ impl FeedTask {
             self.store.snapshot(),
             ReadLog::new(ReadTracking::Everything),
         );
+        // This precedes the query, which reads the clock later and so sees no older row.
+        let lifetime = self
+            .record_streams(&snapshot, &log)
+            .map_err(|error| Delivery::Failed(DerivedFailure::internal(&error)))?;
+        self.expires_at = lifetime.map(|lifetime| Instant::now() + lifetime.max(EXPIRY_PAUSE));
         let logged = snapshot.with_read_log(&log);
         let rows = self.query.run(&member.caller, logged).await;
         // The definitions were current during the execution if they still are.
@@ -219,6 +246,28 @@ impl FeedTask {
         let outcome = rows.and_then(|rows| self.finish_run(rows, &log, member, shared_seq));
         self.last_run = (Instant::now(), started.elapsed());
         outcome.map_err(Delivery::Failed)
+    }
+
+    /// Adds the slices of STREAM tables to the log, because readers omit them. Returns the time until their oldest row
+    /// expires.
+    fn record_streams(
+        &self,
+        snapshot: &Snapshot,
+        log: &ReadLog,
+    ) -> Result<Option<Duration>, kalam_store::Error> {
+        let (now, mut lifetimes_ms) = (Timestamp::now(), Vec::new());
+        for table in &self.feed.sources.tables {
+            if let Some(ttl_seconds) = table.options.ttl_seconds
+                && let Some(slice) = self.slices.iter().find(|one| one.table() == table.number)
+            {
+                log.add_slice(slice);
+                let floor = stream_table::floor_of(&table.options, now);
+                let floor_ms = stream_table::visible_floor(ttl_seconds, now).unix_ms();
+                let oldest = stream_table::oldest(snapshot, slice, floor)?;
+                lifetimes_ms.extend(oldest.map(|seq| seq.unix_ms() + 1 - floor_ms));
+            }
+        }
+        Ok(lifetimes_ms.into_iter().min().map(Duration::from_millis))
     }
 
     /// Records the seqs of an execution's snapshot, and returns that of the shared tables.

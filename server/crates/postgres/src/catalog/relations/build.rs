@@ -71,11 +71,12 @@ impl<'a> Catalog<'a> {
         for table in &schema.tables {
             catalog.add_primary_key(&table.def);
             // PostgreSQL creates no index for a foreign key, so a migration tool would try to drop such an index.
-            for index in table
-                .indexes
-                .iter()
-                .filter(|index| index.origin != IndexOrigin::ForeignKey)
-            {
+            for index in table.indexes.iter().filter(|index| {
+                !matches!(
+                    index.origin,
+                    IndexOrigin::ForeignKey | IndexOrigin::OwnerColumn
+                )
+            }) {
                 catalog.add_secondary_index(&table.def, index);
             }
             catalog.add_checks_and_foreign_keys(&table.def);

@@ -102,11 +102,19 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
         write_level: _,
         use_user_storage,
         deletes_on_disconnect,
+        retention_seconds,
+        owner_column: _,
+        on_purge,
     } = options;
     let is_stream = kind == TableKind::Stream;
     reject(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
     reject(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
     reject(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
+    reject(
+        retention_seconds.is_some() && is_stream,
+        "RETENTION_SECONDS",
+    )?;
+    reject(on_purge.is_some() && kind != TableKind::Shared, "ON_PURGE")?;
     // In a STREAM table, tombstones expire together with the rows.
     reject(
         deleted_retention_hours.is_some() && is_stream,

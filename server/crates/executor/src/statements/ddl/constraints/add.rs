@@ -202,7 +202,7 @@ async fn ensure_index(
     indexes::wait_for_leader(env, &table.def.id, &index).await
 }
 
-async fn create_index(
+pub(super) async fn create_index(
     env: &StatementEnv<'_>,
     table: &Table,
     index: IndexDef,

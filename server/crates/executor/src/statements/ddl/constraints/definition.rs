@@ -59,8 +59,22 @@ pub(super) fn foreign_key_index(
 ) -> Result<IndexDef, Error> {
     let columns = names.column_names(&key.columns);
     Ok(IndexDef {
-        name: names.of_foreign_key_index(&columns),
+        name: names.of_index(&columns, "fkey"),
         ..index(env, table, &columns, IndexOrigin::ForeignKey)?
+    })
+}
+
+/// Returns an index that finds the rows of an owner.
+pub(super) fn owner_index(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    owner: ColumnId,
+    names: &mut Names<'_>,
+) -> Result<IndexDef, Error> {
+    let columns = names.column_names(&[owner]);
+    Ok(IndexDef {
+        name: names.of_index(&columns, "owner"),
+        ..index(env, table, &columns, IndexOrigin::OwnerColumn)?
     })
 }
 
@@ -98,6 +112,15 @@ fn foreign_key(
     new: &NewForeignKey,
 ) -> Result<ConstraintRule, Error> {
     check_table_types(&child.def, &parent.def)?;
+    if parent.def.options.retention_seconds.is_some() {
+        return Err(Error::Unsupported {
+            what: format!(
+                "a foreign key to `{}`, which has RETENTION_SECONDS,",
+                parent.def.id
+            ),
+            hint: Some("remove that option, and schedule a DELETE instead".to_owned()),
+        });
+    }
     let (written, key) = (column_ids(child, &new.columns)?, &parent.def.primary_key);
     let mut referenced = column_ids(parent, &new.parent_columns)?;
     if referenced.is_empty() {

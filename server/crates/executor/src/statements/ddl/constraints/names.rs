@@ -78,10 +78,10 @@ impl<'a> Names<'a> {
         name
     }
 
-    /// Returns the name of a foreign key's index. It does not end in `_idx`, because migrations that were written for
+    /// Returns the name of an automatic index. It does not end in `_idx`, because migrations that were written for
     /// PostgreSQL often create an index with that name themselves.
-    pub fn of_foreign_key_index(&mut self, columns: &[String]) -> String {
-        let name = self.first_free(columns, "fkey", |name| self.is_index(name));
+    pub fn of_index(&mut self, columns: &[String], label: &str) -> String {
+        let name = self.first_free(columns, label, |name| self.is_index(name));
         self.new_indexes.insert(name.clone());
         name
     }

@@ -144,8 +144,10 @@ async fn drop_index_of(
     Ok(())
 }
 
-/// Accepts that an index is gone already, or stays because another foreign key or a policy needs it.
-fn ignore_if_needed(dropped: Result<(), kalam_engine::Error>) -> Result<(), kalam_engine::Error> {
+/// Accepts that an index is gone already, or stays because another foreign key, an owner column or a policy needs it.
+pub(super) fn ignore_if_needed(
+    dropped: Result<(), kalam_engine::Error>,
+) -> Result<(), kalam_engine::Error> {
     match dropped {
         Err(IndexNotFound(_) | NeededByConstraint { .. } | NeededByPolicy { .. }) => Ok(()),
         dropped => dropped,

@@ -120,6 +120,8 @@ fn with_clause(def: &TableDef) -> String {
         access_level,
         use_user_storage,
         deletes_on_disconnect,
+        retention_seconds,
+        on_purge,
         ..
     } = &def.options;
     let write_level = def.write_level();
@@ -132,6 +134,10 @@ fn with_clause(def: &TableDef) -> String {
         deletes_on_disconnect.then(|| "ON_DISCONNECT='DELETE'".to_owned()),
         (*access_level != AccessLevel::default()).then(|| format!("ACCESS_LEVEL='{access_level}'")),
         (write_level != default_write_level).then(|| format!("WRITE_LEVEL='{write_level}'")),
+        def.owner_position()
+            .map(|at| format!("OWNER_COLUMN={}", literal(&def.columns[at].name))),
+        on_purge.map(|action| format!("ON_PURGE='{action}'")),
+        retention_seconds.map(|seconds| format!("RETENTION_SECONDS={seconds}")),
         flush_policy.map(|policy| format!("FLUSH_POLICY='{policy}'")),
         (storage_id != TableOptions::LOCAL_STORAGE)
             .then(|| format!("STORAGE_ID={}", literal(storage_id))),
