@@ -186,6 +186,7 @@ async function bundle() {
     react: "react.tsx",
     "tanstack-db": "tanstack-db.ts",
     yjs: "yjs.ts",
+    accounts: "accounts.ts",
   };
   for (const [name, file] of Object.entries(parts))
     await build({

@@ -57,6 +57,8 @@ missing_packages() {
     if wants rust; then has_libclang || echo libclang-dev; fi
     # strace makes system calls fail, openssl creates certificates, and kcat is a Kafka client with mock brokers.
     if wants tests; then missing strace openssl kcat; fi
+    # An SMTP server for the tests of account mail.
+    if wants tests; then has aiosmtpd || echo python3-aiosmtpd; fi
     if wants tests && wants_long_tests; then
         has ip || echo iproute2
         has nft || echo nftables

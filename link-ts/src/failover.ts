@@ -190,7 +190,7 @@ export class Servers {
   }
 }
 
-function parse(text: string): RawResponse["json"] {
+export function parse(text: string): RawResponse["json"] {
   try {
     return JSON.parse(text);
   } catch {

@@ -1,6 +1,7 @@
 //! The HTTP API: builds the router, derives the OpenAPI document from it and wraps every route in the [`middleware`].
 
 mod accept_header;
+mod accounts;
 pub(crate) mod auth;
 mod client_ip;
 mod cluster_health;
@@ -38,6 +39,7 @@ use kalam_engine::Engine;
 use kalam_executor::{Executor, Exports};
 use kalam_link_core::ErrorCode;
 use kalam_model::ServerError;
+use kalam_serving::accounts::Accounts;
 use kalam_serving::auth::Auth;
 use kalam_serving::auth::rate_limit::RateLimit;
 use kalam_serving::config::{Config, Secret};
@@ -73,6 +75,7 @@ pub(crate) struct RouteDependencies {
     pub executor: Executor,
     pub exports: Arc<Exports>,
     pub auth: Arc<Auth>,
+    pub accounts: Arc<Accounts>,
     pub rate: Option<Arc<RateLimit>>,
     pub metrics: Arc<Metrics>,
     pub lifecycle: Lifecycle,
@@ -155,6 +158,7 @@ fn documented_routes(
     description: &openapi::Description,
 ) -> OpenApiRouter {
     let auth = auth::AuthState {
+        accounts: Arc::clone(&dependencies.accounts),
         auth: Arc::clone(&dependencies.auth),
         metrics: Arc::clone(&dependencies.metrics),
         body_limits: BodyLimits {
@@ -233,6 +237,13 @@ fn auth_routes() -> OpenApiRouter<auth::AuthState> {
         .routes(routes!(auth::me))
         .routes(routes!(auth::status))
         .routes(routes!(auth::setup))
+        .routes(routes!(accounts::signup))
+        .routes(routes!(accounts::recover))
+        .routes(routes!(accounts::confirm))
+        .routes(routes!(accounts::guest))
+        .routes(routes!(accounts::change_email))
+        .routes(routes!(accounts::change_password))
+        .routes(routes!(accounts::delete_account))
 }
 
 async fn no_route(request: Request) -> Response {

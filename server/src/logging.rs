@@ -30,14 +30,16 @@ pub fn start(config: &LogConfig) {
     };
     // Dependencies are limited to warnings, because their lower levels may log the text of statements.
     // openraft warns of every failed message, which is many lines per second while a node is down.
-    let raft_level = if level >= LevelFilter::DEBUG {
+    let noisy_level = if level >= LevelFilter::DEBUG {
         LevelFilter::INFO
     } else {
         LevelFilter::OFF
     };
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
-        .with_target("openraft", raft_level)
+        .with_target("openraft", noisy_level)
+        // rustls warns of every failed handshake, with which any client could fill the log.
+        .with_target("rustls", noisy_level)
         // A target matches by prefix, so this covers all crates of the workspace.
         .with_target("kalam", level);
     let layer = match config.format {

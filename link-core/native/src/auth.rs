@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, WeakShared};
 use kalam_link_core::auth::{Login, TokenFailure, TokenMachine, TokenNeed, TokenStep};
+use kalam_link_core::http::LoginResponse;
 use kalam_link_core::message::Credentials;
 use kalam_link_core::session::{CredentialsFailure, CredentialsReason};
 
@@ -34,6 +35,10 @@ enum Kind {
     },
     Exchange {
         token: Token,
+    },
+    Session {
+        access: Token,
+        refresh: Token,
     },
     Provider(Provider),
 }
@@ -92,6 +97,16 @@ impl Auth {
         })
     }
 
+    /// Continues a session from [`Accounts`](crate::Accounts), and keeps refreshing it. Give a session to only one client,
+    /// because using a refresh token twice revokes the session.
+    #[must_use]
+    pub fn session(session: &LoginResponse) -> Self {
+        Self(Kind::Session {
+            access: Token::new(&session.access_token),
+            refresh: Token::new(&session.refresh_token),
+        })
+    }
+
     /// Obtains tokens from a callback.
     ///
     /// The client calls `provider` before each connection, shortly before the current token expires, and after the
@@ -115,6 +130,7 @@ impl fmt::Debug for Auth {
             Kind::Basic { user, .. } => write!(f, "Basic({user})"),
             Kind::Jwt { .. } => f.write_str("Jwt"),
             Kind::Exchange { .. } => f.write_str("Exchange"),
+            Kind::Session { .. } => f.write_str("Session"),
             Kind::Provider(_) => f.write_str("Provider"),
         }
     }
@@ -190,6 +206,11 @@ impl Tokens {
         {
             machine.renew(TokenNeed::Call, Login::Password, "", unix_ms());
             machine.signed_in(token.as_str().to_owned(), None, unix_ms());
+        }
+        if let Kind::Session { access, refresh } = &auth.0 {
+            machine.renew(TokenNeed::Call, Login::Exchange, "", unix_ms());
+            let refresh = Some(refresh.as_str().to_owned());
+            machine.signed_in(access.as_str().to_owned(), refresh, unix_ms());
         }
         let state = Mutex::new(State {
             machine,
@@ -272,7 +293,7 @@ impl Tokens {
         let (login, credentials) = match &self.auth.0 {
             Kind::None => (Login::None, String::new()),
             Kind::Basic { .. } => (Login::Password, String::new()),
-            Kind::Exchange { .. } => (Login::Exchange, String::new()),
+            Kind::Exchange { .. } | Kind::Session { .. } => (Login::Exchange, String::new()),
             Kind::Jwt { token } => (Login::Token, token.as_str().to_owned()),
             Kind::Provider(provider) => {
                 let reason = match need {
@@ -297,7 +318,8 @@ impl Tokens {
                     self.http.login(user, password).await
                 }
                 (TokenStep::SignIn, Kind::Exchange { token }, _) => self.http.exchange(token).await,
-                (TokenStep::Fail(TokenFailure::Request), ..) => {
+                (TokenStep::SignIn, Kind::Session { .. }, _)
+                | (TokenStep::Fail(TokenFailure::Request), ..) => {
                     return Err(self.lock().error.clone());
                 }
                 (TokenStep::Fail(_), ..) => return Err(Error::TokenEnded),

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::accounts::Accounts;
 use crate::auth::Tokens;
 use crate::builder::ClientBuilder;
 use crate::diagnostics::Diagnostics;
@@ -163,6 +164,15 @@ impl Client {
     ) -> Result<QueryStream, Error> {
         let Shared { http, tokens, .. } = &*self.shared;
         http.sql_stream(request, format, tokens).await
+    }
+
+    /// Returns a handle for signing up, and for managing the client's own account.
+    #[must_use]
+    pub fn accounts(&self) -> Accounts {
+        Accounts {
+            http: Arc::clone(&self.shared.http),
+            tokens: Arc::clone(&self.shared.tokens),
+        }
     }
 
     /// Returns a handle for uploading and downloading a table's files. The names are case-sensitive and have no quotes.

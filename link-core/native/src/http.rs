@@ -58,7 +58,7 @@ impl Reply {
         })
     }
 
-    fn session(&self) -> Result<LoginResponse, Error> {
+    pub fn session(&self) -> Result<LoginResponse, Error> {
         login_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
 
@@ -66,7 +66,7 @@ impl Reply {
         sql_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
 
-    fn error(&self, error: ReplyError) -> Error {
+    pub fn error(&self, error: ReplyError) -> Error {
         match error {
             ReplyError::Sql { error, response } => Error::Server {
                 error,

@@ -13,6 +13,7 @@
 //! | receive individual changes | [`Client::subscribe`] |
 //! | consume a topic | [`Client::consume`] |
 //! | upload and download files | [`Client::files`] |
+//! | sign up and manage an account | [`Client::accounts`] |
 //! | read and write without a network | [`ClientBuilder::offline`] |
 //!
 //! ```no_run
@@ -39,6 +40,7 @@
 //! The guide is `docs/sdk/rust.md` in the repository. The protocol itself is implemented by `kalam-link-core`, and this
 //! crate provides its sockets, timers and credentials.
 
+mod accounts;
 mod auth;
 mod builder;
 mod client;
@@ -59,6 +61,7 @@ mod tls;
 mod transaction;
 mod transport;
 
+pub use accounts::Accounts;
 pub use auth::{Auth, ProviderError};
 pub use builder::ClientBuilder;
 pub use client::{Client, Link, Transport};
@@ -76,7 +79,9 @@ pub use transaction::{Isolation, Transaction, TransactionOptions};
 
 pub use kalam_link_core as core;
 pub use kalam_link_core::file::{FileInfo, FileLink};
-pub use kalam_link_core::http::{HealthResponse, QueryResult, SqlRequest, SqlResponse};
+pub use kalam_link_core::http::{
+    HealthResponse, LoginResponse, QueryResult, SqlRequest, SqlResponse,
+};
 pub use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 pub use kalam_link_core::message::{
     Change, ChangeType, Compression, Row, RowObject, Serialization, SubscribeOptions,

@@ -13,6 +13,7 @@ const entries = [
   "src/tanstack-db.ts",
   "src/entry/offline.ts",
   "src/yjs.ts",
+  "src/accounts.ts",
 ].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
@@ -68,6 +69,7 @@ function moduleOf(examples: Example[]): string {
     import { createOfflineClient, isPending } from "./src/entry/offline.js";
     import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
     import { YjsProvider, type YjsOptions } from "./src/yjs.js";
+    import { AccountSession, parseLink, type AccountLink, type AccountOptions, type AccountUser } from "./src/accounts.js";
     import * as Y from "yjs";
     interface Message { id: bigint; room: string; body: string }
     interface Room { name: string }

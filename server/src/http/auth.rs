@@ -13,8 +13,9 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::ErrorCode;
-use kalam_link_core::http::{LoginRequest, LoginResponse, MeResponse, RefreshRequest, UserInfo};
+use kalam_link_core::http::{LoginResponse, MeResponse, RefreshRequest, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
+use kalam_serving::accounts::Accounts;
 use kalam_serving::auth::credentials::{Authorization, authorization, cookie};
 use kalam_serving::auth::jwt::IssuedToken;
 use kalam_serving::auth::rate_limit::RateLimit;
@@ -24,7 +25,7 @@ use kalam_serving::metrics::Metrics;
 use kalam_serving::response::{RequestError, json};
 use serde::Deserialize;
 use serde_json::json as object;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
 use super::cors::check_browser_origin;
 use super::read_body::BodyLimits;
@@ -50,7 +51,7 @@ pub(crate) struct Cookies {
 /// The query string of the routes that use cookies.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-struct SessionName {
+pub(super) struct SessionName {
     /// A name that is appended to the names of the cookies.
     session: Option<String>,
 }
@@ -88,6 +89,7 @@ impl<S: Sync> FromRequestParts<S> for Cookies {
 #[derive(Clone)]
 pub(crate) struct AuthState {
     pub auth: Arc<Auth>,
+    pub accounts: Arc<Accounts>,
     pub metrics: Arc<Metrics>,
     pub body_limits: BodyLimits,
     pub rate: Option<Arc<RateLimit>>,
@@ -96,12 +98,23 @@ pub(crate) struct AuthState {
     pub scheme: Scheme,
 }
 
-/// Logs in with a user name and password, and returns an access token and a refresh token.
-#[utoipa::path(post, path = "/v1/api/auth/login", tag = "auth", params(SessionName), request_body = openapi::LoginRequest, responses(
+/// A password, with a user name or a verified email address.
+#[derive(Deserialize, ToSchema)]
+pub(super) struct LoginRequest {
+    /// The user name. `username` is accepted as an alias.
+    #[serde(alias = "username")]
+    user: Option<String>,
+    /// The address, which applies if there is no `user`.
+    email: Option<String>,
+    password: String,
+}
+
+/// Logs in with a password, and returns an access token and a refresh token.
+#[utoipa::path(post, path = "/v1/api/auth/login", tag = "auth", params(SessionName), request_body = LoginRequest, responses(
     (status = 200, body = openapi::LoginResponse),
     (status = 400, body = openapi::AuthError),
     (status = 401, body = openapi::AuthError),
-    (status = 403, body = openapi::AuthError, description = "the request's origin is not allowed"),
+    (status = 403, body = openapi::AuthError, description = "the request's origin is not allowed, or `accounts.on_sign_in` failed"),
     (status = 429, body = openapi::AuthError, description = "account_locked: retry after the delay in Retry-After"),
 ))]
 pub(crate) async fn login(
@@ -116,16 +129,28 @@ pub(crate) async fn login(
     if let Err(failure) = check_browser_origin(&parts.headers, &state.origins, state.exposure) {
         return failure.into_auth_response();
     }
-    let session = match state
-        .body_limits
-        .json::<LoginRequest>(&parts.headers, &mut body)
-        .await
-    {
-        Ok(LoginRequest { user, password }) => {
-            state.auth.login(&user, &password, peer.0.ip()).await
-        }
-        Err(failure) => Err(failure),
-    };
+    let session = async {
+        let LoginRequest {
+            user,
+            email,
+            password,
+        } = state.body_limits.json(&parts.headers, &mut body).await?;
+        let session = match (user, email) {
+            (Some(user), _) => state.auth.login(&user, &password, peer.0.ip()).await,
+            (None, Some(email)) => {
+                state
+                    .auth
+                    .login_by_email(&email, &password, peer.0.ip())
+                    .await
+            }
+            (None, None) => Err(RequestError::new(
+                ErrorCode::InvalidInput,
+                "missing field `user` or `email`",
+            )),
+        };
+        state.accounts.admit(session?).await
+    }
+    .await;
     state.metrics.login(session.is_ok());
     session_response(&state, &cookies, session)
 }
@@ -149,7 +174,10 @@ pub(crate) async fn exchange(
     }
     let session = match authorization(&headers) {
         Some(Authorization::Bearer(token)) => {
-            state.auth.exchange(token, state.rate.as_deref()).await
+            match state.auth.exchange(token, state.rate.as_deref()).await {
+                Ok(session) => state.accounts.admit(session).await,
+                failure => failure,
+            }
         }
         _ => Err(RequestError::new(
             ErrorCode::MissingAuthorization,
@@ -307,7 +335,7 @@ fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Reques
     }
 }
 
-fn session_response(
+pub(super) fn session_response(
     state: &AuthState,
     cookies: &Cookies,
     session: Result<Session, RequestError>,
@@ -328,6 +356,10 @@ fn session_response(
         refresh_token: refresh.token.clone(),
         refresh_expires_at: rfc3339(refresh.expires_at),
     };
+    let mut body = object!(body);
+    if user.is_guest() {
+        body["is_guest"] = true.into();
+    }
     let mut response = json(StatusCode::OK, &body);
     for (name, issued) in [(&cookies.access, &access), (&cookies.refresh, &refresh)] {
         set_cookie(

@@ -141,15 +141,6 @@ pub(crate) struct ServerError {
     reason: Option<String>,
 }
 
-/// A user name and password.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-pub(crate) struct LoginRequest {
-    /// The user name. `username` is accepted as an alias.
-    user: String,
-    password: String,
-}
-
 /// The details of an account.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
@@ -177,6 +168,8 @@ pub(crate) struct LoginResponse {
     refresh_token: String,
     /// The expiry of the refresh token, as an RFC 3339 timestamp.
     refresh_expires_at: String,
+    /// Present, and true, for a guest.
+    is_guest: Option<bool>,
 }
 
 /// The account that a token belongs to.

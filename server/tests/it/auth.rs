@@ -1,5 +1,6 @@
 //! Authentication tests: passwords, tokens, API keys, OIDC providers, sessions and browser cookies.
 
+mod accounts;
 mod api_keys;
 mod credentials;
 mod lockout;

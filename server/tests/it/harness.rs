@@ -89,6 +89,14 @@ impl TestNode {
         self.restart_after(|_| ()).await
     }
 
+    /// Restarts the server with changed settings.
+    pub async fn restart_with(mut self, settings: &[(&str, &str)]) -> Self {
+        for (name, value) in settings {
+            self.settings.insert((*name).into(), (*value).into());
+        }
+        self.restart().await
+    }
+
     /// Stops the server, runs `work` on its data directory, and starts it again.
     pub async fn restart_after(self, work: impl FnOnce(&Path)) -> Self {
         let Self {

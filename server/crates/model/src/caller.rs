@@ -20,6 +20,9 @@ pub struct Caller {
     /// The permissions of the routine whose body is running, or `None` for a client's own statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routine: Option<Security>,
+    /// Whether the server is running a procedure that a setting names, such as `accounts.on_sign_in`. It needs no grant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hook: bool,
 }
 
 /// A class of operations that a role may be allowed to perform.
@@ -53,6 +56,7 @@ impl Caller {
             role,
             actor: None,
             routine: None,
+            is_hook: false,
         }
     }
 
@@ -81,6 +85,7 @@ impl Caller {
     pub fn may_call(&self, routine: &RoutineDef) -> bool {
         self.role.is_admin()
             || self.is_definer()
+            || self.is_hook
             || routine.grantees.iter().any(|role| *role <= self.role)
     }
 
@@ -185,6 +190,7 @@ impl Caller {
             role,
             actor: Some(self.actor.clone().unwrap_or_else(|| self.user.clone())),
             routine: None,
+            is_hook: false,
         }
     }
 

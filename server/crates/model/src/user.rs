@@ -34,9 +34,28 @@ pub struct UserRecord {
     /// The account's own storage quota. Without it, the server's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+    /// Whether the user has followed a link that was mailed to `email`. Such an address is unique and in lower case.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_email_verified: bool,
+    /// Whether the user created the account, by mail or as a guest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_self_registered: bool,
 }
 
 impl UserRecord {
+    /// The cluster level of guests, verified addresses and self-registered accounts.
+    pub const SELF_SERVICE_LEVEL: u32 = 13;
+
+    #[must_use]
+    pub fn verified_email(&self) -> Option<&str> {
+        self.email.as_deref().filter(|_| self.is_email_verified)
+    }
+
+    #[must_use]
+    pub fn is_guest(&self) -> bool {
+        self.authentication == Authentication::Guest && self.role == Role::User
+    }
+
     /// Returns whether this is a service account that other services must not impersonate.
     #[must_use]
     pub fn denies_impersonation(&self) -> bool {
@@ -80,6 +99,8 @@ pub enum Authentication {
     },
     /// The account cannot sign in and is only used through EXECUTE AS.
     Internal,
+    /// The account has only the session with which it was created.
+    Guest,
 }
 
 impl Authentication {
@@ -89,6 +110,7 @@ impl Authentication {
             Self::Password { .. } => "password",
             Self::OAuth { .. } => "oauth",
             Self::Internal => "internal",
+            Self::Guest => "guest",
         }
     }
 
@@ -96,7 +118,7 @@ impl Authentication {
     pub const fn link(&self) -> Option<&ProviderLink> {
         match self {
             Self::OAuth { link, .. } => link.as_ref(),
-            Self::Password { .. } | Self::Internal => None,
+            Self::Password { .. } | Self::Internal | Self::Guest => None,
         }
     }
 }

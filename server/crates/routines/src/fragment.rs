@@ -82,6 +82,8 @@ pub enum Source {
     RecordSlot(Slot),
     /// A name of both a variable and a column. As in PostgreSQL, it is an error only if the statement runs.
     Ambiguous(String),
+    /// `auth.email()`, the verified address of the caller.
+    Email,
     Call(Box<RoutineCall>),
 }
 

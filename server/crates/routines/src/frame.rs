@@ -84,7 +84,9 @@ impl<'a> Frame<'a> {
                 );
                 return Err(error("ambiguous_column", message));
             }
-            Source::Call(_) => return Err(Error::internal("a call was read as a variable")),
+            Source::Call(_) | Source::Email => {
+                return Err(Error::internal("a call was read as a variable"));
+            }
         }
         Ok(())
     }

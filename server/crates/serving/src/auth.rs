@@ -12,6 +12,7 @@ pub mod jwt;
 mod login;
 pub mod oidc;
 pub mod rate_limit;
+mod self_service;
 mod user_tokens;
 
 use std::collections::HashMap;
@@ -22,11 +23,12 @@ use std::time::Duration;
 
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
 use kalam_link_core::ErrorCode;
-use kalam_model::{ApiKey, Caller, Timestamp, UserId, UserRecord};
+use kalam_model::{ApiKey, Caller, Role, Timestamp, UserId, UserRecord};
 use kalam_store::system_records;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
+use crate::config::Config;
 use crate::response::RequestError;
 use credentials::Authorization;
 use jwt::{Claims, TokenKind, TokenSigner};
@@ -34,7 +36,7 @@ use oidc::Providers;
 
 pub use catch_up::SocketCredentials;
 pub use connection_auth::ConnectionAuth;
-pub use login::Session;
+pub use login::{Session, run_to_completion};
 pub use user_tokens::{Grantor, UserTokenRequest};
 
 /// Capacity of the cache of tokens whose signature has been verified. An entry takes about 400 bytes.
@@ -69,6 +71,8 @@ enum AuthMethod {
     /// A token issued by an OIDC provider.
     Provider {
         expires_at: Timestamp,
+        /// The time of the sign-in at the provider, in seconds since 1970.
+        auth_time: Option<u64>,
     },
 }
 
@@ -90,8 +94,13 @@ impl Authenticated {
 
 /// The authenticator for all requests. It verifies credentials and manages sessions.
 pub struct Auth {
-    engine: Arc<Engine>,
-    tokens: TokenSigner,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) tokens: TokenSigner,
+    /// The lifetime of a guest's session that is not refreshed.
+    pub(crate) guest_seconds: u64,
+    /// Whether `accounts.on_sign_in` is set. A self-registered account must not avoid it by sending its password instead of a
+    /// token.
+    has_sign_in_hook: bool,
     providers: Providers,
     verified: Cache<Box<str>, Arc<VerifiedToken>>,
     /// Sessions revoked on this node whose access tokens may still be in `verified`, each with the time at which its
@@ -101,10 +110,17 @@ pub struct Auth {
 }
 
 impl Auth {
-    pub fn new(engine: Arc<Engine>, tokens: TokenSigner, providers: Providers) -> Self {
+    pub fn new(
+        engine: Arc<Engine>,
+        tokens: TokenSigner,
+        providers: Providers,
+        config: &Config,
+    ) -> Self {
         Self {
             engine,
             tokens,
+            guest_seconds: config.guest_seconds(),
+            has_sign_in_hook: !config.accounts.on_sign_in.is_empty(),
             providers,
             verified: Cache::new(VERIFIED_MAX),
             revoked_sessions: RwLock::new(HashMap::new()),
@@ -152,10 +168,17 @@ impl Auth {
     ) -> Result<Authenticated, RequestError> {
         match authorization {
             Some(Authorization::Bearer(token)) => self.bearer_unconfirmed(token).await,
-            Some(Authorization::Basic { user, password }) => Ok(Authenticated {
-                user: Box::pin(self.verify_password(user, password, from)).await?,
-                method: AuthMethod::Password,
-            }),
+            Some(Authorization::Basic { user, password }) => {
+                let user = Box::pin(self.verify_password(user, password, from)).await?;
+                if self.has_sign_in_hook && user.is_self_registered && user.role == Role::User {
+                    return Err(RequestError::new(
+                        ErrorCode::InvalidCredentials,
+                        "this account needs a token from `/v1/api/auth/login`",
+                    ));
+                }
+                let method = AuthMethod::Password;
+                Ok(Authenticated { user, method })
+            }
             Some(Authorization::Malformed) => Err(RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the Authorization header must be `Bearer <token>` or `Basic <base64>`",

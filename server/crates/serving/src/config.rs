@@ -3,6 +3,7 @@
 //! Every setting is declared once, in `settings!` below. The reference page, `--print-config`, the environment
 //! variables and `system.settings` are derived from that declaration.
 
+mod accounts;
 mod backup_schedule;
 mod cluster_addresses;
 mod display_setting;
@@ -330,6 +331,42 @@ settings! {
         /// Time limit for fetching a provider's keys.
         timeout_ms: u64 = 5_000,
     }
+    /// [Self-service accounts](../guides/accounts.md). Use the same values on all nodes.
+    accounts: AccountsConfig {
+        /// Whether anyone can create an account with an email address. Signing up again resets the password. It needs `[mail]`.
+        sign_up: bool = false,
+        /// Whether anyone can create a guest account.
+        guests: bool = false,
+        /// Whether users can use the route `recover`, change their password and address, and delete their account.
+        self_service: bool = false,
+        /// URL of the web app that mailed links open, without a fragment.
+        link_url: String = String::new(),
+        /// Storage quota of each account that signed up by mail, instead of `storage.user_quota_bytes`; 0 means no limit.
+        quota_bytes: u64 = 100_000_000,
+        /// Storage quota of each guest; 0 means no limit.
+        guest_quota_bytes: u64 = 5_000_000,
+        /// How long an idle guest stays signed in before it is purged. The time is at least `jwt.access_seconds`.
+        guest_days: u16 = 30,
+        /// Procedure that runs as the user at each sign-in, as `namespace.name`.
+        on_sign_in: String = String::new(),
+        /// Procedure that runs as the user before they delete their account, as `namespace.name`.
+        on_delete: String = String::new(),
+        /// Maximum number of guests, and of mails, that one IP address can request per hour and node; 0 means no limit.
+        requests_per_ip_hour: u32 = 30,
+        /// Maximum number of guests, and of mails, per hour and node; 0 means no limit.
+        requests_per_hour: u32 = 1_000,
+        /// Maximum number of mails to one address per route, hour and node; 0 means no limit.
+        mails_per_address_hour: u32 = 3,
+    }
+    /// The delivery of [account mail](../guides/accounts.md#mail). Set either `smtp_url` or `directory`.
+    mail: MailConfig {
+        /// The SMTP server: `smtps://user:password@host`, or `smtp://user:password@host?tls=required` for STARTTLS.
+        smtp_url: Option<Secret> = None,
+        /// The sender, such as `Example <no-reply@example.com>`. SMTP needs it.
+        from: String = String::new(),
+        /// For development: a directory in which each mail is stored as a JSON file instead of being sent.
+        directory: std::path::PathBuf = std::path::PathBuf::new(),
+    }
     /// Cross-origin access from browsers.
     security: SecurityConfig {
         /// Origins of web apps that may send requests, such as `https://app.example.com`, or `http://localhost:*` for
@@ -485,6 +522,7 @@ impl Config {
         )?;
         self.check_cluster()?;
         self.check_backup()?;
+        self.check_accounts()?;
         self.check_memory()?;
         reject_if(
             self.limits.body_bytes_max == 0,
@@ -514,6 +552,7 @@ impl Config {
             (&self.storage.key, "storage.key"),
             (&self.cluster.secret, "cluster.secret"),
             (&self.metrics.token, "metrics.token"),
+            (&self.mail.smtp_url, "mail.smtp_url"),
         ] {
             reject_if(
                 secret.as_ref().is_some_and(Secret::is_hidden),

@@ -4,6 +4,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `accounts` | Lets users sign up and manage their own accounts, and sends their mail. |
 //! | `statement_runner` | Calls the executor, with rate limiting and metrics. |
 //! | `admission` | Limits the number of connections. |
 //! | `client_stream` | Reads and writes a connection, with or without TLS. |
@@ -17,6 +18,7 @@
 // Proving that a future is `Send` descends through every layer, down to the requests to a bucket.
 #![recursion_limit = "256"]
 
+pub mod accounts;
 pub mod admission;
 pub mod auth;
 pub mod client_stream;

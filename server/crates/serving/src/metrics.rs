@@ -40,7 +40,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The values of the `route` label. A request that matches no route is counted as `none`.
-const ROUTES: [&str; 24] = [
+const ROUTES: [&str; 31] = [
     "/livez",
     "/readyz",
     "/health",
@@ -55,6 +55,13 @@ const ROUTES: [&str; 24] = [
     "/v1/api/auth/me",
     "/v1/api/auth/status",
     "/v1/api/auth/setup",
+    "/v1/api/auth/signup",
+    "/v1/api/auth/recover",
+    "/v1/api/auth/confirm",
+    "/v1/api/auth/guest",
+    "/v1/api/auth/email",
+    "/v1/api/auth/password",
+    "/v1/api/auth/delete",
     "/v1/api/cluster/health",
     "/v1/api/sql",
     "/v1/api/writes",

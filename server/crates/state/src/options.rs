@@ -15,6 +15,9 @@ pub struct EngineOptions {
     pub keep_replaced_hours: u32,
     /// The storage quota of each account with the role `user` that has no quota of its own.
     pub user_quota_bytes: Option<u64>,
+    /// The quota that replaces it for an account that signed up by mail.
+    pub sign_up_quota_bytes: Option<u64>,
+    pub guest_quota_bytes: Option<u64>,
     /// The maximum size of an uploaded file.
     pub upload_bytes_max: u64,
 }
@@ -29,6 +32,8 @@ impl Default for EngineOptions {
             user_retention_days: 30,
             keep_replaced_hours: 72,
             user_quota_bytes: None,
+            sign_up_quota_bytes: None,
+            guest_quota_bytes: None,
             upload_bytes_max: 25 << 20,
         }
     }

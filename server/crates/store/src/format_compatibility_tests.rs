@@ -282,6 +282,8 @@ fn account(authentication: Authentication) -> UserRecord {
         last_seen: None,
         impersonation: None,
         quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }
 

@@ -40,6 +40,8 @@ pub const ROUTINES: Space<TableId, RoutineDef> = Space::new(139, "routine");
 pub const USERS: Space<UserId, UserRecord> = Space::new(6, "user");
 /// OIDC accounts by issuer and subject, including deleted ones.
 pub const SUBJECTS: Space<(String, String), UserId> = Space::new(37, "subject");
+/// Accounts by verified email address, including deleted ones until they are purged.
+pub const EMAILS: Space<str, UserId> = Space::new(145, "verified address");
 /// API keys by id.
 pub const API_KEYS: Space<str, ApiKey> = Space::new(38, "API key");
 /// Refresh token families by id.

@@ -81,12 +81,14 @@ fn schemas_have_the_fields_of_the_wire_types() {
         error: Some(error),
     };
     check::<SqlResponse>(&StaleResponse::new(&response, Duration::ZERO));
-    check::<LoginRequest>(&wire::LoginRequest {
+    let mut login = serde_json::json!(wire::LoginRequest {
         user: String::new(),
         password: String::new(),
     });
+    login["email"] = Json::from("");
+    check::<crate::http::auth::LoginRequest>(&login);
     check::<UserInfo>(&user());
-    check::<LoginResponse>(&wire::LoginResponse {
+    let mut session = serde_json::json!(wire::LoginResponse {
         user: user(),
         admin_ui_access: false,
         expires_at: String::new(),
@@ -94,6 +96,8 @@ fn schemas_have_the_fields_of_the_wire_types() {
         refresh_token: String::new(),
         refresh_expires_at: String::new(),
     });
+    session["is_guest"] = Json::from(true);
+    check::<LoginResponse>(&session);
     check::<MeResponse>(&wire::MeResponse {
         user: user(),
         admin_ui_access: false,

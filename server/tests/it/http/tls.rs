@@ -1,6 +1,6 @@
 //! HTTP and WebSocket over TLS, with certificates that `openssl` creates.
 
-mod certificates;
+pub(crate) mod certificates;
 mod files;
 
 use futures::StreamExt as _;

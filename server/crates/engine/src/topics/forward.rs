@@ -185,6 +185,7 @@ impl Engine {
             user: call.user,
             role: call.role,
             routine: None,
+            is_hook: false,
             actor: call.actor,
         };
         let (id, run) = (call.origin.worker_id(member), call.origin.run);

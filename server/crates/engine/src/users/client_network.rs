@@ -5,7 +5,7 @@ use std::net::IpAddr;
 /// An IPv4 address, or the /64 prefix of an IPv6 address. A client that has one address in such a prefix controls all
 /// of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct ClientNetwork(u128);
+pub struct ClientNetwork(u128);
 
 impl ClientNetwork {
     /// The smallest value, for range scans.

@@ -122,6 +122,15 @@ impl Passwords {
         self.run(None, move || hash(&password)).await?
     }
 
+    /// Works like [`hash`](Self::hash), in the queue of a client that need not be trusted.
+    pub(super) async fn hash_for(
+        &self,
+        client: ClientNetwork,
+        password: String,
+    ) -> Result<String, Error> {
+        self.run(Some(client), move || hash(&password)).await?
+    }
+
     /// Returns whether the password matches the hash. Without a hash, returns false after the same amount of time.
     pub(super) async fn verify(
         &self,
@@ -148,7 +157,7 @@ impl Passwords {
         Ok(matches)
     }
 
-    fn digest(&self, hash: &str, password: &str) -> [u8; 32] {
+    pub(super) fn digest(&self, hash: &str, password: &str) -> [u8; 32] {
         let mut digest = Sha256::new();
         digest.update(self.key);
         digest.update(hash.len().to_be_bytes());

@@ -88,6 +88,8 @@ fn account(name: &str) -> UserRecord {
         last_seen: None,
         impersonation: None,
         quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }
 

@@ -111,6 +111,7 @@ fn read(
         user: request.user,
         role: request.role,
         routine: None,
+        is_hook: false,
         actor: request.actor,
     };
     match find(SYSTEM, &request.table).map(|table| &table.rows) {

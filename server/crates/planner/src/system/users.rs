@@ -31,6 +31,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("oauth_issuer", DataType::Text),
         ("oauth_subject", DataType::Text),
         ("impersonation", DataType::Text),
+        ("email_verified", DataType::Boolean),
     ],
     rows: Rows::Pages(open),
 };
@@ -48,7 +49,7 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
 }
 
 fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
-    let login = engine.users().login_state(&user.id, now);
+    let login = engine.users().account_login_state(&user, now);
     let last_seen = engine.users().last_seen(&user);
     let impersonation = match user.impersonation {
         Some(Impersonation::Allowed) => Some("allowed"),
@@ -73,5 +74,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(link.map(|link| &link.issuer)),
         optional_text(link.map(|link| &link.subject)),
         optional_text(impersonation),
+        Value::Boolean(user.is_email_verified),
     ]
 }

@@ -321,6 +321,9 @@ impl Compiler<'_> {
         column_name: Option<String>,
         cursor: &mut Cursor<'_>,
     ) -> Result<Source, Error> {
+        if name == ["auth", "email"] && site == CallSite::Expression && cursor.eat("( )") {
+            return Ok(Source::Email);
+        }
         let unknown = || kalam_sql::Error::UnknownFunction {
             function: format!("{:.64}", name.join(".")),
         };

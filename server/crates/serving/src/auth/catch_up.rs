@@ -113,7 +113,7 @@ impl Auth {
         Ok(authenticated)
     }
 
-    pub(super) async fn catch_up(&self, age_max: Duration) -> Result<(), RequestError> {
+    pub(crate) async fn catch_up(&self, age_max: Duration) -> Result<(), RequestError> {
         self.engine
             .catch_up(age_max)
             .await

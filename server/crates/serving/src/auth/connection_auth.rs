@@ -34,7 +34,7 @@ impl From<Authenticated> for ConnectionAuth {
                 )
             }
             AuthMethod::Key(key) => (key.expires_at, None, Some(authenticated.as_grantor())),
-            AuthMethod::Provider { expires_at } => (Some(*expires_at), None, None),
+            AuthMethod::Provider { expires_at, .. } => (Some(*expires_at), None, None),
         };
         Self {
             identity: identity(&authenticated.user, expires_at),

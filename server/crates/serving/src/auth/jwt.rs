@@ -38,6 +38,9 @@ pub struct Claims {
     /// The account that requested the token on the user's behalf, if any.
     #[serde(rename = "act", default, skip_serializing_if = "Option::is_none")]
     pub sponsor: Option<Grantor>,
+    /// The time of the sign-in at an OIDC provider, in seconds since 1970. Only the access token of an exchange has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth_time: Option<u64>,
 }
 
 impl Claims {
@@ -137,14 +140,14 @@ impl TokenSigner {
         })
     }
 
-    fn sign(&self, claims: &Claims) -> Result<IssuedToken, RequestError> {
+    pub(super) fn sign(&self, claims: &Claims) -> Result<IssuedToken, RequestError> {
         Ok(IssuedToken {
             token: self.encode(claims)?,
             expires_at: claims.expires_at(),
         })
     }
 
-    pub(super) fn encode(&self, claims: &impl Serialize) -> Result<String, RequestError> {
+    pub(crate) fn encode(&self, claims: &impl Serialize) -> Result<String, RequestError> {
         encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
             tracing::error!(%error, "failed to sign a token");
             RequestError::new(ErrorCode::InternalError, "internal error")
@@ -157,7 +160,7 @@ impl TokenSigner {
     }
 
     /// Works like [`verify`](Self::verify), for other claims.
-    pub(super) fn decode<C: DeserializeOwned>(&self, token: &str) -> Result<C, RequestError> {
+    pub(crate) fn decode<C: DeserializeOwned>(&self, token: &str) -> Result<C, RequestError> {
         match decode::<C>(token, &self.verifying, &self.validation) {
             Ok(data) => Ok(data.claims),
             Err(error) => Err(match error.kind() {
@@ -187,6 +190,7 @@ fn claims(
         exp: expires_at.unix_ms() / 1_000,
         jti: format!("{}.{}", family.id, family.generation),
         sponsor: None,
+        auth_time: None,
     }
 }
 

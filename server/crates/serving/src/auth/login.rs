@@ -7,7 +7,7 @@ use std::time::Duration;
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, RefreshFamily, Timestamp, UserRecord};
 
-use super::jwt::{Claims, IssuedToken, TokenKind};
+use super::jwt::{Claims, IssuedToken, TokenKind, expiry_after};
 use super::{Auth, auth_failure};
 use crate::response::RequestError;
 
@@ -25,17 +25,39 @@ impl Auth {
         password: &str,
         from: IpAddr,
     ) -> Result<Session, RequestError> {
-        let authenticated = self.authenticate_password(name, password, from).await?;
-        self.start_session(authenticated.user).await
+        self.catch_up(Duration::ZERO).await?;
+        let user = self.verify_password(name, password, from).await?;
+        self.start_session(user).await
+    }
+
+    /// Works like [`login`](Self::login), for a verified address.
+    pub async fn login_by_email(
+        &self,
+        email: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Session, RequestError> {
+        self.catch_up(Duration::ZERO).await?;
+        let (users, email) = (self.engine.users(), email.trim().to_ascii_lowercase());
+        match users
+            .verify_email_password(&email, password, from, Timestamp::now())
+            .await
+        {
+            Err(kalam_engine::Error::InvalidCredentials) => Err(RequestError::new(
+                ErrorCode::InvalidCredentials,
+                "invalid email address or password",
+            )),
+            user => self.start_session(user.map_err(auth_failure)?).await,
+        }
     }
 
     /// Starts a session for a user who has been authenticated.
-    pub(super) async fn start_session(
+    pub(crate) async fn start_session(
         &self,
         user: Arc<UserRecord>,
     ) -> Result<Session, RequestError> {
         let now = Timestamp::now();
-        let expires_at = self.tokens.refresh_expiry(now);
+        let expires_at = self.refresh_expiry(&user, now);
         let family = self
             .engine
             .users()
@@ -75,7 +97,7 @@ impl Auth {
         retry_key: Option<String>,
     ) -> Result<Session, RequestError> {
         let now = Timestamp::now();
-        let expires_at = self.tokens.refresh_expiry(now);
+        let expires_at = self.refresh_expiry(&*self.unchanged_account(claims)?, now);
         let rotated = self
             .engine
             .users()
@@ -121,6 +143,14 @@ impl Auth {
         Err(RequestError::new(ErrorCode::InvalidCredentials, message))
     }
 
+    fn refresh_expiry(&self, user: &UserRecord, now: Timestamp) -> Timestamp {
+        if user.is_guest() {
+            expiry_after(now, self.guest_seconds)
+        } else {
+            self.tokens.refresh_expiry(now)
+        }
+    }
+
     fn session(
         &self,
         user: Arc<UserRecord>,
@@ -139,7 +169,9 @@ impl Auth {
 
 /// Runs `work` to completion even if the caller is cancelled, so that a client disconnect cannot leave a session half
 /// revoked.
-async fn run_to_completion<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+pub async fn run_to_completion<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
     match tokio::spawn(work).await {
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),

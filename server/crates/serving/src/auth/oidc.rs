@@ -130,8 +130,8 @@ impl Auth {
         if !self.is_oidc_token(token) {
             return Err(invalid_credentials("only an OIDC token can be exchanged"));
         }
-        let provider = self.providers.verify(token).await?.provider;
-        if !self.providers.all[provider].setting.allow_exchange {
+        let verified = self.providers.verify(token).await?;
+        if !self.providers.all[verified.provider].setting.allow_exchange {
             return Err(RequestError::new(
                 ErrorCode::PermissionDenied,
                 "permission denied: set `allow_exchange` for this provider in `oidc.providers`",
@@ -141,7 +141,11 @@ impl Auth {
         if let Some(rate) = rate {
             rate.check(&user.id, 1)?;
         }
-        self.start_session(user).await
+        let mut session = self.start_session(user).await?;
+        let mut claims = self.tokens.verify(&session.access.token)?;
+        claims.auth_time = verified.claims.auth_time();
+        session.access = self.tokens.sign(&claims)?;
+        Ok(session)
     }
 
     pub(super) async fn authenticate_oidc_token(
@@ -169,7 +173,10 @@ impl Auth {
         let expires_at = claims.expires_at();
         Ok(Authenticated {
             user,
-            method: AuthMethod::Provider { expires_at },
+            method: AuthMethod::Provider {
+                expires_at,
+                auth_time: claims.auth_time(),
+            },
         })
     }
 

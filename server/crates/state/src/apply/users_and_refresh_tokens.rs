@@ -53,6 +53,26 @@ fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError>
     Ok(())
 }
 
+/// Works like [`index_subject`], for verified addresses.
+fn index_email(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError> {
+    let stored = system_records::USERS.get(batch, &user.id)?;
+    let before = stored.as_ref().and_then(UserRecord::verified_email);
+    if before == user.verified_email() {
+        return Ok(());
+    }
+    if let Some(email) = before {
+        system_records::EMAILS.delete(batch, email);
+    }
+    if let Some(email) = user.verified_email() {
+        if let Some(other) = system_records::EMAILS.get(batch, email)? {
+            let name = other.to_string();
+            return Err(Rejection::Exists { name }.into());
+        }
+        system_records::EMAILS.put(batch, email, &user.id);
+    }
+    Ok(())
+}
+
 impl Applier {
     /// Creates an account. The name of a deleted account cannot be reused.
     pub(super) fn create_user(
@@ -109,6 +129,7 @@ impl Applier {
         purge_keys_of(batch, id)?;
         let purged = UserRecord {
             email: None,
+            is_email_verified: false,
             authentication: Authentication::Internal,
             revision: revision.wrapping_add(1),
             updated_at: at,
@@ -124,6 +145,10 @@ impl Applier {
         user: &UserRecord,
     ) -> Result<ApplyResult, ApplyError> {
         index_subject(batch, user)?;
+        index_email(batch, user)?;
+        if user.is_email_verified || user.is_self_registered {
+            batch.use_format_16()?;
+        }
         if user.denies_impersonation() {
             // An older server would ignore the setting.
             batch.use_format_5()?;

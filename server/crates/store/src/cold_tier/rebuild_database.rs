@@ -488,5 +488,7 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         last_seen: None,
         impersonation: None,
         quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }

@@ -5,13 +5,14 @@ use kalam_model::{
     Quota, RefreshFamily, Role, SavedQuery, Scope, SeqId, TableKind, TableNumber, UserRecord,
     ViewDef,
 };
+use kalam_store::cluster_records;
 
 use super::LogGenerator;
 use crate::support::{at, table_def, user};
 
 impl LogGenerator {
     pub(super) fn user(&mut self) -> Command {
-        let user = UserRecord {
+        let mut user = UserRecord {
             id: self.account(),
             role: self.pick(&[Role::User, Role::Service]),
             email: None,
@@ -26,7 +27,19 @@ impl LogGenerator {
             last_seen: None,
             impersonation: None,
             quota: self.pick(&[None, Some(Quota::Bytes(1_000)), Some(Quota::Unlimited)]),
+            is_email_verified: false,
+            is_self_registered: false,
         };
+        let snapshot = self.fixture.store.snapshot();
+        if cluster_records::level(&snapshot).unwrap() >= UserRecord::SELF_SERVICE_LEVEL {
+            user.is_self_registered = true;
+            if user.quota.is_none() {
+                user.email = Some(format!("{}@example.test", user.role));
+                user.is_email_verified = true;
+            } else {
+                user.authentication = Authentication::Guest;
+            }
+        }
         Command::Meta(match self.random.below(3) {
             0 => MetaCommand::CreateUser { user },
             1 => MetaCommand::PutLastSeen {

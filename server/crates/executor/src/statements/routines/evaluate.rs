@@ -130,6 +130,12 @@ impl Interpreter<'_, '_> {
         {
             let start = inputs.values.len();
             match &hole.source {
+                Source::Email => {
+                    let user = self.env.state.engine.users().get(&self.env.caller.user)?;
+                    let email = user.as_deref().and_then(|user| user.verified_email());
+                    let email = email.map_or(Value::Null, |email| Value::Text(email.to_owned()));
+                    inputs.push(number, email, Some(DataType::Text));
+                }
                 Source::Call(call) => inputs.push_pending(number, self.value_type_of(call)?),
                 source => self
                     .frame

@@ -20,6 +20,8 @@ fn user() -> UserRecord {
         last_seen: None,
         impersonation: None,
         quota: None,
+        is_email_verified: false,
+        is_self_registered: false,
     }
 }
 

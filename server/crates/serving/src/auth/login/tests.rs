@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use super::super::jwt::TokenSigner;
 use super::super::oidc::Providers;
 use super::*;
-use crate::config::OidcConfig;
+use crate::config::{Config, OidcConfig};
 
 const PASSWORD: &str = "root-password-of-tests";
 const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
@@ -30,6 +30,7 @@ async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
         engine,
         TokenSigner::new(&[7; 32], 3_600, 7_200),
         no_providers(),
+        &Config::default(),
     ));
     let session = auth.login("root", PASSWORD, HOME).await.unwrap();
     assert!(auth.authenticate_local_token(&session.access.token).is_ok());
@@ -45,6 +46,7 @@ async fn logout_revokes_tokens_issued_with_a_longer_lifetime() {
         Arc::clone(&auth.engine),
         TokenSigner::new(&[7; 32], 0, 7_200),
         no_providers(),
+        &Config::default(),
     ));
     assert!(today.authenticate_local_token(token).is_ok());
     today.logout(token).await.unwrap();

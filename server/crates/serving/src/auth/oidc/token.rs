@@ -77,6 +77,8 @@ pub(super) struct Claims {
     client_id: Json,
     #[serde(default)]
     events: Json,
+    #[serde(default)]
+    auth_time: Json,
     exp: f64,
     nbf: Option<f64>,
     iat: Option<f64>,
@@ -172,6 +174,14 @@ impl Claims {
             return Err(invalid_credentials("the token is not valid yet"));
         }
         Ok(())
+    }
+
+    /// Returns the time of the user's sign-in. Not all providers state it, so the default is the time of issue.
+    pub(super) fn auth_time(&self) -> Option<u64> {
+        self.auth_time
+            .as_f64()
+            .or(self.iat)
+            .map(|seconds| seconds as u64)
     }
 
     pub(super) fn expires_at(&self) -> Timestamp {

@@ -1,0 +1,200 @@
+//! Self-service accounts: guests, password changes, deletion, and the procedures that run at sign-in and deletion.
+//!
+//! The operations that need an email address are in `links`. The server crate has the routes.
+
+mod hourly_limits;
+mod links;
+mod mail;
+mod upkeep;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kalam_engine::audited;
+use kalam_engine::users::{CredentialChange, random_account_name};
+use kalam_executor::{Executor, RequestMeta};
+use kalam_link_core::ErrorCode;
+use kalam_link_core::http::SqlRequest;
+use kalam_model::{AuditRecord, Caller, Role, Timestamp, UserId, UserRecord};
+use serde_json::json;
+
+use crate::auth::{Auth, Authenticated, Session, auth_failure};
+use crate::config::{AccountsConfig, Config, ConfigError};
+use crate::response::RequestError;
+use hourly_limits::HourlyLimits;
+use mail::Mailer;
+
+/// The operations with which users manage their own accounts.
+pub struct Accounts {
+    auth: Arc<Auth>,
+    executor: Executor,
+    config: AccountsConfig,
+    limits: HourlyLimits,
+    mailer: Option<Mailer>,
+}
+
+impl Accounts {
+    pub fn new(auth: Arc<Auth>, executor: Executor, config: &Config) -> Result<Self, ConfigError> {
+        let accounts = Self {
+            auth,
+            executor,
+            config: config.accounts.clone(),
+            limits: HourlyLimits::new(&config.accounts),
+            mailer: Mailer::new(&config.mail)?,
+        };
+        accounts.log_open_objects();
+        Ok(accounts)
+    }
+
+    /// Runs `accounts.on_sign_in`, and returns the session unless that procedure fails.
+    pub async fn admit(&self, session: Session) -> Result<Session, RequestError> {
+        self.run_hook(&self.config.on_sign_in, &session.user)
+            .await?;
+        Ok(session)
+    }
+
+    pub async fn create_guest(&self, from: IpAddr) -> Result<Session, RequestError> {
+        self.require(self.config.guests, "guests")?;
+        self.limits.charge_guest(from)?;
+        let id = random_account_name().map_err(auth_failure)?;
+        let change = CredentialChange {
+            email: None,
+            password: None,
+            from,
+        };
+        let record = audit_record("CREATE_GUEST", &id, Some(from));
+        let user = audited(record, self.auth.engine.users().register(id, change)).await;
+        self.first_session(user.map_err(auth_failure)?).await
+    }
+
+    /// Sets a new password, and returns the account's only valid session.
+    pub async fn change_password(
+        &self,
+        signed_in: &Authenticated,
+        password: &str,
+        new_password: String,
+        from: IpAddr,
+    ) -> Result<Session, RequestError> {
+        self.require(self.config.self_service, "self_service")?;
+        self.auth
+            .reauthenticate(signed_in, Some(password), from)
+            .await?;
+        let change = CredentialChange {
+            email: None,
+            password: Some(new_password),
+            from,
+        };
+        let changing = self
+            .auth
+            .engine
+            .users()
+            .change_credentials(&signed_in.user, change);
+        let user = audited(
+            audit_record("CHANGE_PASSWORD", &signed_in.user.id, Some(from)),
+            changing,
+        )
+        .await;
+        self.auth.start_session(user.map_err(auth_failure)?).await
+    }
+
+    /// Runs `accounts.on_delete`, and then purges the account.
+    pub async fn delete(
+        &self,
+        signed_in: &Authenticated,
+        password: Option<&str>,
+        from: IpAddr,
+    ) -> Result<(), RequestError> {
+        self.require(self.config.self_service, "self_service")?;
+        self.auth.reauthenticate(signed_in, password, from).await?;
+        self.run_hook(&self.config.on_delete, &signed_in.user)
+            .await?;
+        self.purge("DELETE_ACCOUNT", &signed_in.user.id, Some(from))
+            .await
+    }
+
+    /// Signs a new account in. If `accounts.on_sign_in` rejects the account, its user could not even delete it.
+    async fn first_session(&self, user: Arc<UserRecord>) -> Result<Session, RequestError> {
+        match self.run_hook(&self.config.on_sign_in, &user).await {
+            Ok(()) => self.auth.start_session(user).await,
+            Err(mut failure) if failure.error.code != ErrorCode::PermissionDenied => {
+                if !user.is_guest() {
+                    failure.error.message += ": the account was created, so sign in later";
+                }
+                Err(failure)
+            }
+            Err(failure) => self
+                .purge("REJECT_SIGN_UP", &user.id, None)
+                .await
+                .and(Err(failure)),
+        }
+    }
+
+    async fn purge(
+        &self,
+        action: &str,
+        id: &UserId,
+        from: Option<IpAddr>,
+    ) -> Result<(), RequestError> {
+        let purging = self.auth.engine.users().purge(id, Timestamp::now());
+        audited(audit_record(action, id, from), purging)
+            .await
+            .map_err(auth_failure)
+    }
+
+    /// Calls a configured procedure as the user. Other roles skip it, so that a broken procedure cannot lock out administrators.
+    async fn run_hook(&self, procedure: &str, user: &UserRecord) -> Result<(), RequestError> {
+        if procedure.is_empty() || user.role != Role::User {
+            return Ok(());
+        }
+        let caller = Caller {
+            is_hook: true,
+            ..Caller::new(user.id.clone(), user.role)
+        };
+        let request = SqlRequest::call(procedure, json!([]));
+        let outcome = Box::pin(
+            self.executor
+                .execute(&caller, &request, RequestMeta::default()),
+        )
+        .await;
+        let Some(error) = outcome.error else {
+            return Ok(());
+        };
+        // RAISE has this code. No message is logged, because it can contain values.
+        if error.code != ErrorCode::SqlExecutionError {
+            tracing::warn!(procedure, code = %error.code, "an account procedure failed");
+        }
+        Err(match error.code.http_status() {
+            409 | 422 => RequestError::new(ErrorCode::RateLimitExceeded, error.message),
+            429 | 500 | 503 => error.into(),
+            _ => RequestError::new(ErrorCode::PermissionDenied, error.message)
+                .with_auth_code("rejected"),
+        })
+    }
+
+    /// Fails unless the setting `accounts.<name>` is on, and all nodes support it.
+    fn require(&self, is_on: bool, name: &str) -> Result<(), RequestError> {
+        if !is_on {
+            let message = format!("permission denied: the setting `accounts.{name}` is off");
+            return Err(RequestError::new(ErrorCode::PermissionDenied, message));
+        }
+        let engine = &self.auth.engine;
+        engine
+            .require_level(UserRecord::SELF_SERVICE_LEVEL, "a self-service account")
+            .map_err(auth_failure)
+    }
+}
+
+/// Returns a record without the email address, because the audit log outlives a purge.
+fn audit_record(action: &str, user: &UserId, from: Option<IpAddr>) -> AuditRecord {
+    AuditRecord {
+        at: Timestamp::now(),
+        actor: user.clone(),
+        as_user: None,
+        action: action.to_owned(),
+        target: user.to_string(),
+        result: "success".to_owned(),
+        details: None,
+        request_id: None,
+        address: from.map(|from| from.to_string()),
+    }
+}
