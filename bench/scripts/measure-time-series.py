@@ -103,7 +103,7 @@ def main() -> None:
     parser.add_argument("server", help="the path of kalamdb-server")
     parser.add_argument("--scale", type=float, default=1, help="a factor for all durations")
     arguments = parser.parse_args()
-    for measure, seconds, durability in [(rollup, 15, "sync"), (idle, 5, "relaxed"), (retention, 40, "sync")]:
+    for measure, seconds, durability in [(rollup, 12, "sync"), (idle, 4, "relaxed"), (retention, 60, "sync")]:
         with tempfile.TemporaryDirectory() as data:
             server = Server(arguments.server, Path(data))
             try:
