@@ -13,6 +13,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends g++ libclang-de
 WORKDIR /source
 COPY . .
 COPY --from=ui /source/ui/dist ui/dist
+COPY --from=ui /source/cli/dist cli/dist
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target packaging/build.sh /programs

@@ -16,7 +16,7 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) ui build run cluster shell chat editor test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs release dist
+.PHONY: setup $(SETUP) ui build run cluster shell chat notes editor sensors test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs release dist
 
 setup: $(SETUP)
 
@@ -38,11 +38,16 @@ $(LINK): $(LINK_SOURCES) | setup-ui
 # The server embeds the Admin UI. The UI is rebuilt only when its sources change, because that recompiles the server.
 UI_SOURCES := $(LINK) ui/index.html ui/vite.config.ts $(shell find ui/src)
 
-ui: ui/dist/index.html.gz
+ui: ui/dist/index.html.gz cli/dist/kalam-link.tgz
 
 ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
 	@echo "Building the Admin UI."
 	@npm run --silent --workspace ui build
+
+# The shell embeds the npm package, which `kalam init` copies into a new project.
+cli/dist/kalam-link.tgz: $(LINK) | setup-ui
+	@mkdir -p $(@D)
+	@packed=$$(npm pack --silent --ignore-scripts --workspace link-ts --pack-destination $(@D)) && mv "$(@D)/$$packed" $@
 
 build: setup-rust ui
 	@echo "Building the server and the shell. The first build takes about 20 minutes on two cores."
@@ -64,13 +69,9 @@ shell: setup-rust
 	@$(BUILD) --quiet
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
-# Serves the web app in docs/examples/chat, which connects to the server of `make run`.
-chat: setup-rust setup-js $(LINK)
-	npm run --workspace kalam-example-chat dev
-
-# Serves the web app in docs/examples/editor.
-editor: setup-rust setup-js $(LINK)
-	npm run --workspace kalam-example-editor dev
+# Runs an app of docs/examples in place, with its own server.
+chat notes editor sensors: setup-js build
+	@cd docs/examples/$@ && exec "$(CARGO_TARGET_DIR)/debug/kalam" dev $(ARGS)
 
 test: setup-js test-rust test-wasm test-js
 

@@ -5,7 +5,9 @@ set -eu
 mkdir -p "${1:?usage: packaging/build.sh DIR}"
 programs=$(cd "$1" && pwd)
 cd "$(dirname "$0")/.."
-[ -f ui/dist/index.html.gz ] || { echo "the Admin UI is not built: run make ui" >&2 && exit 1; }
+for embedded in ui/dist/index.html.gz cli/dist/kalam-link.tgz; do
+    [ -f "$embedded" ] || { echo "$embedded is not built: run make ui" >&2 && exit 1; }
+done
 
 # Link RocksDB statically. Setting RUSTFLAGS, even to nothing, overrides any library path that scripts/setup.sh set.
 export ROCKSDB_COMPILE=1 RUSTFLAGS="${RUSTFLAGS:-}" CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}"

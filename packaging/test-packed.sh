@@ -54,6 +54,7 @@ test_archive() {
     KALAMDB_RELEASES_URL=file://$home/releases "$clone/install.sh"
     start_program
     check_server restart_program "$home/.local/bin/kalam"
+    (mkdir "$home/app" && cd "$home/app" && "$home/.local/bin/kalam" init) || fail "kalam init does not work"
 }
 
 container_has() { [ "$(docker inspect --format "{{.State.$1}}" "$container")" = "$2" ]; }

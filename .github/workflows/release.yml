@@ -83,7 +83,9 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: ui
-          path: ui/dist
+          path: |
+            ui/dist
+            cli/dist
           overwrite: true
 
   macos:
@@ -99,7 +101,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
       - uses: actions/download-artifact@v4
-        with: { name: ui, path: ui/dist }
+        with: { name: ui }
       - run: packaging/build.sh dist/programs
       - run: packaging/archive.sh dist/programs macos-${{ matrix.processor }} dist/files
       - run: packaging/test-packed.sh archive dist/files

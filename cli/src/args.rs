@@ -7,7 +7,9 @@ use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Pars
 
 use crate::connection::ConnectionArgs;
 use crate::run_sql::{Source, SqlArgs};
-use crate::{codegen, doctor, dump, file, import_export, login, man_and_completions, migrate};
+use crate::{
+    codegen, doctor, dump, file, import_export, login, man_and_completions, migrate, project,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,6 +35,8 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
+    Init(project::init::Args),
+    Dev(project::dev::Args),
     Import(Box<import_export::import::Args>),
     Export(import_export::export::Args),
     File(file::Args),
@@ -111,7 +115,11 @@ impl Command {
             | Self::Login(_) => true,
             #[cfg(target_os = "linux")]
             Self::Bench(_) => false,
-            Self::Logout(_) | Self::Completions(_) | Self::Man(_) => false,
+            Self::Init(_)
+            | Self::Dev(_)
+            | Self::Logout(_)
+            | Self::Completions(_)
+            | Self::Man(_) => false,
         }
     }
 }

@@ -28,6 +28,8 @@ pub enum Error {
     Generate(#[from] crate::codegen::Error),
     #[error(transparent)]
     Migrate(#[from] crate::migrate::MigrateError),
+    #[error(transparent)]
+    Project(#[from] crate::project::ProjectError),
     #[cfg(target_os = "linux")]
     #[error("`kalam-bench` was not found next to `kalam` or on the PATH")]
     BenchNotFound,
@@ -149,6 +151,7 @@ impl Error {
         Some(match self {
             Self::Transfer(error) => error.hint()?,
             Self::Migrate(error) => error.hint()?.to_owned(),
+            Self::Project(error) => error.hint()?,
             Self::FileExists { .. } => {
                 "choose another name with `-o FILE`, or replace the file with `-o FILE --force`"
                     .to_owned()

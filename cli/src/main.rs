@@ -18,6 +18,7 @@ mod man_and_completions;
 mod migrate;
 mod output;
 mod panic_hook;
+mod project;
 mod repl;
 mod run_sql;
 mod script_parser;
@@ -66,6 +67,8 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
     let connection = &args.connection;
     Ok(match args.subcommand {
         None => run_sql::run(args.script, connection, sources).await?,
+        Some(Command::Init(init)) => project::init::run(&init)?,
+        Some(Command::Dev(dev)) => project::dev::run(&dev, args.script.color).await?,
         Some(Command::Import(import)) => {
             import_export::import::run(import, &connect(connection).await?).await?
         }

@@ -80,6 +80,15 @@ pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
+/// Applies the pending migrations, except for empty files at the end, which `kalam migrate new` has just created.
+pub async fn apply_written(client: &Client, directory: &Path, color: Color) -> Result<(), Error> {
+    let mut migrations = files::read_all(directory)?;
+    while migrations.pop_if(|last| last.steps.is_empty()).is_some() {}
+    let colors = color_mode(color, io::stderr().is_terminal());
+    let history = History::new(client, None);
+    runner::run(history, &migrations, runner::Options::DEFAULT, colors).await
+}
+
 fn create(directory: &Path, name: &str) -> Result<(), Error> {
     let path = files::create_next(directory, name)?;
     writeln!(io::stdout(), "{}", path.display()).map_err(Error::Output)

@@ -26,7 +26,7 @@ const REQUEST_SLACK_MS: i64 = 2_000;
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct Options {
     /// How long to wait for another runner
-    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    #[arg(long, default_value_t = Self::DEFAULT.wait, value_name = "SECONDS")]
     wait: u64,
     /// Action for a statement that an earlier run started, and whose outcome is unknown
     #[arg(long, value_enum, value_name = "ACTION")]
@@ -34,6 +34,14 @@ pub struct Options {
     /// Drop a column or table even if its data was not copied for all users
     #[arg(long)]
     allow_data_loss: bool,
+}
+
+impl Options {
+    pub const DEFAULT: Self = Self {
+        wait: 600,
+        interrupted: None,
+        allow_data_loss: false,
+    };
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]

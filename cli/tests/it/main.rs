@@ -16,6 +16,7 @@ mod install;
 mod messages;
 mod migrate;
 mod parquet_types;
+mod project;
 mod pseudo_terminal;
 mod psql_habits;
 mod repl;

@@ -34,8 +34,10 @@ fn transcript(server: &Server, runs: &[&[&str]]) -> String {
     all
 }
 
-const SUBCOMMANDS: [&[&str]; 23] = [
+const SUBCOMMANDS: [&[&str]; 25] = [
     &[],
+    &["init"],
+    &["dev"],
     &["import"],
     &["export"],
     &["file"],

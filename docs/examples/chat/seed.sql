@@ -1,4 +1,5 @@
--- Sample users and rooms. Run it once, as root, after the migrations: kalam -u root -f seed.sql
+-- Optional sample users and rooms: kalam -f seed.sql
+-- Use it only on a local server, because these passwords are public.
 CREATE USER 'anna' WITH PASSWORD 'Wonderland-1865' ROLE 'user';
 CREATE USER 'ben' WITH PASSWORD 'Builder-1999' ROLE 'user';
 CREATE USER 'cleo' WITH PASSWORD 'Alexandria-0069' ROLE 'user';

@@ -132,3 +132,22 @@ test("a session is signed out during server rendering", () => {
     kind: "signed_out",
   });
 });
+
+test("an offline client opens without the server, and then signs in with the session's cookie", async () => {
+  const { proxy, openTab } = await start();
+  server.shell("-c", "CREATE USER TABLE notes (id INT PRIMARY KEY)");
+  await signIn(await openTab(), "ann");
+  proxy.setOffline(true);
+  const page = await openTab();
+  await page.evaluate(`import("/offline.js").then(async ({ BrowserSession, createOfflineClient }) => {
+    const session = new BrowserSession();
+    const { user } = session.state;
+    globalThis.client = await createOfflineClient({ url: location.origin, auth: session.authOf(user), name: "app", user });
+    await client.outbox.transaction(["INSERT INTO notes VALUES (1)"]);
+  })`);
+  proxy.setOffline(false);
+  await page.waitForFunction("client.outbox.pending.length === 0");
+  expect(
+    await page.evaluate("client.queryOne('SELECT id FROM notes')"),
+  ).toEqual({ id: 1 });
+});

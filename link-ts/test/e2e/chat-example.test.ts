@@ -59,6 +59,8 @@ beforeAll(async () => {
   });
   setUp(server);
   const options = ["--outDir", dist, "--emptyOutDir", "--logLevel", "error"];
+  // A production build ignores the parameter `server`.
+  options.push("--mode", "test");
   execFileSync("npm", ["run", "--silent", "build", "--", ...options], {
     cwd: example,
     stdio: "inherit",
@@ -182,7 +184,7 @@ test("two users chat, see each other typing, and resume after a server restart",
   await shows(anna, 2);
 
   await anna.type(".composer input", "Or the mountains?");
-  await ben.waitForSelector(".typing:has-text('anna is typing')");
+  await ben.waitForSelector(".typing:has-text('Anna Lindgren is typing')");
   await screenshot(ben, "chat");
   await anna.press(".composer input", "Enter");
   await shows(ben, 3);
@@ -191,7 +193,7 @@ test("two users chat, see each other typing, and resume after a server restart",
   );
   // Rows of a STREAM table expire automatically.
   await ben.type(".composer input", "Hm");
-  await anna.waitForSelector(".typing:has-text('ben is typing')");
+  await anna.waitForSelector(".typing:has-text('Ben Okafor is typing')");
   await anna.waitForFunction(
     () => document.querySelector(".typing")?.textContent === "",
   );
@@ -240,10 +242,10 @@ test("a user who is offline beyond the token lifetime misses nothing, and the as
     ben.waitForSelector(`.online:text-is("Here: ${names}")`);
   for (const page of [anna, ben])
     await page.click("nav button:has-text('music')");
-  await sees("anna, assistant, ben");
+  await sees("Anna Lindgren, assistant, Ben Okafor");
   proxy.isRefusing = true;
   proxy.cut();
-  await sees("assistant, ben");
+  await sees("assistant, Ben Okafor");
   await say(anna, "@assistant jazz");
   await say(ben, "Jazz on the pier tonight");
   await shows(ben, 1);
@@ -259,10 +261,10 @@ test("a user who is offline beyond the token lifetime misses nothing, and the as
       "First said by ben: “Jazz on the pier tonight”",
     ]);
   }
-  await sees("anna, assistant, ben");
+  await sees("Anna Lindgren, assistant, Ben Okafor");
   await screenshot(anna, "chat-assistant");
   await anna.close();
-  await sees("assistant, ben");
+  await sees("assistant, Ben Okafor");
 });
 
 test("two users chat over https and wss", async () => {
@@ -342,7 +344,7 @@ test("two users share a private room, and an outsider's browser receives none of
   await createRoom(anna, "surprise-party");
   await say(anna, "The cake hides in the boathouse");
   await shows(anna, 1);
-  await fill(anna, "User name", "ben");
+  await fill(anna, "Email or user", "ben");
   await anna.waitForSelector(".invited:has-text('ben')");
   await ben.waitForSelector(
     ".invitations:has-text('anna invited you to # surprise-party')",
@@ -352,10 +354,12 @@ test("two users share a private room, and an outsider's browser receives none of
   await ben.click("button:text-is('Accept')");
   await ben.waitForSelector(".bubble:has-text('boathouse')");
   await anna.waitForSelector(".member:has-text('ben')");
-  await anna.waitForSelector('.online:text-is("Here: anna, assistant, ben")');
+  await anna.waitForSelector(
+    '.online:text-is("Here: Anna Lindgren, assistant, Ben Okafor")',
+  );
 
   await ben.type(".composer input", "@assistant cake");
-  await anna.waitForSelector(".typing:has-text('ben is typing')");
+  await anna.waitForSelector(".typing:has-text('Ben Okafor is typing')");
   expect(await readAll()).toEqual(PRIVATE.map(() => 0));
   await ben.press(".composer input", "Enter");
   await shows(ben, 3);
@@ -380,7 +384,9 @@ test("two users share a private room, and an outsider's browser receives none of
   );
   await ben.click("button:text-is('Leave room')");
   await ben.waitForSelector('h2:text-is("# general")');
-  await anna.waitForSelector('.online:text-is("Here: anna, assistant")');
+  await anna.waitForSelector(
+    '.online:text-is("Here: Anna Lindgren, assistant")',
+  );
   await say(anna, "And the candles are in the shed");
   await shows(anna, 4);
 
@@ -397,7 +403,7 @@ test("two users share a private room, and an outsider's browser receives none of
 
   // The outsider's own row arrives last, on the same sockets, and is the only row that they ever received.
   await createRoom(ben, "book-club");
-  await fill(ben, "User name", "cleo");
+  await fill(ben, "Email or user", "cleo");
   await cleo.waitForSelector(".invitations:has-text('book-club')");
   const rows = () =>
     toCleo.frames.flatMap((frame) => {
@@ -449,7 +455,7 @@ async function sharedRoom(name: string) {
   const anna = await signIn("anna");
   const ben = await signIn("ben", server.url, toBen.watch);
   await createRoom(anna, name);
-  await fill(anna, "User name", "ben");
+  await fill(anna, "Email or user", "ben");
   await ben.click(`.invitations article:has-text('${name}') .primary`);
   await ben.waitForSelector(`h2:text-is("# ${name}")`);
   return { anna, ben, toBen };
@@ -653,10 +659,7 @@ test("users cannot add themselves to a room or write as another user", async () 
   const deleted = { deleted_at: new Date() };
   expect(await ben.update("messages", message, deleted)).toBe(0);
 
-  await anna.transaction([
-    "UPDATE rooms SET owner = NULL WHERE id = 'attic'",
-    "DELETE FROM members WHERE room = 'attic' AND name = 'anna'",
-  ]);
+  await anna.delete("members", { room: "attic", name: "anna" });
   await denied(anna, join);
   expect(await anna.update("messages", message, { body: "later" })).toBe(0);
 });
@@ -743,7 +746,7 @@ test("signing out deletes the user's data from the device, in all tabs", async (
   await tab.click("button:text-is('Sign out')");
   await anna.waitForSelector("input[name=password]");
   const { origins } = await anna.context().storageState({ indexedDB: true });
-  expect(JSON.stringify(origins)).not.toMatch(/general|refreshToken/);
+  expect(JSON.stringify(origins)).not.toMatch(/general|refresh/i);
 });
 
 test("a wrong password shows an error", async () => {

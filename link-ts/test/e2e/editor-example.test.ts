@@ -22,7 +22,13 @@ let browser: Browser;
 
 beforeAll(async () => {
   server = await TestServer.start();
-  server.shell("-f", join(example, "schema.sql"));
+  server.shell("migrate", "up", "--dir", join(example, "migrations"));
+  server.shell(
+    "-c",
+    `CREATE USER 'anna' WITH PASSWORD '${people.anna}'; CREATE USER 'ben' WITH PASSWORD '${people.ben}';
+    INSERT INTO editor.documents (id, title) VALUES ('welcome', 'Welcome'), ('plain', 'Plain'), ('large', 'Large'), ('locked', 'Locked');
+    INSERT INTO editor.members SELECT name, id FROM editor.documents, (VALUES ('anna'), ('ben')) AS people (name)`,
+  );
   const options = ["--outDir", dist, "--emptyOutDir", "--logLevel", "error"];
   execFileSync("npm", ["run", "--silent", "build", "--", ...options], {
     cwd: example,
@@ -37,10 +43,14 @@ afterAll(async () => {
   rmSync(dist, { recursive: true, force: true });
 });
 
-async function signIn(user: keyof typeof people, url: string): Promise<Page> {
+async function signIn(
+  user: keyof typeof people,
+  url: string,
+  doc = "welcome",
+): Promise<Page> {
   const context = await newProfile(browser);
   const page = await context.newPage();
-  await page.goto(url);
+  await page.goto(`${url}/?doc=${doc}`);
   await page.getByLabel("User").fill(user);
   await page.getByLabel("Password").fill(people[user]);
   await page.click("button[type=submit]");
@@ -95,7 +105,7 @@ test("three tabs show each other's cursors, and converge after offline reloads a
     await signIn("ben", await serveBeside(server.url, dist)),
   ];
   const tab = await anna.context().newPage();
-  await tab.goto(site);
+  await tab.goto(anna.url());
   await typeAt(anna, "End", "sea");
   for (const page of [ben, tab]) await shows(page, "sea");
   await ben.waitForSelector(".cm-ySelectionInfo:text-is('anna')");
@@ -171,7 +181,7 @@ test("an update that is too large for the outbox is sent, and a rejection after 
   await proxy.start();
   onTestFinished(() => proxy.stop());
   const site = await serveBeside(proxy.url, dist);
-  const page = await signIn("anna", `${site}/?doc=large`);
+  const page = await signIn("anna", site, "large");
   await page.evaluate(() => {
     const clipboardData = new DataTransfer();
     clipboardData.setData("text/plain", `${"x".repeat(99)}\n`.repeat(11_000));

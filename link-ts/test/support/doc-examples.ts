@@ -56,7 +56,7 @@ export async function runProgram(
   });
   const printed: unknown[][] = [];
   const console = { log: (...words: unknown[]) => printed.push(words) };
-  const variables = { ...given, modules, console };
+  const variables = { modules, ...given, console };
   // Wrap the code in a block so that it can shadow the injected variables.
   const body = `{ ${outputText} }`;
   await new AsyncFunction(...Object.keys(variables), body)(

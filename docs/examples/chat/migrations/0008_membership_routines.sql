@@ -27,4 +27,5 @@ CREATE TRIGGER revoke_access AFTER DELETE ON chat_app.members
   FOR EACH ROW EXECUTE FUNCTION chat_app.revoke_access();
 
 CREATE POLICY owner_removes ON chat_app.members FOR DELETE
-  USING (room IN (SELECT id FROM chat_app.rooms WHERE owner = CURRENT_USER()));
+  USING (room IN (SELECT id FROM chat_app.rooms WHERE owner = CURRENT_USER()))
+  WITH (security_invoker = false);

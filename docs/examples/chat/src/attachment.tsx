@@ -1,7 +1,7 @@
 import type { FileInfo } from "kalam-link";
 import { useKalam } from "kalam-link/react";
 import { useEffect, useState } from "react";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 const DOWNLOAD_BEGINS_WITHIN_MS = 60_000;
 

@@ -27,10 +27,11 @@ const SET_DISPLAY_NAME = `INSERT INTO chat_app.profiles (display_name) VALUES ($
 
 export function Chat(props: {
   user: string;
+  email: string | null;
   outbox: Outbox;
   onSignOut: () => void;
 }) {
-  const { user, outbox } = props;
+  const { user, email, outbox } = props;
   const client = useKalam();
   // No WHERE clause is needed: row-level security returns the user's rooms, and the list updates as they join or leave.
   const { rows: rooms, status } = useLiveQuery<Rooms>(
@@ -66,10 +67,10 @@ export function Chat(props: {
           button="Create"
           onName={(name) => createRoom(client, name).then(choose)}
         />
-        <Invitations onJoined={choose} />
+        <Invitations email={email} onJoined={choose} />
         <footer>
-          <Avatar name={user} />
-          <strong>{user}</strong>
+          <Avatar name={email ?? user} />
+          <strong>{email ?? user}</strong>
           <button type="button" onClick={props.onSignOut}>
             Sign out
           </button>

@@ -3,7 +3,7 @@ import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
 import { sendMessage } from "./outbox";
 import type { Rooms } from "./schema";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 import { useUpload } from "./use-upload";
 
 // Half the TTL of the `typing` table.

@@ -7,8 +7,9 @@ const DISPLAY_NAMES = `SELECT m.name, p.display_name
   FROM chat_app.members m JOIN chat_app.profiles p ON p.name = m.name
   WHERE m.room = $1`;
 
-/** Returns the display names of a room's members, by user name. A member without a profile is left out. */
-export function useDisplayNames(room: string): Map<string, string> {
+/** Returns a function that finds a member's display name. It returns the user name of anyone without a profile. */
+export function useDisplayNames(room: string): (user: string) => string {
   const { rows } = useLiveQuery<Profiles>(DISPLAY_NAMES, [room]);
-  return new Map(rows.map(({ name, display_name }) => [name, display_name]));
+  const names = new Map(rows.map((row) => [row.name, row.display_name]));
+  return (user) => names.get(user) ?? user;
 }

@@ -1,6 +1,6 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import type { Messages as Message } from "./schema";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 const DRAFT = "FROM chat_app.messages WHERE room = $1 AND id = $2 AND is_draft";
 

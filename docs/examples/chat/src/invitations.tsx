@@ -1,13 +1,17 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { accept, decline } from "./membership";
 import type { Invitations as Invitation } from "./schema";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 /** Lists the first few pending invitations. Other users decide how many there are. */
-export function Invitations(props: { onJoined: (room: string) => void }) {
+export function Invitations(props: {
+  email: string | null;
+  onJoined: (room: string) => void;
+}) {
   const client = useKalam();
   const { rows } = useLiveQuery<Invitation>(
-    "SELECT * FROM chat_app.invitations WHERE guest = CURRENT_USER() ORDER BY room LIMIT 10",
+    "SELECT * FROM chat_app.invitations WHERE guest IN (CURRENT_USER(), $1) ORDER BY room LIMIT 10",
+    [props.email?.toLowerCase() ?? ""],
   );
   const { run, isBusy, failure } = useAction();
   const join = async (room: string) => {
@@ -16,10 +20,10 @@ export function Invitations(props: { onJoined: (room: string) => void }) {
   };
   return (
     <section className="invitations" aria-label="Invitations">
-      {rows.map(({ room, room_name, host }) => (
-        <article key={room}>
+      {rows.map(({ room, guest, room_name, host, host_email }) => (
+        <article key={`${room} ${guest}`}>
           <p>
-            {host} invited you to <strong># {room_name}</strong>
+            {host_email ?? host} invited you to <strong># {room_name}</strong>
           </p>
           <button
             type="button"
@@ -32,7 +36,7 @@ export function Invitations(props: { onJoined: (room: string) => void }) {
           <button
             type="button"
             disabled={isBusy}
-            onClick={() => run(() => decline(client, room))}
+            onClick={() => run(() => decline(client, room, guest))}
           >
             Decline
           </button>

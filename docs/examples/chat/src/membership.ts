@@ -12,10 +12,11 @@ export async function createRoom(client: KalamClient, name: string) {
   return id;
 }
 
+/** Invites a user name or an email address. */
 export function invite(client: KalamClient, room: Rooms, guest: string) {
   return client.query(
     "INSERT INTO chat_app.invitations (room, guest, room_name) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING",
-    [room.id, guest, room.name],
+    [room.id, guest.includes("@") ? guest.toLowerCase() : guest, room.name],
   );
 }
 
@@ -23,11 +24,8 @@ export function accept(client: KalamClient, room: string) {
   return client.call("chat_app.accept_invitation", { room_id: room });
 }
 
-export function decline(client: KalamClient, room: string) {
-  return client.query(
-    "DELETE FROM chat_app.invitations WHERE room = $1 AND guest = CURRENT_USER()",
-    [room],
-  );
+export function decline(client: KalamClient, room: string, guest: string) {
+  return client.delete("chat_app.invitations", { room, guest });
 }
 
 /** Removes a member, who then needs a new invitation to rejoin. Only the owner can remove other members. */

@@ -3,7 +3,7 @@ import { type FormEvent, memo, useState } from "react";
 import { Attachment } from "./attachment";
 import { Avatar } from "./avatar";
 import type { Messages as Message } from "./schema";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
@@ -40,7 +40,7 @@ export const Line = memo(function Line(props: {
           <DeleteButton message={props.message} />
         </>
       ) : props.isFirst ? (
-        <Avatar name={author} />
+        <Avatar name={props.authorName} />
       ) : (
         <span className="avatar none" />
       )}

@@ -33,7 +33,7 @@ export function Messages(props: {
   // A list needs the server. Until it has loaded, the stored result of a query is shown instead.
   const recent = useLiveQuery<Message>(RECENT, [props.room]);
   const rows = status === "loading" ? recent.rows : loaded;
-  const names = useDisplayNames(props.room);
+  const nameOf = useDisplayNames(props.room);
   useMarkRead(props.room, status === "live" ? rows[0]?.id : undefined);
   const unsent = useUnsent(props.outbox).filter(
     ({ room, clientId }) =>
@@ -69,7 +69,7 @@ export function Messages(props: {
           <Line
             key={String(message.id)}
             message={message}
-            authorName={names.get(message.author) ?? message.author}
+            authorName={nameOf(message.author)}
             isOwn={message.author === props.user}
             isFirst={all[index - 1]?.author !== message.author}
           />

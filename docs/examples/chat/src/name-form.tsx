@@ -1,5 +1,5 @@
 import { type FormEvent, useState } from "react";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 /** A form that asks for a room name or a user name. */
 export function NameForm(props: {

@@ -1,5 +1,6 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect } from "react";
+import { useDisplayNames } from "./display-names";
 import type { Agents, Online as Visitor } from "./schema";
 
 /** Shows who is online in the room. The server deletes a user's row when their tab closes or disconnects. */
@@ -25,6 +26,8 @@ export function Online({ room }: { room: string }) {
   const { rows: agents } = useLiveQuery<Agents>(
     "SELECT * FROM chat_app.agents",
   );
-  const names = new Set([...people, ...agents].map(({ name }) => name));
-  return <p className="online">Here: {[...names].sort().join(", ")}</p>;
+  const nameOf = useDisplayNames(room);
+  const users = new Set([...people, ...agents].map(({ name }) => name));
+  const names = [...users].map(nameOf).sort(new Intl.Collator().compare);
+  return <p className="online">Here: {names.join(", ")}</p>;
 }

@@ -1,10 +1,11 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { Avatar } from "./avatar";
+import { useDisplayNames } from "./display-names";
 import { invite, remove } from "./membership";
 import { NameForm } from "./name-form";
 import type { Invitations, Members, Rooms } from "./schema";
 import { Search } from "./search";
-import { useAction } from "./use-action";
+import { useAction } from "./shared/use-action";
 
 /** Lists the room's members and invited users, with controls to search, to invite, to remove and to leave. */
 export function People({ room, user }: { room: Rooms; user: string }) {
@@ -17,6 +18,7 @@ export function People({ room, user }: { room: Rooms; user: string }) {
     "SELECT * FROM chat_app.invitations WHERE room = $1",
     [room.id],
   );
+  const nameOf = useDisplayNames(room.id);
   const { run, isBusy, failure } = useAction();
   const inviteGuest = async (guest: string) => {
     if (members.some(({ name }) => name === guest))
@@ -30,13 +32,13 @@ export function People({ room, user }: { room: Rooms; user: string }) {
       <ul>
         {members.map(({ name }) => (
           <li key={name} className="member">
-            <Avatar name={name} />
-            <span>{name}</span>
+            <Avatar name={nameOf(name)} />
+            <span>{nameOf(name)}</span>
             {room.owner === user && name !== user && (
               <button
                 type="button"
                 className="remove"
-                aria-label={`Remove ${name}`}
+                aria-label={`Remove ${nameOf(name)}`}
                 disabled={isBusy}
                 onClick={() => run(() => remove(client, room.id, name))}
               >
@@ -53,7 +55,7 @@ export function People({ room, user }: { room: Rooms; user: string }) {
           </li>
         ))}
       </ul>
-      <NameForm label="User name" button="Invite" onName={inviteGuest} />
+      <NameForm label="Email or user" button="Invite" onName={inviteGuest} />
       <button
         type="button"
         className="leave"

@@ -1,5 +1,6 @@
 import { useLiveQuery } from "kalam-link/react";
 import { type ReactNode, useState } from "react";
+import { useDisplayNames } from "./display-names";
 import type { Messages } from "./schema";
 
 type Hit = Pick<Messages, "id" | "author" | "body"> & {
@@ -30,11 +31,12 @@ export function Search({ room }: { room: string }): ReactNode {
 
 function Hits({ room, query }: { room: string; query: string }): ReactNode {
   const { rows, status, error } = useLiveQuery<Hit>(HITS, [room, query]);
+  const nameOf = useDisplayNames(room);
   if (error) return <p role="alert">{error.message}</p>;
   if (status === "live" && rows.length === 0) return <p>No messages found</p>;
   return rows.map((hit) => (
     <p key={String(hit.id)}>
-      <strong>{hit.author}</strong> {highlighted(hit)}
+      <strong>{nameOf(hit.author)}</strong> {highlighted(hit)}
     </p>
   ));
 }

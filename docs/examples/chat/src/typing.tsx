@@ -1,4 +1,5 @@
 import { useLiveQuery } from "kalam-link/react";
+import { useDisplayNames } from "./display-names";
 import type { Typing as Typist } from "./schema";
 
 /** Shows who is typing in the room. Rows in the STREAM table expire automatically. */
@@ -7,7 +8,11 @@ export function Typing({ room, user }: { room: string; user: string }) {
     "SELECT * FROM chat_app.typing WHERE room = $1",
     [room],
   );
-  const names = rows.map(({ author }) => author).filter((one) => one !== user);
+  const nameOf = useDisplayNames(room);
+  const names = rows
+    .map(({ author }) => author)
+    .filter((one) => one !== user)
+    .map(nameOf);
   return (
     <p className="typing" aria-live="polite">
       {names.length > 0 && (

@@ -1,0 +1,68 @@
+//! Web app projects. `init` writes one from a template, and `dev` runs it with a local server.
+
+pub mod dev;
+pub mod init;
+mod mailbox;
+mod process_group;
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::ExitStatus;
+
+use serde::de::DeserializeOwned;
+
+use crate::error::Error;
+
+/// An error from `kalam init` or `kalam dev`.
+#[derive(Debug, thiserror::Error)]
+pub enum ProjectError {
+    #[error("the current directory is not empty: it contains `{name}`")]
+    NotEmpty { name: String },
+    #[error("this `kalam` was built without the npm package `kalam-link`")]
+    NoPackage,
+    #[error("the current directory is not a KalamDB project: `{file}` is missing")]
+    NoProject { file: &'static str },
+    #[error("`kalam dev` is already running in this project")]
+    AlreadyRunning,
+    #[error("`kalamdb-server` was not found next to `kalam` or on the PATH")]
+    NoServer,
+    #[error("`npm` was not found on the PATH")]
+    NoNpm,
+    #[error("cannot listen on port {port}: {source}")]
+    Port {
+        port: u16,
+        option: &'static str,
+        source: io::Error,
+    },
+    #[error("`{program}` has stopped ({status})")]
+    Exited {
+        program: &'static str,
+        status: ExitStatus,
+    },
+}
+
+impl ProjectError {
+    pub fn hint(&self) -> Option<String> {
+        let hint = match self {
+            Self::NotEmpty { .. } => "run `mkdir my-app && cd my-app` first",
+            Self::NoPackage => "build it with `make build`",
+            Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
+            Self::NoNpm => "install Node.js 20.19 or later",
+            Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),
+            Self::AlreadyRunning | Self::NoServer | Self::Exited { .. } => return None,
+        };
+        Some(hint.to_owned())
+    }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, Error> {
+    let bytes = std::fs::read(path).map_err(Error::reading(path))?;
+    serde_json::from_slice(&bytes).map_err(|error| Error::Malformed {
+        path: path.to_owned(),
+        problem: error.to_string(),
+    })
+}
+
+fn print(message: &str) {
+    let _ = writeln!(io::stdout(), "{message}");
+}

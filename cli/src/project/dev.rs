@@ -1,0 +1,252 @@
+//! `kalam dev`: runs a project's server and web app, applies its migrations as they change, and prints its mail.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use kalam_cli_common::color::Color;
+use kalam_cli_common::find_binary::find_binary;
+use kalam_link::Client;
+use serde::Deserialize;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::ChildStdout;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::process_group::ProcessGroup;
+use super::{ProjectError, mailbox, print, read_json};
+use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
+use crate::connection::{ConnectionArgs, connect};
+use crate::error::Error;
+use crate::{migrate, print_error};
+
+const HOST: &str = "127.0.0.1";
+const MANIFEST: &str = "package.json";
+const CONFIG: &str = "server.toml";
+const MIGRATIONS: &str = "migrations";
+const DATA: &str = ".kalam/data";
+const ROOT_CREDENTIAL: &str = ".kalam/data/root-credential";
+const MAIL: &str = ".kalam/mail";
+const LOCK: &str = ".kalam/lock";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Run the web app in the current directory with a local server
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    /// Port of the web app; 0 picks a free port
+    #[arg(long, default_value_t = 5173, value_name = "PORT")]
+    app_port: u16,
+    /// Port of the server; 0 picks a free port
+    #[arg(long, default_value_t = 8080, value_name = "PORT")]
+    server_port: u16,
+    /// Delete the project's local database first
+    #[arg(long)]
+    reset: bool,
+}
+
+/// The part of `package.json` that configures this command.
+#[derive(Deserialize)]
+struct Manifest {
+    kalam: Settings,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    /// The file of each namespace's generated types.
+    types: BTreeMap<String, PathBuf>,
+}
+
+pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
+    let _lock = lock_project()?;
+    let mut stop = Box::pin(stop_signal().map_err(Error::Terminal)?);
+    let npm = find_binary("npm").ok_or(ProjectError::NoNpm)?;
+    // Mailed links contain the web app's port, so it is reserved before the server starts.
+    let (reservation, app_port) = reserve(args.app_port, "--app-port")?;
+    reserve(args.server_port, "--server-port")?;
+    let app_url = format!("http://{HOST}:{app_port}/");
+    let start = async {
+        install_packages(&npm).await?;
+        start_server(args, &app_url).await
+    };
+    let (mut server, url) = tokio::select! {
+        started = start => started?,
+        () = &mut stop => return Err(Error::Interrupted),
+    };
+    let client = connect_as_root(&url).await?;
+    let mut attempted = read_sources();
+    update_schema(&client, color).await;
+    print(&format!(
+        "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {ROOT_CREDENTIAL})\n\
+         Mail appears here instead of being sent. Press Ctrl-C to stop."
+    ));
+    drop(reservation);
+    let mut app = start_app(&npm, app_port, &url)?;
+
+    let mut previous = attempted.clone();
+    // A signal takes effect between updates, because cancelling DDL would leave its outcome unknown.
+    while tokio::time::timeout(POLL_INTERVAL, &mut stop)
+        .await
+        .is_err()
+    {
+        server.check_running()?;
+        app.check_running()?;
+        mailbox::drain(Path::new(MAIL))?;
+        let sources = read_sources();
+        // Two equal reads show that an editor has finished writing.
+        if sources != attempted && sources == previous {
+            attempted = previous;
+            update_schema(&client, color).await;
+        }
+        previous = sources;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Checks the project's files, and keeps a second `kalam dev` from deleting a running server's data.
+fn lock_project() -> Result<File, Error> {
+    for file in [MANIFEST, CONFIG, MIGRATIONS] {
+        if !Path::new(file).exists() {
+            return Err(ProjectError::NoProject { file }.into());
+        }
+    }
+    read_settings()?;
+    let path = Path::new(LOCK);
+    let lock = fs::create_dir_all(MAIL).and_then(|()| File::create(path));
+    let lock = lock.map_err(Error::writing(path))?;
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(ProjectError::AlreadyRunning.into()),
+        Err(TryLockError::Error(error)) => Err(Error::writing(path)(error)),
+    }
+}
+
+fn read_settings() -> Result<Settings, Error> {
+    Ok(read_json::<Manifest>(Path::new(MANIFEST))?.kalam)
+}
+
+/// Catches the signals that would otherwise leave the child processes running.
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    })
+}
+
+fn reserve(port: u16, option: &'static str) -> Result<(TcpListener, u16), ProjectError> {
+    let failed = |source| ProjectError::Port {
+        port,
+        option,
+        source,
+    };
+    let listener = TcpListener::bind((HOST, port)).map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address.port()))
+}
+
+async fn install_packages(npm: &Path) -> Result<(), Error> {
+    // npm creates this directory last, so an interrupted installation is repeated.
+    if Path::new("node_modules/.bin").exists() {
+        return Ok(());
+    }
+    print("Installing the npm packages.");
+    let mut command = Command::new(npm);
+    command.args(["install", "--include=dev", "--no-audit", "--no-fund"]);
+    ProcessGroup::spawn("npm install", &mut command)?
+        .wait()
+        .await
+}
+
+/// Returns the server and its URL once it is ready.
+async fn start_server(args: &Args, app_url: &str) -> Result<(ProcessGroup, String), Error> {
+    let mut command = Command::new(find_binary("kalamdb-server").ok_or(ProjectError::NoServer)?);
+    if args.reset && Path::new(DATA).exists() {
+        fs::remove_dir_all(DATA).map_err(Error::writing(Path::new(DATA)))?;
+    }
+    let log_level = std::env::var_os("KALAMDB_LOG_LEVEL").unwrap_or_else(|| "warn".into());
+    command
+        .args(["--config", CONFIG, "--data-dir", DATA, "--host", HOST])
+        .args(["--port", &args.server_port.to_string()])
+        .env("KALAMDB_ACCOUNTS_LINK_URL", app_url)
+        .env("KALAMDB_MAIL_DIRECTORY", MAIL)
+        .env("KALAMDB_LOG_LEVEL", log_level)
+        .env_remove("KALAMDB_MAIL_SMTP_URL")
+        .env_remove("KALAMDB_ROOT_PASSWORD")
+        .stdout(Stdio::piped());
+    let mut server = ProcessGroup::spawn("kalamdb-server", &mut command)?;
+    let output = ChildStdout::from_std(server.take_stdout().expect("the output is piped"));
+    let mut lines = BufReader::new(output.map_err(Error::Terminal)?).lines();
+    while let Some(line) = lines.next_line().await.map_err(Error::Terminal)? {
+        match line.split_once(" is ready at ") {
+            Some((_, url)) => return Ok((server, url.to_owned())),
+            None => print(&line),
+        }
+    }
+    server.wait().await?;
+    // Only a signal makes a starting server exit successfully.
+    Err(Error::Interrupted)
+}
+
+/// Ignores `KALAM_URL` and the other connection variables, which could select a production server.
+async fn connect_as_root(url: &str) -> Result<Client, Error> {
+    let password = fs::read_to_string(ROOT_CREDENTIAL).ok();
+    let connection = ConnectionArgs {
+        url: Some(url.to_owned()),
+        user: Some("root".to_owned()),
+        password: password.map(|text| text.trim().to_owned()),
+        ..ConnectionArgs::default()
+    };
+    connect(&connection).await
+}
+
+fn start_app(npm: &Path, port: u16, server_url: &str) -> Result<ProcessGroup, Error> {
+    let mut command = Command::new(npm);
+    command
+        .args(["run", "--silent", "dev"])
+        .env("PORT", port.to_string())
+        .env("VITE_KALAM_URL", server_url);
+    ProcessGroup::spawn("npm run dev", &mut command)
+}
+
+/// Returns the files that the schema and its types depend on. The update reports those that are unreadable.
+fn read_sources() -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let entries = fs::read_dir(MIGRATIONS).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+        .map(|entry| entry.path())
+        .chain([MANIFEST.into()])
+        .map(|path| (path.clone(), fs::read(path).ok()))
+        .collect()
+}
+
+/// Applies the migrations and generates the types. An error is only printed, so that the user can correct the file.
+async fn update_schema(client: &Client, color: Color) {
+    let update = async {
+        migrate::apply_written(client, Path::new(MIGRATIONS), color).await?;
+        for (namespace, out) in read_settings()?.types {
+            let message = format!("The types in {} are up to date.", out.display());
+            let language = Language::Ts(TypeScript {
+                namespace,
+                out: Some(out),
+                timestamps: Timestamps::Date,
+                bigint: BigInts::Bigint,
+            });
+            codegen::run(codegen::Args { language }, client).await?;
+            print(&message);
+        }
+        Ok::<(), Error>(())
+    };
+    if let Err(error) = update.await {
+        print_error(&error, color);
+        print("Save a correction to try again. `kalam dev --reset` starts from an empty database.");
+    }
+}

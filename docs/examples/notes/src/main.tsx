@@ -1,0 +1,5 @@
+import { App } from "./app";
+import { start } from "./shared/start";
+import "./shared/base.css";
+
+start({ App });

@@ -1,0 +1,9 @@
+import { App } from "./app";
+import { start } from "./shared/start";
+import "./shared/base.css";
+import "./style.css";
+
+start({
+  App,
+  signInHint: "Sign in as an administrator, such as root, or as a device.",
+});

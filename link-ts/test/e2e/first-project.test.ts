@@ -1,0 +1,178 @@
+// Follows docs/getting-started/first-project.md with each template, in an empty directory outside the repository.
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Browser, Page } from "playwright-core";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import {
+  checkAccessibility,
+  createRoom,
+  fill,
+  lines,
+  say,
+  screenshot,
+  shows,
+} from "../support/chat-page.js";
+import { launch, newProfile } from "../support/pages.js";
+import { Project } from "../support/project.js";
+
+// Each test installs npm packages.
+vi.setConfig({ testTimeout: 600_000 });
+
+const PASSWORD = "Analytical-1843";
+
+let browser: Browser;
+
+beforeAll(async () => {
+  browser = await launch();
+});
+
+afterAll(() => browser?.close());
+
+/** Creates and starts a project, whose types must match its migrations. */
+async function start(...template: string[]): Promise<Project> {
+  const project = new Project(...template);
+  const types = project.read("src/schema.ts");
+  await project.start();
+  expect(project.read("src/schema.ts")).toBe(types);
+  return project;
+}
+
+async function open(project: Project): Promise<Page> {
+  const page = await (await newProfile(browser)).newPage();
+  await page.goto(project.url);
+  return page;
+}
+
+const click = (page: Page, name: string) =>
+  page.getByRole("button", { name }).click();
+
+async function signUp(project: Project, email: string): Promise<Page> {
+  const page = await open(project);
+  await click(page, "Sign up");
+  await fill(page, "Email", email);
+  await page.goto(
+    await project.prints(new RegExp(`Mail to ${email}.*?(http\\S+)\n`, "s")),
+  );
+  await fill(page, "Choose a password", PASSWORD);
+  await page.getByRole("button", { name: "Sign out" }).waitFor();
+  return page;
+}
+
+/** Checks the page's accessibility, and that it fits on a phone. */
+async function inspect(page: Page, name: string): Promise<void> {
+  await checkAccessibility(page);
+  for (const width of [390, 1366]) {
+    await page.setViewportSize({ width, height: 768 });
+    await screenshot(page, `project-${name}-${width}`);
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(
+      width,
+    );
+  }
+}
+
+test("two browsers sign up and chat", async () => {
+  const project = await start();
+  const ada = await signUp(project, "ada@example.com");
+  await createRoom(ada, "travel");
+  await fill(ada, "Email or user", "Bob@example.com");
+  await say(ada, "Mountains or the sea?");
+  const bob = await signUp(project, "bob@example.com");
+  await bob.getByText("ada@example.com invited you").waitFor();
+  await click(bob, "Accept");
+  await shows(bob, 1);
+  await say(bob, "The sea.");
+  for (const page of [ada, bob]) {
+    await shows(page, 2);
+    expect(await lines(page)).toEqual(["Mountains or the sea?", "The sea."]);
+    await page.getByText("Here: ada, bob").waitFor();
+  }
+  await inspect(ada, "chat");
+  expect(
+    (await fetch(`${project.url}.kalam/data/root-credential`)).status,
+  ).toBe(403);
+});
+
+test("saved migrations are applied, and a user exports and deletes their notes", async () => {
+  const project = await start("notes");
+  const file = join(project.directory, project.kalam("migrate", "new", "tags"));
+  await project.prints(/are up to date/);
+  writeFileSync(file, "ALTER TABLE app.nots ADD COLUMN tag TEXT;");
+  await project.prints(/Save a correction/);
+  writeFileSync(file, "ALTER TABLE app.notes ADD COLUMN tag TEXT;");
+  await project.prints(/are up to date/);
+  expect(project.read("src/schema.ts")).toContain("tag: string | null");
+  project.run("npm", "run", "build");
+
+  const page = await signUp(project, "ada@example.com");
+  await fill(page, "New note", "Renew the passport");
+  await page.getByText("Renew the passport").waitFor();
+  await page.getByText("Your account").click();
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    click(page, "Export my data"),
+  ]);
+  expect(readFileSync(await download.path(), "latin1")).toContain("app/notes/");
+  await inspect(page, "notes");
+  await fill(page, "Password", PASSWORD);
+  await page.getByRole("button", { name: "Sign up" }).waitFor();
+  await inspect(page, "sign-in");
+  await page.close();
+
+  project.kalam("-c", "INSERT INTO app.notes (body) VALUES ('kept')");
+  expect(() => project.kalam("dev", "--reset")).toThrow("already running");
+  for (const args of [[], ["--reset"]]) {
+    expect(await project.stop()).toBe(0);
+    await project.start(...args);
+    const notes = project.kalam("-c", "SELECT body FROM app.notes");
+    expect(notes.includes("kept")).toBe(args.length === 0);
+  }
+});
+
+test("two browsers share a document through an invitation link", async () => {
+  const project = await start("editor");
+  const ada = await signUp(project, "ada@example.com");
+  await fill(ada, "New document", "Poem");
+  await click(ada, "Invite");
+  const bob = await signUp(project, "bob@example.com");
+  await bob.goto(await ada.getByLabel("Invitation link").inputValue());
+  await click(bob, "Accept the invitation");
+  await bob.locator(".cm-content").fill("The sea is calm");
+  await ada.waitForSelector(".cm-content:has-text('The sea is calm')");
+  await ada.waitForSelector(".cm-ySelectionInfo:text-is('bob@example.com')");
+  await inspect(ada, "editor");
+});
+
+test("the dashboard charts each device live, and shows an alert", async () => {
+  const project = await start("sensors");
+  project.run("npm", "run", "build");
+  const page = await open(project);
+  await page.getByLabel("Email or user name").fill("root");
+  await fill(
+    page,
+    "Password",
+    project.read(".kalam/data/root-credential").trim(),
+  );
+  await page.waitForSelector("figcaption :text-is('root')");
+  for (const [device, temperature] of [
+    ["cellar", "11 + sin(value / 4.0)"],
+    ["kitchen", "20 + 15 * exp(-value / 12.0)"],
+  ])
+    project.kalam(
+      "-c",
+      `CREATE USER '${device}' WITH INTERNAL ROLE user;
+      EXECUTE AS USER '${device}' (INSERT INTO iot.sensor_data (measured_at, temperature)
+        SELECT to_timestamp(${Math.floor(Date.now() / 1_000)} - value), ${temperature} FROM generate_series(0, 49))`,
+    );
+  await page.waitForFunction(
+    () =>
+      [...document.querySelectorAll("polyline")].filter(
+        ({ points }) => points.length === 50,
+      ).length >= 2,
+  );
+  await page.waitForSelector("tr:has-text('kitchen') td:text-is('50')");
+  const alert = page.getByText("kitchen has reached 35.0 °C");
+  await alert.waitFor();
+  await inspect(page, "sensors");
+  await click(page, "Dismiss");
+  await alert.waitFor({ state: "detached" });
+});
