@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::output::{self, ColorMode, Format, Header, Rows, Style};
 use files::Migration;
 use history::{History, Progress};
+pub use runner::Notices;
 
 pub use error::MigrateError;
 pub use history::is_history_namespace;
@@ -81,12 +82,19 @@ pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Resul
 }
 
 /// Applies the pending migrations, except for empty files at the end, which `kalam migrate new` has just created.
-pub async fn apply_written(client: &Client, directory: &Path, color: Color) -> Result<(), Error> {
+pub async fn apply_written(
+    client: &Client,
+    directory: &Path,
+    notices: Notices,
+    color: Color,
+) -> Result<(), Error> {
     let mut migrations = files::read_all(directory)?;
     while migrations.pop_if(|last| last.steps.is_empty()).is_some() {}
     let colors = color_mode(color, io::stderr().is_terminal());
     let history = History::new(client, None);
-    runner::run(history, &migrations, runner::Options::DEFAULT, colors).await
+    let mut options = runner::Options::DEFAULT;
+    options.notices = notices;
+    runner::run(history, &migrations, options, colors).await
 }
 
 fn create(directory: &Path, name: &str) -> Result<(), Error> {

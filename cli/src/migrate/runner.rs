@@ -34,6 +34,16 @@ pub struct Options {
     /// Drop a column or table even if its data was not copied for all users
     #[arg(long)]
     allow_data_loss: bool,
+    #[arg(skip)]
+    pub notices: Notices,
+}
+
+/// Whether the notices of successful statements are printed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Notices {
+    #[default]
+    Show,
+    Hide,
 }
 
 impl Options {
@@ -41,6 +51,7 @@ impl Options {
         wait: 600,
         interrupted: None,
         allow_data_loss: false,
+        notices: Notices::Show,
     };
 }
 
@@ -201,6 +212,7 @@ impl Runner<'_> {
                 self.data_loss.check(&request).await?;
             }
             match request.send().await? {
+                StepOutcome::Applied(_) if self.options.notices == Notices::Hide => {}
                 StepOutcome::Applied(messages) => messages.iter().for_each(|one| print(one)),
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),
                 StepOutcome::Failed(error) => {

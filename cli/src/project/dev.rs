@@ -21,7 +21,8 @@ use super::{ProjectError, mailbox, print, read_json};
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
 use crate::connection::{ConnectionArgs, connect};
 use crate::error::Error;
-use crate::{migrate, print_error};
+use crate::migrate::{self, Notices};
+use crate::print_error;
 
 const HOST: &str = "127.0.0.1";
 const MANIFEST: &str = "package.json";
@@ -68,6 +69,12 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     let (reservation, app_port) = reserve(args.app_port, "--app-port")?;
     reserve(args.server_port, "--server-port")?;
     let app_url = format!("http://{HOST}:{app_port}/");
+    // The first run applies migrations that the user has not written, such as those of a template.
+    let notices = if Path::new(DATA).exists() {
+        Notices::Show
+    } else {
+        Notices::Hide
+    };
     let start = async {
         install_packages(&npm).await?;
         start_server(args, &app_url).await
@@ -78,7 +85,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     };
     let client = connect_as_root(&url).await?;
     let mut attempted = read_sources();
-    update_schema(&client, color).await;
+    update_schema(&client, notices, color).await;
     print(&format!(
         "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {ROOT_CREDENTIAL})\n\
          Mail appears here instead of being sent. Press Ctrl-C to stop."
@@ -99,7 +106,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         // Two equal reads show that an editor has finished writing.
         if sources != attempted && sources == previous {
             attempted = previous;
-            update_schema(&client, color).await;
+            update_schema(&client, Notices::Show, color).await;
         }
         previous = sources;
     }
@@ -229,9 +236,9 @@ fn read_sources() -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 }
 
 /// Applies the migrations and generates the types. An error is only printed, so that the user can correct the file.
-async fn update_schema(client: &Client, color: Color) {
+async fn update_schema(client: &Client, notices: Notices, color: Color) {
     let update = async {
-        migrate::apply_written(client, Path::new(MIGRATIONS), color).await?;
+        migrate::apply_written(client, Path::new(MIGRATIONS), notices, color).await?;
         for (namespace, out) in read_settings()?.types {
             let message = format!("The types in {} are up to date.", out.display());
             let language = Language::Ts(TypeScript {

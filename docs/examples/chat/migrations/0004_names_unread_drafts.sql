@@ -17,13 +17,12 @@ GRANT UPDATE (body, deleted_at) ON chat_app.messages TO user;
 CREATE TABLE chat_app.profiles (
   name TEXT PRIMARY KEY DEFAULT CURRENT_USER(),
   display_name TEXT NOT NULL
-) WITH (TYPE='SHARED', ACCESS_LEVEL='PRIVATE');
+) WITH (TYPE='SHARED');
 CREATE POLICY own_profile ON chat_app.profiles FOR ALL
   USING (name = CURRENT_USER());
 CREATE POLICY roommates_read ON chat_app.profiles FOR SELECT
   USING (name IN (SELECT name FROM chat_app.members
-    WHERE room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER())))
-  WITH (security_invoker = false);
+    WHERE room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER())));
 
 -- The newest message that the user has seen in each room. A USER table is private, so it needs no policies.
 CREATE TABLE chat_app.read_markers (
