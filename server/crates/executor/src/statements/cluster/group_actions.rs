@@ -149,9 +149,17 @@ pub(super) async fn hand_over(
 
 /// Returns the leader once a majority has confirmed that there is one.
 pub(crate) async fn confirmed_leader(cluster: &dyn Cluster) -> Result<MemberId, Error> {
-    cluster.catch_up(Duration::ZERO).await?;
-    let leader = cluster.leader().ok_or(kalam_engine::Error::NoLeader)?;
-    Ok(leader.member)
+    const ATTEMPTS_MAX: u32 = 20;
+    const PAUSE: Duration = Duration::from_millis(50);
+    for _ in 0..ATTEMPTS_MAX {
+        cluster.catch_up(Duration::ZERO).await?;
+        if let Some(leader) = cluster.leader() {
+            return Ok(leader.member);
+        }
+        // An election has begun since the confirmation. The next attempt waits for its winner.
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(kalam_engine::Error::NoLeader.into())
 }
 
 /// An action whose attempt is in the audit log. The action is no command, so no record can commit together with it.
