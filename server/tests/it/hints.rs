@@ -49,7 +49,7 @@ async fn errors_name_the_next_step() {
         ("SELECT '1717236000000'::TIMESTAMP", "to_timestamp_millis"),
         (
             "CREATE TOPIK x",
-            "POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SINK",
+            "POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SCHEDULE, SINK",
         ),
         ("ALTER TABLE t ALTER a TYPE INT", "EXECUTE FOR ALL USERS"),
         (

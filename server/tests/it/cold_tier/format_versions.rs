@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{FLUSH, error_message, run};
 use crate::files::FileClient;
-use crate::harness::TestNode;
+use crate::harness::{TestNode, eventually};
 use crate::package_dir;
 
 const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
@@ -625,7 +625,7 @@ async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_a_routine_or_security_invoker_upgrades_to_format_16() {
+async fn i11_each_feature_of_format_16_upgrades_the_database() {
     for (sql, version) in [
         ("CREATE POLICY p ON s USING (true)", 15),
         (
@@ -633,13 +633,21 @@ async fn i11_a_routine_or_security_invoker_upgrades_to_format_16() {
             16,
         ),
         ("CREATE FUNCTION one() RETURNS INT RETURN 1", 16),
+        (
+            "CREATE SCHEDULE c EVERY '1 hour' AS DELETE FROM s WHERE id = 1",
+            16,
+        ),
+        (
+            "CREATE TABLE r (id INT PRIMARY KEY) WITH (RETENTION_SECONDS = 3600)",
+            16,
+        ),
     ] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(15, data))
             .await;
         run(&node, &["CREATE SHARED TABLE s (id INT PRIMARY KEY)", sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version);
+        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
         node.restart_after(check).await.stop().await;
     }
 }
@@ -673,5 +681,44 @@ async fn i11_routines_triggers_and_nested_policies_of_format_16_are_readable() {
             .contains("count_edit")
     );
     run(&node, &["DROP TRIGGER count_edit ON docs", update]).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_schedules_owner_columns_and_accounts_of_format_16_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(16, data))
+        .await;
+    run(
+        &node,
+        &[
+            "UPDATE docs SET published = false WHERE id = 2",
+            "DROP USER 'ann' PURGE",
+        ],
+    )
+    .await;
+    for (sql, rows) in [
+        ("SELECT count(*)::INT FROM edit_log", json!([[1]])),
+        (
+            "SELECT * FROM posts ORDER BY id",
+            json!([[1, null], [2, null]]),
+        ),
+        (
+            "SELECT schedule FROM system.connectors WHERE state = 'paused'",
+            json!([["CRON '0 3 * * *'"]]),
+        ),
+        (
+            "SELECT email FROM system.users WHERE email_verified",
+            json!([["user@example.com"]]),
+        ),
+    ] {
+        eventually(sql, async || {
+            (run(&node, &[sql]).await == rows).then_some(())
+        })
+        .await;
+    }
+    let definition = run(&node, &["SHOW CREATE TABLE visits"]).await;
+    assert!(definition.to_string().contains("86400"), "{definition}");
     node.stop().await;
 }

@@ -79,7 +79,8 @@ impl LogGenerator {
         let table = self
             .table(|_| true)
             .map_or(TableNumber(99), |table| table.number);
-        match self.random.below(7) {
+        let level = cluster_records::level(&self.fixture.store.snapshot()).unwrap();
+        match self.random.below(if level >= 13 { 9 } else { 7 }) {
             0 => Command::PurgeTombstones {
                 table,
                 below,
@@ -102,7 +103,14 @@ impl LogGenerator {
                 revision: 2,
                 at: self.time(),
             }),
-            _ => Command::Meta(MetaCommand::PurgeAudit { before: at(1_000) }),
+            6 => Command::Meta(MetaCommand::PurgeAudit { before: at(1_000) }),
+            7 => Command::Meta(MetaCommand::DropAndPurgeUser {
+                id: user("u1"),
+                at: self.time(),
+            }),
+            _ => Command::FinishPurges {
+                users: vec![user("u1")],
+            },
         }
     }
 
