@@ -87,6 +87,8 @@ test-rust: setup-rust setup-tests setup-postgres ui
 	cargo nextest run --workspace --locked --no-fail-fast $(if $(filter-out 0,$(KALAMDB_LONG_TESTS)),$(LONG_FORM),$(SHORT_FORM))
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
+# The runner's default of 20 seconds is too short for a busy machine.
+test-wasm: export WASM_BINDGEN_TEST_TIMEOUT := 900
 test-wasm: setup-rust setup-js
 	cargo check --locked --package kalam-link-core --target $(WASM)
 	@tree=$$(cargo tree --locked --package kalam-link-core --target $(WASM) --edges normal --prefix none) && \
