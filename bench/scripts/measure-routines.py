@@ -56,6 +56,8 @@ class Database:
         filled = ["accounts", "plain (id, n)", "touched (id, n)"]
         rows = [f"INSERT INTO {table} SELECT n, {CREDITS} FROM generate_series(1, {ROWS}) s(n)" for table in filled]
         psql(self.url, "DROP SCHEMA IF EXISTS billing CASCADE", "CREATE SCHEMA billing", *tables, *rows)
+        # KalamDB skips the checks for cold rows until the first index, routine or flush, which would favour the baseline.
+        psql(self.url, "CREATE TABLE unused (id BIGINT PRIMARY KEY, n BIGINT)", "CREATE INDEX ON unused (n)")
 
     def measure(self, sql: str, seconds: int) -> tuple[float, float]:
         """Returns the statements per second, and KalamDB's CPU time per statement in microseconds."""

@@ -13,6 +13,7 @@ from pathlib import Path
 from measured_server import Server
 
 USERS, CLIENTS, ROWS, SCHEDULES, SAMPLES = 100, 4, 200, 1_000, 10
+RETENTION_SECONDS = 6
 
 SCHEMA = """
 CREATE STREAM TABLE sensor_data (temperature DOUBLE) WITH (TTL_SECONDS = 5);
@@ -81,8 +82,7 @@ def idle(server: Server, seconds: float) -> None:
 
 
 def retention(server: Server, seconds: float) -> None:
-    period = max(1, round(seconds / SAMPLES))
-    server.sql(f"CREATE SHARED TABLE log (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), line TEXT) WITH (RETENTION_SECONDS = {period})")
+    server.sql(f"CREATE SHARED TABLE log (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), line TEXT) WITH (RETENTION_SECONDS = {RETENTION_SECONDS})")
     insert = f"INSERT INTO log (line) VALUES {','.join(f'(${n + 1})' for n in range(ROWS))}"
 
     def disk_mb() -> float:
@@ -95,7 +95,7 @@ def retention(server: Server, seconds: float) -> None:
 
     rows, disk = load(seconds, lambda _: server.sql(insert, *(os.urandom(100).hex() for _ in range(ROWS))), disk_mb)
     [[kept]] = server.sql("SELECT count(*) FROM log")
-    print(f"Retention of {period} s: {rows:,} rows of 200 bytes in {seconds:g} s, of which {int(kept):,} remain\n  Disk MB: {disk}")
+    print(f"Retention of {RETENTION_SECONDS} s: {rows:,} rows of 200 bytes in {seconds:g} s, of which {int(kept):,} remain\n  Disk MB: {disk}")
 
 
 def main() -> None:
@@ -103,11 +103,12 @@ def main() -> None:
     parser.add_argument("server", help="the path of kalamdb-server")
     parser.add_argument("--scale", type=float, default=1, help="a factor for all durations")
     arguments = parser.parse_args()
-    for measure, seconds, durability in [(rollup, 12, "sync"), (idle, 4, "relaxed"), (retention, 60, "sync")]:
+    for measure, seconds, durability in [(rollup, 12, "sync"), (idle, 4, "relaxed"), (retention, 180, "sync")]:
         with tempfile.TemporaryDirectory() as data:
             server = Server(arguments.server, Path(data))
             try:
-                server.restart(KALAMDB_DURABILITY=durability)
+                # A large block cache would still be filling, which looks like growth.
+                server.restart(KALAMDB_DURABILITY=durability, KALAMDB_STORAGE_BLOCK_CACHE_BYTES=str(32 << 20))
                 measure(server, seconds * arguments.scale)
             finally:
                 server.stop()
