@@ -24,7 +24,7 @@ pub(crate) fn restrictions(filter: &TypedNode, table: &TableDef) -> Vec<Restrict
 }
 
 /// A visitor that collects the restrictions of a filter on one table.
-pub(crate) struct RestrictionExtractor<'a> {
+pub struct RestrictionExtractor<'a> {
     pub table: &'a TableDef,
     /// The values that count as constants: those of the outer query, and of the tables that precede this one in a join.
     /// The table's columns follow the latter in the filtered rows.
@@ -161,7 +161,7 @@ impl RestrictionExtractor<'_> {
 }
 
 /// Returns the values of `data_type` that equal an item of a list, or `None` if an item or its equal is unknown.
-pub(crate) fn equal_to_one_of(
+pub fn equal_to_one_of(
     list: impl ExactSizeIterator<Item = Option<Value>>,
     data_type: DataType,
 ) -> Option<AllowedValues> {

@@ -25,11 +25,11 @@ static NULL: Value = Value::Null;
 
 /// The content of a computed column whose computation has failed. Reading it is an error, so a subquery in a branch of CASE
 /// fails only for the rows that take the branch. No stored embedding is empty.
-pub(crate) const FAILED: Value = Value::Embedding(Vec::new());
+pub const FAILED: Value = Value::Embedding(Vec::new());
 
 /// The inputs of an evaluation other than the row.
 #[derive(Clone, Copy)]
-pub(crate) struct Context<'c> {
+pub struct Context<'c> {
     /// `None` during constant folding and in live query filters, whose expressions do not depend on the statement.
     pub statement: Option<&'c EvalContext<'c>>,
     pub budget: &'c ScanBudget,
@@ -58,7 +58,7 @@ impl<'c> Context<'c> {
 }
 
 impl TypedNode {
-    pub(crate) fn eval<'a>(
+    pub fn eval<'a>(
         &'a self,
         rows: &RowValues<'a>,
         context: Context<'_>,
@@ -136,11 +136,7 @@ impl TypedNode {
     }
 
     /// Evaluates the expression as a condition. `None` stands for NULL.
-    pub(crate) fn truth(
-        &self,
-        rows: &RowValues<'_>,
-        context: Context<'_>,
-    ) -> Result<Option<bool>, Error> {
+    pub fn truth(&self, rows: &RowValues<'_>, context: Context<'_>) -> Result<Option<bool>, Error> {
         Ok(match &self.node {
             Node::Compare { operator, operands } => {
                 let [left, right] = &**operands;
@@ -169,7 +165,7 @@ impl TypedNode {
 }
 
 #[inline]
-pub(crate) fn read_column<'a>(
+pub fn read_column<'a>(
     row: &'a [Value],
     index: usize,
     budget: &ScanBudget,

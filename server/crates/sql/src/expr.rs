@@ -61,7 +61,7 @@ pub enum ColumnScope<'a> {
 
 /// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value.
 #[derive(Debug)]
-pub struct ResolvedOperands(pub(crate) Vec<(ast::Expr, TypedNode)>);
+pub struct ResolvedOperands(pub Vec<(ast::Expr, TypedNode)>);
 
 /// The row that an expression is evaluated against.
 #[derive(Clone, Copy, Debug, Default)]
@@ -123,12 +123,12 @@ pub struct EvalContext<'a> {
 /// A compiled expression.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    pub(crate) root: TypedNode,
+    pub root: TypedNode,
     uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
     /// Whether the result is JSON, even if its type is TEXT.
-    pub(crate) holds_json: bool,
+    pub holds_json: bool,
 }
 
 /// A summary of the features that occur anywhere in an expression.
@@ -320,31 +320,31 @@ impl Expr {
 
 /// A node of an expression tree, with its type.
 #[derive(Clone, Debug)]
-pub(crate) struct TypedNode {
+pub struct TypedNode {
     pub node: Node,
     pub ty: Ty,
 }
 
 impl TypedNode {
     /// Calls `visit` for this node and all of its descendants.
-    pub(crate) fn visit(&self, visit: &mut impl FnMut(&Node)) {
+    pub fn visit(&self, visit: &mut impl FnMut(&Node)) {
         visit(&self.node);
         self.children()
             .into_iter()
             .for_each(|part| part.visit(visit));
     }
 
-    pub(crate) const fn is_column(&self) -> bool {
+    pub const fn is_column(&self) -> bool {
         matches!(self.node, Node::Column(_) | Node::Outer(_) | Node::Seq)
     }
 
     /// Returns whether this is the column at a position of the row.
-    pub(crate) const fn is_at(&self, position: usize) -> bool {
+    pub const fn is_at(&self, position: usize) -> bool {
         matches!(self.node, Node::Column(own) if own == position)
     }
 
     /// Returns the positions of the columns that it reads.
-    pub(crate) fn positions(&self) -> Vec<usize> {
+    pub fn positions(&self) -> Vec<usize> {
         let mut positions = Vec::new();
         self.visit(&mut |node| {
             if let Node::Column(position) = node {
@@ -354,12 +354,12 @@ impl TypedNode {
         positions
     }
 
-    pub(crate) fn reads_row(&self) -> bool {
+    pub fn reads_row(&self) -> bool {
         self.is_column() || self.children().into_iter().any(Self::reads_row)
     }
 
     /// Returns whether this node or one of its descendants satisfies `test`.
-    pub(crate) fn contains(&self, test: &impl Fn(&Node) -> bool) -> bool {
+    pub fn contains(&self, test: &impl Fn(&Node) -> bool) -> bool {
         test(&self.node) || self.children().into_iter().any(|part| part.contains(test))
     }
 
@@ -406,7 +406,7 @@ impl TypedNode {
 
 /// An operation in an expression tree. Negated forms (NOT IN, IS NOT NULL, …) are wrapped in [`Node::Not`].
 #[derive(Clone, Debug)]
-pub(crate) enum Node {
+pub enum Node {
     Constant(Value),
     /// A parameter. `data_type` is the type of the other operand, which determines how the parameter is decoded.
     /// Without it, the parameter is treated as a literal of its JSON type.
@@ -497,7 +497,7 @@ impl Node {
 
 /// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Comparison {
+pub enum Comparison {
     Equal,
     NotEqual,
     Less,
@@ -508,7 +508,7 @@ pub(crate) enum Comparison {
 
 /// The case sensitivity of a pattern match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CaseSensitivity {
+pub enum CaseSensitivity {
     Sensitive,
     /// ILIKE.
     Insensitive,

@@ -1,4 +1,4 @@
-//! Parses SQL into typed statements, and evaluates simple expressions and queries without a planner.
+//! Parses SQL into typed statements, and evaluates simple expressions without a planner.
 //!
 //! Parsing uses sqlparser with this crate's dialect. Statements that sqlparser does not know are parsed by hand from
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
@@ -9,6 +9,7 @@ mod column_defaults;
 mod column_restrictions;
 mod eval;
 mod expr;
+pub mod expr_tree;
 mod expression_rules;
 mod extended_functions;
 mod file_placeholders;
@@ -18,10 +19,10 @@ mod namespace_alias;
 mod params;
 pub mod parse;
 mod parser_dialect;
-pub mod plain_query;
 mod predicate;
 mod primary_key_filter;
 mod query_allowlist;
+pub mod query_shape;
 mod redact;
 mod rounded_params;
 mod scalar_functions;
@@ -46,8 +47,8 @@ pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
 pub use extended_functions::{
-    calls_text_search, condition_is_extended, policy_is_extended, table_calls_text_search,
-    table_is_extended,
+    calls_text_search, condition_is_extended, needs_level_14, policy_is_extended,
+    table_calls_text_search, table_is_extended, table_needs_level_14,
 };
 pub use file_placeholders::replace_file_placeholders;
 pub use kalam_functions::array_literal::parse_array_literal;

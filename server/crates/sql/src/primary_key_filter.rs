@@ -132,7 +132,7 @@ pub fn primary_key_lookup(
 }
 
 /// Returns the operands of an AND chain in source order.
-pub(crate) fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
+pub fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     let mut pending = vec![filter];
     let mut found = Vec::new();
     while let Some(expr) = pending.pop() {
@@ -208,7 +208,7 @@ fn column_index(ast: &ast::Expr, table: &TableDef, alias: Option<&str>) -> Optio
 }
 
 /// The result of converting a constant to the type of a key column.
-pub(crate) enum KeyPart {
+pub enum KeyPart {
     Equals(Value),
     /// No key can match: the constant is NULL or out of range.
     Never,
@@ -216,7 +216,7 @@ pub(crate) enum KeyPart {
 }
 
 /// Returns the single value of type `data_type` that equals `constant` under SQL's comparison rules.
-pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
+pub fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
     use DataType as D;
     let equals_or_scan = |value: Option<Value>| value.map_or(KeyPart::NeedsScan, KeyPart::Equals);
     match (data_type, constant) {

@@ -656,7 +656,7 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
 }
 
 /// Returns the case-folded parts of a name.
-pub(crate) fn folded_parts(name: &ObjectName) -> Result<Vec<String>, Error> {
+pub fn folded_parts(name: &ObjectName) -> Result<Vec<String>, Error> {
     let parts = name.0.iter().map(|part| match part {
         ObjectNamePart::Identifier(ident) => Ok(fold(ident)),
         ObjectNamePart::Function(_) => Err(Error::unsupported("a function instead of a name")),

@@ -20,7 +20,7 @@ use crate::expr::{RowValues, Ty, TypedNode};
 
 /// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Function {
+pub enum Function {
     Now,
     CurrentDate,
     CurrentUser,
@@ -46,7 +46,7 @@ pub(crate) enum Function {
 }
 
 /// Returns the lower-case name and the arguments of a call that has no OVER, FILTER, DISTINCT or named arguments.
-pub(crate) fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast::Expr>)> {
+pub fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast::Expr>)> {
     let ast::Function {
         name,
         parameters,
@@ -82,7 +82,7 @@ pub(crate) fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast:
     Some((name.value.to_ascii_lowercase(), arguments))
 }
 
-pub(crate) fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
+pub fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
     match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
         _ => None,

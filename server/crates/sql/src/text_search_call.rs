@@ -105,6 +105,7 @@ pub fn with_score_column(table: &TableDef) -> TableDef {
         nullable: false,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     });
@@ -123,7 +124,7 @@ pub(crate) fn check(factor: &TableFactor) -> Result<(), Error> {
 }
 
 /// Returns the text of a search query. NULL finds nothing, like the empty string.
-pub(crate) fn query_text(value: &Value) -> Result<&str, Error> {
+pub fn query_text(value: &Value) -> Result<&str, Error> {
     match value {
         Value::Text(text) => Ok(text),
         Value::Null => Ok(""),

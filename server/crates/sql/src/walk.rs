@@ -45,7 +45,7 @@ pub fn expressions<B>(
 }
 
 /// Returns whether any expression in a tree satisfies `test`.
-pub(crate) fn any_expression(tree: &impl Visit, test: impl Fn(&Expr) -> bool) -> bool {
+pub fn any_expression(tree: &impl Visit, test: impl Fn(&Expr) -> bool) -> bool {
     let stop = |expr: &Expr| match test(expr) {
         true => ControlFlow::Break(()),
         false => ControlFlow::Continue(()),

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, TableFactor,
 };
 use kalam_dialect::{FunctionKind, contains_expr, folded_name, unqualified_name};
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
 

@@ -10,16 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, IdGenerator, ReadView};
-use kalam_link_core::{Field, SeqId, UserId, Value};
-use kalam_model::{
-    Change, ChangeKind, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind, Timestamp,
-};
+use kalam_link_core::{SeqId, UserId, Value};
+use kalam_model::{Change, ChangeKind, Field, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind, Timestamp};
+use kalam_plain_query::BoundQuery;
 use kalam_planner::Error;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
     SetExpr,
 };
-use kalam_sql::plain_query::{BoundQuery, QueryShape};
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, ScanBudget};
 use kalam_store::Lookup;
 use kalam_store::key_encoding::{encode_key, encode_tuple};

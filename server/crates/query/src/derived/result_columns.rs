@@ -7,7 +7,7 @@ use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, Select, SelectItem,
     SelectItemQualifiedWildcardKind,
 };
-use kalam_sql::plain_query::is_plain_wildcard;
+use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 

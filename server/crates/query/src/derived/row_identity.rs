@@ -13,14 +13,13 @@ use std::sync::LazyLock;
 
 use kalam_dialect::{aggregate_functions, folded_name, is_rewritten_scalar};
 use kalam_engine::Catalog;
-use kalam_link_core::Field;
-use kalam_model::{Namespace, OrderColumn, TableKind};
+use kalam_model::{Field, Namespace, OrderColumn, TableKind};
 use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
     SetExpr, TableFactor, Visitor,
 };
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;

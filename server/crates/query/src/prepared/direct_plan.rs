@@ -3,12 +3,11 @@
 use std::sync::{Arc, OnceLock};
 
 use kalam_engine::{Catalog, Table};
-use kalam_link_core::Field;
-use kalam_model::{Namespace, TableId, ViewDef};
+use kalam_model::{Field, Namespace, TableId, ViewDef};
+use kalam_plain_query::{Obstacle, PlainQuery, PlainRelation, PlainTable, Shapes};
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
-use kalam_sql::plain_query::{Obstacle, PlainQuery, PlainRelation, PlainTable, Shapes};
 
 /// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).
 pub struct DirectPlan {

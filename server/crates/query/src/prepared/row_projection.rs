@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use kalam_dialect::folded_name;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
-use kalam_model::{ColumnDef, Row, TableDef};
+use kalam_link_core::{DataType, SeqId, Value, append_cell};
+use kalam_model::{ColumnDef, Field, Row, TableDef};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::row_bytes;
 use kalam_planner::output::result::EncodedColumns;
@@ -135,6 +135,7 @@ impl RowProjection {
             data_type: column.data_type,
             index: self.items.len(),
             flags,
+            declared: column.declared.clone(),
         });
         self.items.push(Item::Column(index));
     }
@@ -172,6 +173,7 @@ impl RowProjection {
                 data_type: DataType::BigInt,
                 index,
                 flags: vec![FieldFlag::NotNull],
+                declared: None,
             });
             self.items.push(Item::Seq);
             return Ok(());
@@ -186,6 +188,7 @@ impl RowProjection {
             data_type,
             index,
             flags: Vec::new(),
+            declared: None,
         });
         self.items.push(Item::Expr(compiled));
         Ok(())
@@ -319,7 +322,7 @@ pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
 }
 
 fn require_plain(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> {
-    if kalam_sql::plain_query::is_plain_wildcard(options) {
+    if kalam_sql::query_shape::is_plain_wildcard(options) {
         Ok(())
     } else {
         Err(kalam_sql::Error::NeedsPlanner(format!("*{options}")).into())

@@ -15,7 +15,7 @@ use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
 use kalam_routines::cache::{CompiledCall, RoutineCache};
 use kalam_routines::fragment::Binding;
 use kalam_sql::parse::call::Call;
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::{Statement, StatementKind, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
 use parking_lot::RwLock;

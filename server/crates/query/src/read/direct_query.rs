@@ -14,13 +14,14 @@ mod row_fetching;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use kalam_model::Field;
 use kalam_engine::ReadView;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{Field, Value, append_cell};
+use kalam_link_core::{Value, append_cell};
+use kalam_plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
 use kalam_planner::Error;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::ast;
-use kalam_sql::plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
 use kalam_store::{NearestSearch, SliceReader};
 
 use super::fallback::Fallback;

@@ -7,14 +7,15 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use kalam_model::Field;
 use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{ErrorCode, Field};
+use kalam_link_core::ErrorCode;
+use kalam_plain_query::Obstacle;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::{Error, QueryStream};
 use kalam_sql::ast;
-use kalam_sql::plain_query::Obstacle;
 
 use super::direct_query::{FetchError, LongRead, RowLimit};
 use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};

@@ -12,7 +12,7 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
 use kalam_store::Lookup;
 

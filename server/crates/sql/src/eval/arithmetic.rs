@@ -13,7 +13,7 @@ use crate::functions::Interval;
 
 /// Computes `left operator right`. `types` are the operands' static types, which determine the scale of a decimal
 /// result.
-pub(crate) fn apply(
+pub fn apply(
     operator: Arithmetic,
     left: &Value,
     right: &Value,

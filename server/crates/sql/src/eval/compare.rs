@@ -16,7 +16,7 @@ use crate::expr::OnFailure;
 const DAY_MICROS: i128 = 86_400_000_000;
 
 /// Compares two values. Returns `None` if either is NULL.
-pub(crate) fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, Error> {
+pub fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, Error> {
     if left.is_null() || right.is_null() {
         return Ok(None);
     }

@@ -22,7 +22,7 @@ use crate::scalar_functions::{Function, date_of};
 
 /// The values that an expression is bound to.
 #[derive(Clone, Copy)]
-pub(crate) struct Binder<'a> {
+pub struct Binder<'a> {
     pub params: &'a [Json],
     pub user: &'a UserId,
     /// The statement's time. `None` for a live query, which has no single point in time.
@@ -237,7 +237,7 @@ impl Binder<'_> {
     }
 
     /// Binds a value expression, with the same early error check as [`filter`](Self::filter).
-    pub(crate) fn value(&self, root: TypedNode) -> Result<TypedNode, Error> {
+    pub fn value(&self, root: TypedNode) -> Result<TypedNode, Error> {
         let root = self.expr(root)?;
         check_constants(&root)?;
         Ok(root)

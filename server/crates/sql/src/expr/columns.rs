@@ -12,9 +12,9 @@ use crate::error::Error;
 const EXCLUDED: &str = "excluded";
 
 /// The name of the sequence number column, which every table has.
-pub(crate) const SEQ: &str = "_seq";
+pub const SEQ: &str = "_seq";
 
-pub(crate) const SEQ_COLUMN: TypedNode = TypedNode {
+pub const SEQ_COLUMN: TypedNode = TypedNode {
     node: Node::Seq,
     ty: Ty::Known(DataType::BigInt),
 };

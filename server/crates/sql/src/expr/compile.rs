@@ -88,7 +88,7 @@ pub(crate) fn shorten(ast: &ast::Expr) -> String {
     crate::token_reader::shorten(&ast.to_string())
 }
 
-pub(crate) fn constant(value: Value) -> TypedNode {
+pub fn constant(value: Value) -> TypedNode {
     TypedNode {
         ty: Ty::of(&value),
         node: Node::Constant(value),
@@ -257,7 +257,7 @@ pub(super) const fn has_text_form(data_type: DataType) -> bool {
     !matches!(data_type, DataType::Bytes | DataType::Embedding(_))
 }
 
-pub(crate) fn cast_to(
+pub fn cast_to(
     mut input: TypedNode,
     target: DataType,
     on_failure: OnFailure,

@@ -257,13 +257,13 @@ pub(super) fn between(
     Ok(Node::Between(Box::new([input, low, high])))
 }
 
-pub(crate) fn boolean(node: Node) -> TypedNode {
+pub fn boolean(node: Node) -> TypedNode {
     TypedNode {
         node,
         ty: Ty::Known(DataType::Boolean),
     }
 }
 
-pub(crate) fn negate(input: TypedNode) -> TypedNode {
+pub fn negate(input: TypedNode) -> TypedNode {
     fold(boolean(Node::Not(Box::new(input))))
 }

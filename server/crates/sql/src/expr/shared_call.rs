@@ -24,7 +24,7 @@ const FOLDING_BUDGET: usize = 8 << 10;
 
 /// A function with its arguments.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedCall {
+pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
     pub(super) rules: ExpressionRules,
@@ -203,7 +203,7 @@ impl SharedCall {
 }
 
 /// Returns the call that converts a whole row to a JSON object.
-pub(crate) fn json_row(
+pub fn json_row(
     columns: impl Iterator<Item = (String, TypedNode)>,
     ast: &ast::Expr,
 ) -> Result<TypedNode, Error> {

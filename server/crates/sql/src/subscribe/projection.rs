@@ -23,7 +23,7 @@ use crate::expr::shared_call::compile_patterns;
 use crate::expr::{ColumnScope, Expr, Node, OnFailure, RowValues, TypedNode, compile};
 use crate::parse::canonical;
 use crate::parse::ddl::COLUMNS_MAX;
-use crate::plain_query::NAME_CHARS_MAX;
+use crate::query_shape::NAME_CHARS_MAX;
 
 /// The maximum size of the computed values of one row.
 const COMPUTED_BYTES_MAX: usize = 16 << 20;

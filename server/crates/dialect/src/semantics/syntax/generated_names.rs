@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
     TableFactor, Visit, Visitor, VisitorMut,
 };
-use kalam_sql::plain_query::NAME_CHARS_MAX;
+use kalam_sql::query_shape::NAME_CHARS_MAX;
 use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 

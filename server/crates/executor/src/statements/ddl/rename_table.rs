@@ -10,7 +10,7 @@ use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Ident, Query, VisitorMut};
 use kalam_sql::fold;
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
 use kalam_sql::walk;
 

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use kalam_dialect::{folded_name, unnamed_column};
-use kalam_link_core::Field;
-use kalam_model::{ColumnDef, ColumnId, TableDef};
+use kalam_model::{ColumnDef, ColumnId, Field, TableDef};
 use kalam_planner::{Error, QualifiedColumn};
 use kalam_query::prepared::dml_plan;
 use kalam_query::prepared::row_projection::{RowProjection, SEQ};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
-use kalam_sql::plain_query::is_plain_wildcard;
+use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
 use kalam_sql::walk;
 

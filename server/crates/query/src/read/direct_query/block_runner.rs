@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Restriction, Row};
+use kalam_plain_query::{BoundQuery, PlainQuery, Relation, Rows, Stage};
 use kalam_planner::Error;
-use kalam_sql::plain_query::{BoundQuery, PlainQuery, Relation, Rows, Stage};
 use kalam_store::{AccessMethod, IndexSelector, SliceReader};
 
 use super::Fallback;

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use kalam_plain_query::{BoundQuery, Shapes};
 use kalam_planner::OutputMemory;
-use kalam_sql::plain_query::{BoundQuery, Shapes};
 use kalam_store::LISTED_ROWS_MAX;
 
 use super::Fallback;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use kalam_model::{Restriction, SeqRange};
-use kalam_sql::plain_query::{BoundQuery, Rows};
+use kalam_plain_query::{BoundQuery, Rows};
 use kalam_store::key_encoding::encode_tuple;
 use kalam_store::{Direction, IndexSelector};
 

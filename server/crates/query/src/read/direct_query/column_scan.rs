@@ -2,8 +2,8 @@
 //! or computed, so no row has to be decoded.
 
 use kalam_model::SeqRange;
+use kalam_plain_query::Shapes;
 use kalam_planner::output::result::{self, StatementResult};
-use kalam_sql::plain_query::Shapes;
 
 use super::block_runner::FetchError;
 use super::budget::BYTES_MAX;

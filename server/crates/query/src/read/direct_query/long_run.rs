@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use kalam_model::Field;
 use kalam_engine::{ReadView, Table};
-use kalam_link_core::{Field, UserId};
+use kalam_link_core::UserId;
+use kalam_plain_query::{BoundQuery, PlainQuery, Rows};
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::output::arrow_conversion::{batch_of, row_bytes};
 use kalam_planner::{Error, OutputMemory, QueryStream};
-use kalam_sql::plain_query::{BoundQuery, PlainQuery, Rows};
 use kalam_store::{LISTED_ROWS_MAX, SliceReader};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 
 use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey};
-use kalam_sql::plain_query::{BoundQuery, Relation, Rows};
+use kalam_plain_query::{BoundQuery, Relation, Rows};
 use kalam_store::key_encoding;
 
 use super::Fallback;

@@ -5,7 +5,7 @@ mod ranked;
 
 use kalam_link_core::SeqId;
 use kalam_model::{Restriction, Row, SeqRange};
-use kalam_sql::plain_query::{BoundQuery, RequiredRows, RowOrder, Rows};
+use kalam_plain_query::{BoundQuery, RequiredRows, RowOrder, Rows};
 use kalam_store::{Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy};
 
 use super::Fallback;

@@ -15,7 +15,7 @@ use super::condition::{Compiler, Ors, Scans, Scope};
 use super::row_filter::{AliasedTable, not_allowed};
 use super::terms::Term;
 use crate::error::Error;
-use crate::plain_query::QueryShape;
+use crate::query_shape::QueryShape;
 use crate::statement::TableRef;
 
 /// Returns whether a subquery finds its rows neither by the user's name nor through a nested check.

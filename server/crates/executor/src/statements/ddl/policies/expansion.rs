@@ -18,7 +18,7 @@ use kalam_sql::ast::{
     TableAlias, TableFactor, VisitorMut,
 };
 use kalam_sql::parse::policy::{ConditionUse, not_allowed};
-use kalam_sql::plain_query::QueryShape;
+use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{PublicSchema, balanced, fold, walk};
 
 use super::definition::with_qualified_tables;

@@ -2,17 +2,15 @@
 
 use std::ops::Range;
 
-use kalam_link_core::{Field, Value};
-use kalam_model::TableId;
+use kalam_link_core::Value;
+use kalam_model::{Field, TableId};
+use kalam_sql::expr_tree::{
+    Node, SEQ, SEQ_COLUMN, Ty, TypedNode, boolean, constant, json_row, negate,
+};
+use kalam_sql::fold;
 use sqlparser::ast;
 
 use super::{Compiler, PlainTable};
-use crate::expr::columns::{SEQ, SEQ_COLUMN};
-use crate::expr::compile::constant;
-use crate::expr::conditions::{boolean, negate};
-use crate::expr::shared_call::json_row;
-use crate::expr::{Node, Ty, TypedNode};
-use crate::token_reader::fold;
 
 /// The names that the FROM clause of a block defines.
 #[derive(Default)]

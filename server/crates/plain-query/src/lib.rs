@@ -12,27 +12,21 @@
 mod aggregate;
 mod bound_query;
 mod compile;
-mod query_shape;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use kalam_link_core::{DataType, Field};
-use kalam_model::OrderColumn;
+use kalam_link_core::DataType;
+use kalam_model::{Field, OrderColumn};
+use kalam_sql::Limit;
+use kalam_sql::expr_tree::{Comparison, Function, Node, TypedNode};
+use kalam_sql::query_shape::JoinKind;
 use sqlparser::ast;
 
 pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
 pub use compile::{Obstacle, PlainRelation, PlainTable, Shapes};
-pub use query_shape::{QueryShape, is_plain_wildcard};
 
-use crate::expr::{Comparison, Node, TypedNode};
-use crate::limit_clause::Limit;
-use crate::scalar_functions::Function;
 use aggregate::Aggregate;
-use query_shape::JoinKind;
-
-/// The maximum length of an expression's text that is used as its column name.
-pub const NAME_CHARS_MAX: usize = 120;
 
 /// A plain query, compiled for one version of its tables. It contains no user, time or parameter value, so it can be
 /// cached (I8).

@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, Field};
-use kalam_model::OrderColumn;
+use kalam_link_core::DataType;
+use kalam_model::{Field, OrderColumn};
+use kalam_sql::expr_tree::{Node, SEQ, Ty, TypedNode, folded_parts};
+use kalam_sql::functions::text_search::TEXT_HIGHLIGHTS;
+use kalam_sql::query_shape::{JoinKind, NAME_CHARS_MAX, is_plain_wildcard};
+use kalam_sql::{COLUMNS_MAX, fold, walk};
 use sqlparser::ast::{self, Distinct, OrderByKind, SelectItem, SelectItemQualifiedWildcardKind};
 
 use super::names::{Lookup, reference};
 use super::{Compiler, Operand, PendingBlock, Shapes};
-use crate::expr::columns::SEQ;
-use crate::expr::{Node, Ty, TypedNode};
-use crate::functions::text_search::TEXT_HIGHLIGHTS;
-use crate::parse::ddl::COLUMNS_MAX;
-use crate::plain_query::aggregate::AggregateSyntax;
-use crate::plain_query::query_shape::JoinKind;
-use crate::plain_query::{Block, ExprId, NAME_CHARS_MAX, is_plain_wildcard};
-use crate::token_reader::fold;
-use crate::walk;
+use crate::aggregate::AggregateSyntax;
+use crate::{Block, ExprId};
 
 /// The maximum number of terms in ORDER BY, GROUP BY or DISTINCT ON. Each may repeat an output's expression.
 pub(super) const TERMS_MAX: usize = 16;
@@ -96,7 +93,7 @@ impl Compiler<'_, '_> {
                 SelectItemQualifiedWildcardKind::ObjectName(name),
                 options,
             ) if is_plain_wildcard(options) => {
-                let qualifier = crate::query_allowlist::folded_parts(name).ok()?;
+                let qualifier = folded_parts(name).ok()?;
                 return self.current.wildcard(&qualifier);
             }
             SelectItem::UnnamedExpr(expr) if self.shapes == Shapes::All => {
@@ -216,6 +213,7 @@ impl PendingBlock<'_> {
             data_type,
             index,
             flags,
+            declared: None,
         };
         self.outputs.push((field, value));
         self.block.outputs.push(value.id);

@@ -4,23 +4,18 @@ use std::ops::ControlFlow;
 
 use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
 use kalam_link_core::DataType;
+use kalam_sql::expr_tree::{
+    Arithmetic, Node, OnFailure, ResolvedOperands, Ty, TypedNode, cast_to, conjuncts, negate,
+};
+use kalam_sql::functions::operators::INTERVAL_TEXT;
+use kalam_sql::{ColumnScope, compile, walk};
 use sqlparser::ast::{self, Visitor};
 
 use super::aggregate_calls::is_json_aggregate_or_default;
 use super::names::reference;
 use super::{Compiler, PendingBlock};
-use crate::expr::compile::cast_to;
-use crate::expr::conditions::negate;
-use crate::expr::{
-    Arithmetic, ColumnScope, Node, OnFailure, ResolvedOperands, Ty, TypedNode, compile,
-};
-use crate::functions::operators::INTERVAL_TEXT;
-use crate::plain_query::aggregate::AggregateSyntax;
-use crate::plain_query::{
-    Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind,
-};
-use crate::primary_key_filter::conjuncts;
-use crate::walk;
+use crate::aggregate::AggregateSyntax;
+use crate::{Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind};
 
 const EXPRESSION: &str = "one of the expressions";
 

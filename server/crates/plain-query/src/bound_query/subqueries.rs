@@ -4,12 +4,11 @@ use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Restriction, Row, TableDef};
+use kalam_sql::Error;
+use kalam_sql::expr_tree::{Node, equal_to_one_of};
 
 use super::{BoundQuery, Rows};
-use crate::column_restrictions::equal_to_one_of;
-use crate::error::Error;
-use crate::expr::Node;
-use crate::plain_query::{Formula, Relation, Subquery, SubqueryKind};
+use crate::{Formula, Relation, Subquery, SubqueryKind};
 
 impl Subquery {
     /// Returns whether its rows are needed before the block reads any row.

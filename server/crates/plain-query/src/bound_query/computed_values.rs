@@ -4,12 +4,11 @@ use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::Row;
+use kalam_sql::Error;
+use kalam_sql::expr_tree::{FAILED, compare};
 
 use super::BoundQuery;
-use crate::error::Error;
-use crate::eval::FAILED;
-use crate::eval::compare::compare;
-use crate::plain_query::{Formula, Stage, SubqueryKind};
+use crate::{Formula, Stage, SubqueryKind};
 
 impl<'a> BoundQuery<'a> {
     /// Returns the values to compute before a stage, in order. Each comes with the subquery to run first, if there is one.

@@ -14,16 +14,13 @@ use std::borrow::Cow;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::Row;
+use kalam_sql::expr_tree::{Binder, Context, Node, Ty, TypedNode, read_column};
+use kalam_sql::{Error, EvalContext, Limit, RowValues};
 use serde_json::Value as Json;
 
 pub use first_table::{NearestRows, RequiredRows, RowOrder};
 
 use super::{Block, CompiledExpr, ExprId, PlainQuery, Source, SubqueryKind};
-use crate::error::Error;
-use crate::eval::{Context, read_column};
-use crate::expr::bind_parameters::Binder;
-use crate::expr::{EvalContext, Node, RowValues, Ty, TypedNode};
-use crate::limit_clause::Limit;
 
 /// Working rows, each with the sequence number of its first table's row.
 pub type Rows = Vec<(SeqId, Row)>;

@@ -3,15 +3,14 @@
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{AllowedValues, OrderColumn, Restriction, Row, TableDef};
 use kalam_search::{Analyzer, Metric, TextQuery};
+use kalam_sql::Error;
+use kalam_sql::expr_tree::{Function, Node};
+use kalam_sql::functions::text_search::ANALYSIS_COST;
+use kalam_sql::text_search_call::query_text;
 
 use super::BoundQuery;
-use crate::error::Error;
-use crate::expr::Node;
-use crate::functions::text_search::ANALYSIS_COST;
-use crate::plain_query::aggregate::Aggregate;
-use crate::plain_query::{ExprId, Grouping};
-use crate::scalar_functions::Function;
-use crate::text_search_call::query_text;
+use crate::aggregate::Aggregate;
+use crate::{ExprId, Grouping};
 
 /// The rows that a block needs from its first table.
 #[derive(Debug)]

@@ -9,17 +9,20 @@ use crate::statement::TableRef;
 use crate::text_search_call::{TEXT_SEARCH, TextSearchCall};
 use crate::token_reader::fold;
 
+/// The maximum length of an expression's text that is used as its column name.
+pub const NAME_CHARS_MAX: usize = 120;
+
 /// A query that consists only of tables, a projection, a filter, an order and a limit.
 pub struct QueryShape<'a> {
     /// The tables and their aliases.
     pub tables: Vec<(TableRef, Option<String>)>,
     /// The call that searches the first table.
-    pub(super) search: Option<TextSearchCall<'a>>,
+    pub search: Option<TextSearchCall<'a>>,
 }
 
 /// The type of a join, which determines what happens to a row without a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JoinKind {
+pub enum JoinKind {
     /// The row is dropped.
     Inner,
     /// The row is padded with NULLs.
@@ -28,7 +31,7 @@ pub(super) enum JoinKind {
 
 /// The clauses of a query that a plain query can have.
 #[derive(Clone, Copy)]
-pub(super) struct QueryParts<'a> {
+pub struct QueryParts<'a> {
     pub with: Option<&'a ast::With>,
     pub body: &'a SetExpr,
     pub order_by: Option<&'a ast::OrderBy>,
@@ -113,7 +116,7 @@ impl<'a> QueryParts<'a> {
 }
 
 /// Returns the GROUP BY list of a SELECT, if a plain query can have all its clauses.
-pub(super) fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
+pub fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
     let ast::Select {
         select_token: _,
         optimizer_hints,
@@ -155,7 +158,7 @@ pub(super) fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
 }
 
 /// Returns the type of a join and its condition, which a cross join lacks.
-pub(super) fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Expr>)> {
+pub fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Expr>)> {
     use JoinConstraint::On;
     use JoinOperator as J;
     let ast::Join {
@@ -175,12 +178,12 @@ pub(super) fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Exp
 }
 
 /// Returns the name that an alias gives to a relation, unless the alias also renames columns.
-pub(super) fn plain_alias(alias: &ast::TableAlias) -> Option<String> {
+pub fn plain_alias(alias: &ast::TableAlias) -> Option<String> {
     (alias.columns.is_empty() && alias.at.is_none()).then(|| fold(&alias.name))
 }
 
 /// Returns the name and the alias of a table, a view or a CTE.
-pub(super) fn plain_table(
+pub fn plain_table(
     relation: &TableFactor,
     search: Option<&TextSearchCall<'_>>,
 ) -> Option<(TableRef, Option<String>)> {

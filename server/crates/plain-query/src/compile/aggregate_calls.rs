@@ -1,15 +1,13 @@
 //! Compiles the calls of aggregate functions. The result of each becomes a computed column.
 
 use kalam_link_core::{DataType, Value};
+use kalam_sql::expr_tree::{Node, Ty, TypedNode, constant, simple_call};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr};
 
 use super::select_list::{TERMS_MAX, order_column};
 use super::{Compiler, Operand};
-use crate::expr::compile::constant;
-use crate::expr::{Node, Ty, TypedNode};
-use crate::plain_query::AggregateCall;
-use crate::plain_query::aggregate::{Aggregate, AggregateSyntax};
-use crate::scalar_functions::simple_call;
+use crate::AggregateCall;
+use crate::aggregate::{Aggregate, AggregateSyntax};
 
 impl Compiler<'_, '_> {
     /// Returns the node that reads an aggregate's result, and whether that is a computed number.

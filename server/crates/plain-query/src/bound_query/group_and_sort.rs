@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{OrderColumn, Row};
+use kalam_sql::Error;
 
 use super::{BoundQuery, NearestRows, Rows};
-use crate::error::Error;
-use crate::plain_query::aggregate::Accumulator;
-use crate::plain_query::{AggregateCall, ExprId};
+use crate::aggregate::Accumulator;
+use crate::{AggregateCall, ExprId};
 
 /// The values by which rows are grouped. All NULLs are equal.
 #[derive(PartialEq, Eq)]

@@ -4,13 +4,12 @@
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
+use kalam_sql::expr_tree::conjuncts;
+use kalam_sql::{fold, walk};
 use sqlparser::ast::{self, BinaryOperator, SelectItem};
 
 use super::PlainTable;
 use super::names::{BlockNames, Lookup, reference};
-use crate::primary_key_filter::conjuncts;
-use crate::token_reader::fold;
-use crate::walk;
 
 /// The maximum number of listed columns that a block passes to a source. Each is compared with each output.
 const LISTED_COLUMNS_MAX: usize = 16;

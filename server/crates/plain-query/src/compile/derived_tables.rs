@@ -6,16 +6,15 @@
 use std::mem::{replace, take};
 use std::rc::Rc;
 
-use kalam_link_core::{Field, Value};
-use kalam_model::ViewDef;
+use kalam_link_core::Value;
+use kalam_model::{Field, ViewDef};
+use kalam_sql::expr_tree::{Node, constant};
+use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::names::{SourceColumn, SourceNames, full_name};
 use super::{Compiler, Operand, PendingBlock};
-use crate::expr::Node;
-use crate::expr::compile::constant;
-use crate::plain_query::query_shape::{JoinKind, QueryParts};
-use crate::plain_query::{Formula, Relation, SubqueryKind};
+use crate::{Formula, Relation, SubqueryKind};
 
 /// A query in FROM.
 pub(super) enum Derived<'q, 't> {
@@ -67,7 +66,7 @@ impl<'t> Compiler<'_, 't> {
 
     fn view(&mut self, view: &'t ViewDef, inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
         let outer = (take(&mut self.ctes), self.view.replace(view));
-        let compile = |this: &mut Self| this.query(&*crate::parse_query(&view.query).ok()?);
+        let compile = |this: &mut Self| this.query(&*kalam_sql::parse_query(&view.query).ok()?);
         let mut inner = self.inner_block(inner, compile)?;
         (self.ctes, self.view) = outer;
         for ((field, _), name) in inner.outputs.iter_mut().zip(&view.columns) {

@@ -5,15 +5,12 @@ use std::cmp::Ordering;
 use kalam_functions::cast::{OnFailure, cast};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
+use kalam_sql::expr_tree::{Arithmetic, Ty, apply_arithmetic};
+use kalam_sql::{Error, fold};
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
     FunctionArguments,
 };
-
-use crate::error::Error;
-use crate::eval::arithmetic;
-use crate::expr::{Arithmetic, Ty};
-use crate::token_reader::fold;
 
 /// The precision that DataFusion adds to a decimal type for its sum.
 const SUM_DIGITS: u8 = 10;
@@ -206,7 +203,7 @@ impl Accumulator {
                 Value::Decimal(sum.ok_or(Error::Overflow)?)
             }
             (sum, more) => {
-                arithmetic::apply(Arithmetic::Add, sum, &more, [Ty::of(sum), Ty::of(&more)])?
+                apply_arithmetic(Arithmetic::Add, sum, &more, [Ty::of(sum), Ty::of(&more)])?
             }
         };
         Ok(())

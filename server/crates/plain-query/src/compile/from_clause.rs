@@ -2,21 +2,19 @@
 
 use std::ops::Range;
 
-use kalam_link_core::Field;
 use kalam_link_core::value::FieldFlag;
-use kalam_model::TableDef;
+use kalam_model::{Field, TableDef};
+use kalam_sql::expr_tree::{Node, conjuncts};
+use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
+use kalam_sql::text_search_call::with_score_column;
+use kalam_sql::walk;
 use sqlparser::ast::{self, TableFactor};
 
 use super::derived_tables::Derived;
 use super::join_order::{join_order, listed_columns, listed_in_projection};
 use super::names::{SourceColumn, SourceNames, full_name};
 use super::{Compiler, Cte, PendingBlock, PlainRelation, Shapes};
-use crate::expr::Node;
-use crate::plain_query::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
-use crate::plain_query::{Block, ExprId, Relation, Source};
-use crate::primary_key_filter::conjuncts;
-use crate::text_search_call::with_score_column;
-use crate::walk;
+use crate::{Block, ExprId, Relation, Source};
 
 /// The maximum number of sources whose order is chosen, which takes quadratic time.
 const MOVABLE_SOURCES_MAX: usize = 16;
@@ -286,6 +284,7 @@ fn source_column(table: &TableDef, index: usize, name: &str, kind: JoinKind) -> 
             data_type: column.data_type,
             index,
             flags: flags.into_iter().flatten().collect(),
+            declared: column.declared.clone(),
         },
         node: Node::Column(index),
         is_computed_number: false,

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{OrderColumn, TableKind};
+use kalam_sql::expr_tree::{Node, TypedNode};
 
 use super::{Compiler, PendingBlock, Shapes};
-use crate::expr::{Node, TypedNode};
-use crate::plain_query::{Block, ExprId, Formula, Relation, Source, Stage, SubqueryKind};
+use crate::{Block, ExprId, Formula, Relation, Source, Stage, SubqueryKind};
 
 impl<'t> Compiler<'_, 't> {
     pub(super) fn finish(&mut self, mut pending: PendingBlock<'t>) -> Option<PendingBlock<'t>> {

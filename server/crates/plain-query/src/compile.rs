@@ -14,16 +14,15 @@ mod select_list;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kalam_link_core::Field;
-use kalam_model::{IndexDef, TableDef, ViewDef};
+use kalam_model::{Field, IndexDef, TableDef, ViewDef};
+use kalam_sql::Limit;
+use kalam_sql::expr_tree::shorten;
+use kalam_sql::query_shape::{QueryParts, QueryShape, plain_alias, plain_select};
+use kalam_sql::statement::TableRef;
+use kalam_sql::text_search_call::TextSearchCall;
 use sqlparser::ast::{self, LimitClause, SetExpr};
 
-use super::query_shape::{QueryParts, plain_alias, plain_select};
-use super::{Block, PlainQuery, QueryShape};
-use crate::limit_clause::Limit;
-use crate::statement::TableRef;
-use crate::text_search_call::TextSearchCall;
-use crate::token_reader::shorten;
+use super::{Block, PlainQuery};
 use expressions::Operand;
 use names::BlockNames;
 

@@ -2,13 +2,11 @@
 
 use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::{Restriction, Row, TableDef};
+use kalam_sql::Error;
+use kalam_sql::expr_tree::{KeyPart, RestrictionExtractor, TypedNode, equal_key};
+use kalam_sql::query_shape::JoinKind;
 
 use super::{BoundQuery, Rows, needs_planner};
-use crate::column_restrictions::RestrictionExtractor;
-use crate::error::Error;
-use crate::expr::TypedNode;
-use crate::plain_query::query_shape::JoinKind;
-use crate::primary_key_filter::{KeyPart, equal_key};
 
 impl BoundQuery<'_> {
     /// Applies the conditions that read only the first source to its rows.
