@@ -38,8 +38,8 @@ use clap::Parser;
 use kalam_cli_common::bench_args::{Action, Args, Run};
 use kalam_cli_common::color::{Color, color_mode};
 use kalam_cli_common::find_binary::find_binary;
+use kalam_cli_common::stop_signal::stop_signal;
 use kalam_cli_common::text::{escape_for_terminal, with_causes};
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
@@ -174,7 +174,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         plan.peers.push(peer);
     }
     epoll::raise_descriptor_limit()?;
-    let interrupted = listen_for_signals()?;
+    let interrupted = stop_signal()?;
     let before = MachineLoad::probe(&plan.directory)?;
     let outcome = tokio::select! {
         biased;
@@ -192,20 +192,6 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
     }
     print(&report.text())?;
     outcome
-}
-
-/// Returns a future that completes on SIGINT, SIGTERM or SIGHUP. Handling them lets the run stop its servers first.
-fn listen_for_signals() -> Result<impl Future<Output = ()>, Failure> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {

@@ -5,4 +5,6 @@
 pub mod bench_args;
 pub mod color;
 pub mod find_binary;
+#[cfg(unix)]
+pub mod stop_signal;
 pub mod text;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -10,11 +9,11 @@ use std::time::Duration;
 
 use kalam_cli_common::color::Color;
 use kalam_cli_common::find_binary::find_binary;
+use kalam_cli_common::stop_signal::stop_signal;
 use kalam_link::Client;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::ChildStdout;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::process_group::ProcessGroup;
 use super::{ProjectError, mailbox, print, read_json};
@@ -133,20 +132,6 @@ fn lock_project() -> Result<File, Error> {
 
 fn read_settings() -> Result<Settings, Error> {
     Ok(read_json::<Manifest>(Path::new(MANIFEST))?.kalam)
-}
-
-/// Catches the signals that would otherwise leave the child processes running.
-fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }
 
 fn reserve(port: u16, option: &'static str) -> Result<(TcpListener, u16), ProjectError> {
