@@ -114,26 +114,23 @@ missing_client_packages() {
     psql --version >/dev/null 2>&1 || echo postgresql-client
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     if wants_long_tests; then
+        [ -e /usr/sbin/pgbouncer ] || has pgbouncer || echo pgbouncer
         has javac || echo default-jdk-headless
         [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
     fi
 }
 
-python_home=$cache/python
-python_requirements=server/tests/postgres-clients/python/requirements.txt
+clients=server/tests/postgres-clients
 
-# The virtual environment keeps a copy of the requirements that it was installed from. The import fails if the
+# Installs a requirements file into a virtual environment, which keeps a copy of the file. The import fails if the
 # environment's Python was upgraded or removed.
-has_python_packages() {
-    cmp -s "$python_requirements" "$python_home/requirements.txt" &&
-        "$python_home/bin/python" -c 'import psycopg' 2>/dev/null
-}
-
-install_python_packages() {
-    say "installing Python packages into $python_home"
-    python3 -m venv --clear "$python_home"
-    "$python_home/bin/pip" install --quiet --disable-pip-version-check --requirement "$python_requirements" >&2
-    cp "$python_requirements" "$python_home/requirements.txt"
+need_python_packages() {
+    local home=$cache/$1 requirements=$clients/$2
+    "$home/bin/python" -c 'import psycopg' 2>/dev/null || python3 -m venv --clear "$home"
+    cmp -s "$requirements" "$home/${requirements##*/}" && return
+    say "installing Python packages into $home"
+    "$home/bin/pip" install --quiet --disable-pip-version-check --requirement "$requirements" >&2
+    cp "$requirements" "$home"
 }
 
 # The tests connect to chromedriver through `localhost`, which containers and minimal systems may not resolve.
@@ -305,7 +302,10 @@ fi
 if wants clients; then
     mapfile -t packages < <(missing_client_packages)
     [ "${#packages[@]}" -eq 0 ] || install_packages "${packages[@]}"
-    has_python_packages || install_python_packages
+    need_python_packages python python/requirements.txt
+    # The frameworks need an older SQLAlchemy.
+    need_python_packages python-frameworks frameworks/requirements.txt
+    if wants_long_tests; then need_python_packages python-frameworks frameworks/requirements-long.txt; fi
 fi
 
 if wants js || wants ui; then
@@ -317,6 +317,12 @@ if wants js; then
     has_localhost || name_localhost
     need_bindgen wasm-bindgen-test-runner
     need_npm_packages all
+    if wants_long_tests; then (
+        cd "$clients/frameworks"
+        need_npm_packages all
+        # Mastra needs a newer Node, whose package is the only one that may run its install script.
+        [ -x node_modules/.bin/node ] || npm rebuild node --ignore-scripts=false >&2
+    ); fi
 elif wants ui; then
     need_npm_packages ui --workspace link-ts --workspace ui
 fi

@@ -8,8 +8,12 @@ import pg from "pg";
 import { afterAll, beforeAll, onTestFinished } from "vitest";
 import { TestServer, until } from "../../../link-ts/test/support/server.js";
 
-/** The virtual environment that `scripts/setup.sh clients` creates. */
+// The virtual environments that `scripts/setup.sh clients` creates.
 export const python = join(homedir(), ".cache/kalamdb/python/bin/python");
+export const frameworksPython = join(
+  homedir(),
+  ".cache/kalamdb/python-frameworks/bin/python",
+);
 
 /** Runs a server around the tests of the current file or suite. */
 export function useListener() {
