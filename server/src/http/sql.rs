@@ -133,9 +133,11 @@ pub(super) async fn handle(
     };
     let meta = RequestMeta {
         writing_calls: kalam_executor::WritingCalls::Idempotent,
+        allows_missing_tables: false,
         is_committing: None,
         memory: None,
         is_long_poll: None,
+        lock_wait: kalam_executor::LockWait::Never,
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts, state.scheme),
@@ -144,6 +146,7 @@ pub(super) async fn handle(
         writer: None,
         presence: None,
         bytes: admitted.bytes,
+        array_bytes: Default::default(),
         freshness: admitted.freshness,
     };
     let (caller, sql) = (&admitted.caller, &admitted.sql);

@@ -14,8 +14,8 @@ use kalam_executor::{
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{SqlRequest, Status};
 use kalam_link_core::message::{Serialization, TransactionState};
-use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText};
-use kalam_model::{Caller, ServerError};
+use kalam_link_core::{BytesEncoding, ErrorCode, JsonText};
+use kalam_model::{Caller, Field, ServerError};
 use kalam_serving::auth::SocketCredentials;
 use kalam_serving::metrics::RunningSql;
 use kalam_serving::response::{EncodedResponse, RequestError};
@@ -85,6 +85,7 @@ impl QueryJob {
         };
         let meta = RequestMeta {
             writing_calls: kalam_executor::WritingCalls::Idempotent,
+            allows_missing_tables: false,
             x_request_id: self.loggable_id(),
             client_ip: Some(self.client_ip),
             ws_origin: None,
@@ -93,10 +94,12 @@ impl QueryJob {
             writer: None,
             presence: Some(&self.presence),
             bytes: self.bytes,
+            array_bytes: Default::default(),
             freshness,
             is_committing: None,
             memory: None,
             is_long_poll: None,
+            lock_wait: kalam_executor::LockWait::Never,
         };
         let (caller, request) = (&self.caller, &self.request);
         let run = statements.run_in(session.as_deref_mut(), caller, request, meta, running);
@@ -181,7 +184,11 @@ fn encode(
         }
         Serialization::Msgpack => {
             let rows = |rows: EncodedRows| JsonText::from(Box::<RawValue>::from(rows));
-            let columns = |columns: EncodedColumns| columns.to_vec();
+            let for_client = |field: &Field| Field {
+                declared: None,
+                ..field.clone()
+            };
+            let columns = |columns: EncodedColumns| Vec::from_iter(columns.iter().map(for_client));
             Frame::encode(
                 &message(id, response, transaction, rows, columns),
                 serialization,

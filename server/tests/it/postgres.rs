@@ -2,12 +2,18 @@
 
 mod authentication;
 mod catalog;
+mod checkpoints;
 mod cluster;
 mod copy;
+mod default_table_type;
 mod error_fields;
+mod formats;
 mod interruptions;
 mod malformed_input;
+mod pg_dump;
+mod row_locks;
 mod sessions;
+mod settings;
 mod statements;
 mod transactions;
 

@@ -12,6 +12,7 @@ pub(crate) mod except_intersect_all;
 pub(crate) mod hide_outer_join_constants;
 pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_nulls_in_simplifier;
+pub(crate) mod lateral_unnest;
 pub(crate) mod lead_lag_ignore_nulls;
 pub(crate) mod qualify_wildcards;
 pub(crate) mod range_frames;

@@ -6,16 +6,27 @@ use crate::cast::invalid;
 use crate::error::Error;
 
 pub fn format(bytes: &[u8]) -> String {
-    "\\x".chars().chain(hex_digits(bytes)).collect()
+    hex_after("\\x", bytes)
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    hex_digits(bytes).collect()
+    hex_after("", bytes)
 }
 
-fn hex_digits(bytes: &[u8]) -> impl Iterator<Item = char> {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16))
+// The listener converts every BYTES value to hex and back, so neither loop branches on the data.
+fn hex_after(prefix: &str, bytes: &[u8]) -> String {
+    let digit = |value: u8| value + b'0' + u8::from(value > 9) * (b'a' - b'0' - 10);
+    let mut text = Vec::from(prefix);
+    text.resize(prefix.len() + 2 * bytes.len(), 0);
+    for (pair, byte) in text[prefix.len()..]
+        .as_chunks_mut::<2>()
+        .0
+        .iter_mut()
+        .zip(bytes)
+    {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
+    }
+    String::from_utf8(text).expect("digits are ASCII")
 }
 
 /// Parses pairs of hexadecimal digits.
@@ -23,7 +34,14 @@ pub fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
     let (pairs, []) = digits.as_chunks::<2>() else {
         return None;
     };
-    pairs.iter().map(|pair| byte_of(pair, 16)).collect()
+    let is_valid = digits
+        .iter()
+        .fold(true, |all, digit| all & digit.is_ascii_hexdigit());
+    let value = |digit: u8| (digit & 15) + 9 * (digit >> 6);
+    let bytes = pairs
+        .iter()
+        .map(|[high, low]| (value(*high) << 4) | value(*low));
+    is_valid.then(|| bytes.collect())
 }
 
 /// Parses the hex format, or the older format with octal escapes.

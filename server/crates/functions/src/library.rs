@@ -12,6 +12,7 @@ mod date_part;
 mod date_time;
 mod datum;
 mod encoding;
+pub mod enums;
 mod format;
 mod interval;
 mod json;
@@ -36,6 +37,7 @@ pub use datum::Datum;
 pub use interval::{Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
 pub use json::order::{JSON_ORDER_KEY, json_choice};
+pub use regexp::translate_end_anchors;
 pub use signature::{Argument, Kind, Type};
 
 use crate::error::Error;

@@ -64,7 +64,13 @@ impl AllowedValues {
     /// Returns the range of strings that start with the literal prefix of a LIKE pattern.
     #[must_use]
     pub fn like(pattern: &str, escape: char) -> Vec<Self> {
-        let prefix = pattern.split(['%', '_', escape]).next().unwrap_or_default();
+        let is_special = |character: &char| ['%', '_', escape].contains(character);
+        let mut characters = pattern.chars();
+        let prefix = String::from_iter(std::iter::from_fn(|| match characters.next()? {
+            '%' | '_' => None,
+            own if own == escape => characters.next().filter(is_special),
+            own => Some(own),
+        }));
         let Some((at, last)) = prefix.char_indices().next_back() else {
             return Vec::new();
         };
@@ -72,7 +78,7 @@ impl AllowedValues {
             .nth(1)
             .map(|next| Self::Below(Value::Text(format!("{}{next}", &prefix[..at]))));
         end.into_iter()
-            .chain([Self::AtLeast(Value::Text(prefix.to_owned()))])
+            .chain([Self::AtLeast(Value::Text(prefix))])
             .collect()
     }
 }
@@ -94,10 +100,13 @@ impl Restriction {
             .collect()
     }
 
-    /// Returns the restrictions that hold for `left OR right`. Only columns for which both sides list values stay
-    /// restricted.
+    /// Returns the restrictions that hold for `left OR right`. A column stays restricted if both sides list values, or if one
+    /// lists strings and the other has a range, as in `path = 'a' OR path LIKE 'a/%'`.
     #[must_use]
     pub fn either(mut left: Vec<Self>, right: &[Self]) -> Vec<Self> {
+        let own = left.iter().filter_map(|bound| bound.widened(right));
+        let bounds =
+            Vec::from_iter(own.chain(right.iter().filter_map(|bound| bound.widened(&left))));
         left.retain_mut(
             |one| match (&mut one.allowed, Self::values(right, one.column)) {
                 (AllowedValues::OneOf(values), Some(more)) => {
@@ -107,7 +116,34 @@ impl Restriction {
                 _ => false,
             },
         );
+        left.extend(bounds);
         left
+    }
+
+    /// Returns this bound, moved so that it also allows the strings that `other` lists for the column.
+    fn widened(&self, other: &[Self]) -> Option<Self> {
+        let listed = || -> Option<Vec<&String>> {
+            let values = Self::values(other, self.column)?.iter();
+            let strings = values.map(|value| match value {
+                Value::Text(text) => Some(text),
+                _ => None,
+            });
+            strings.collect()
+        };
+        let allowed = match &self.allowed {
+            AllowedValues::AtLeast(Value::Text(start)) => {
+                let least = listed()?.into_iter().fold(start, Ord::min);
+                AllowedValues::AtLeast(Value::Text(least.clone()))
+            }
+            AllowedValues::Below(Value::Text(end)) if listed()?.iter().all(|text| *text < end) => {
+                self.allowed.clone()
+            }
+            _ => return None,
+        };
+        Some(Self {
+            column: self.column,
+            allowed,
+        })
     }
 
     /// Returns the shortest list of values that `column` is restricted to.

@@ -26,6 +26,8 @@ pub(super) enum Aggregate {
     BoolAnd,
     BoolOr,
     StringAgg,
+    /// It receives each element in its wire form.
+    ArrayAgg,
     /// `json_agg` or `jsonb_agg`, with the function that converts each value.
     JsonAgg(&'static str),
 }
@@ -109,6 +111,7 @@ impl Aggregate {
             "bool_and" | "every" => Self::BoolAnd,
             "bool_or" => Self::BoolOr,
             "string_agg" => Self::StringAgg,
+            "array_agg" => Self::ArrayAgg,
             "json_agg" => Self::JsonAgg("to_json"),
             "jsonb_agg" => Self::JsonAgg("to_jsonb"),
             _ => return None,
@@ -116,13 +119,14 @@ impl Aggregate {
     }
 
     const fn depends_on_order(self) -> bool {
-        matches!(self, Self::StringAgg | Self::JsonAgg(_))
+        matches!(self, Self::StringAgg | Self::ArrayAgg | Self::JsonAgg(_))
     }
 
     /// Returns the result type, or `None` if the aggregate needs the planner.
     pub fn result_type(self, argument: DataType) -> Option<DataType> {
         use DataType as D;
         match (self, argument) {
+            (Self::ArrayAgg, _) => Some(D::Json),
             (Self::Count, _) => Some(D::BigInt),
             (Self::Sum, D::Decimal { precision, scale }) => Some(D::Decimal {
                 precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),
@@ -156,10 +160,11 @@ impl Accumulator {
         let wanted = match (self.function, value) {
             (A::JsonAgg(_), Value::Json(json)) => return self.append(json, ", "),
             (A::JsonAgg(_), _) => return self.append("null", ", "),
+            (A::ArrayAgg, Value::Json(cell)) => return self.append(cell, ","),
             (_, Value::Null) => return Ok(()),
             (A::StringAgg, Value::Text(text)) => return self.append(text, separator),
             (A::Sum | A::Avg, _) => return self.add_number(value),
-            (A::Count | A::StringAgg, _) => None,
+            (A::Count | A::StringAgg | A::ArrayAgg, _) => None,
             (A::Min | A::BoolAnd, _) => Some(Ordering::Less),
             (A::Max | A::BoolOr, _) => Some(Ordering::Greater),
         };
@@ -175,6 +180,7 @@ impl Accumulator {
             Value::Text(text) if text.len() + item.len() > kalam_functions::TEXT_BYTES_MAX => {
                 let function = match self.function {
                     Aggregate::StringAgg => "string_agg",
+                    Aggregate::ArrayAgg => "array_agg",
                     _ => "json_agg",
                 };
                 return Err(Error::ResultTooLarge { function });
@@ -213,7 +219,9 @@ impl Accumulator {
         match (self.function, self.result) {
             (Aggregate::Count, _) => Value::BigInt(self.count),
             (Aggregate::Avg, Value::Double(sum)) => Value::Double(sum / self.count as f64),
-            (Aggregate::JsonAgg(_), Value::Text(items)) => Value::Json(format!("[{items}]")),
+            (Aggregate::JsonAgg(_) | Aggregate::ArrayAgg, Value::Text(items)) => {
+                Value::Json(format!("[{items}]"))
+            }
             (_, result) => result,
         }
     }

@@ -12,7 +12,7 @@ mod subqueries;
 use std::borrow::Cow;
 
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_link_core::{DataType, SeqId, Value};
+use kalam_link_core::{BytesEncoding, DataType, SeqId, Value};
 use kalam_model::Row;
 use kalam_sql::expr_tree::{Binder, Context, Node, Ty, TypedNode, read_column};
 use kalam_sql::{Error, EvalContext, Limit, RowValues};
@@ -45,6 +45,7 @@ pub struct BoundQuery<'a> {
     end: usize,
     /// The budget for all rows together, because they are evaluated on a thread that all requests share.
     budget: ScanBudget,
+    array_bytes: BytesEncoding,
     /// Only a query that can run for long has one.
     stop_signal: Option<StopSignal<'a>>,
 }
@@ -125,9 +126,11 @@ impl Block {
         let offset = self
             .offset
             .map_or(Ok(0), |own| count(own, u32::MAX.into()))?;
+        let is_null = |limit: Limit| matches!(limit, Limit::Parameter(index) if context.params.get(index) == Some(&Json::Null));
         // Prisma sends the largest BIGINT for "no limit".
         let limit = self
             .limit
+            .filter(|own| !is_null(*own))
             .map_or(Ok(usize::MAX), |own| count(own, i64::MAX.unsigned_abs()))?;
         Ok(BoundQuery {
             block: self,
@@ -140,6 +143,7 @@ impl Block {
             offset,
             end: limit.saturating_add(offset),
             budget: ScanBudget::new(budget),
+            array_bytes: BytesEncoding::Array,
             stop_signal,
         })
     }
@@ -171,6 +175,14 @@ impl<'a> BoundQuery<'a> {
     #[must_use]
     pub fn sources(&self) -> &'a [Source] {
         &self.block.sources
+    }
+
+    /// Chooses the form of BYTES elements in the results of `array_agg`.
+    pub fn encode_array_bytes_as(&mut self, encoding: BytesEncoding) {
+        self.array_bytes = encoding;
+        for subquery in &mut self.subqueries {
+            subquery.encode_array_bytes_as(encoding);
+        }
     }
 
     /// Lets the block's expressions scan as much text again. A query that can run for long does so between batches.

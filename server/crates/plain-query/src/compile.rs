@@ -10,11 +10,13 @@ mod from_clause;
 mod join_order;
 mod names;
 mod select_list;
+mod set_functions;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kalam_model::{Field, IndexDef, TableDef, ViewDef};
+use kalam_link_core::DataType;
+use kalam_model::{EnumType, Field, IndexDef, TableDef, ViewDef};
 use kalam_sql::Limit;
 use kalam_sql::expr_tree::shorten;
 use kalam_sql::query_shape::{QueryParts, QueryShape, plain_alias, plain_select};
@@ -90,6 +92,8 @@ struct Compiler<'a, 't> {
     nodes: usize,
     blocks: usize,
     obstacle: Option<Obstacle>,
+    /// The enum type of the column or subquery that has just been resolved, which its expression takes.
+    operand_enum: Option<Arc<EnumType>>,
 }
 
 /// A common table expression.
@@ -109,6 +113,11 @@ struct PendingBlock<'t> {
     listed_outputs: Vec<String>,
     /// Whether the clause that is being compiled may call aggregates.
     allows_aggregates: bool,
+    /// Whether the outputs become result columns unchanged.
+    is_result: bool,
+    /// Whether the next aggregate or subquery is a whole result column. Only there can `array_agg` appear, because its value
+    /// is already encoded for the client.
+    is_at_result_column: bool,
 }
 
 impl PlainQuery {
@@ -136,8 +145,10 @@ impl PlainQuery {
             nodes: 0,
             blocks: 1,
             obstacle: None,
+            operand_enum: None,
         };
         compiler.current.block.may_scan = true;
+        compiler.current.is_result = true;
         let root = compiler.query(query).and_then(|()| {
             let root = std::mem::take(&mut compiler.current);
             compiler.finish(root)
@@ -256,12 +267,27 @@ impl<'t> Compiler<'_, 't> {
             self.beyond_simple()?;
         }
         if let Some(limit) = limit {
-            self.current.block.limit = Some(Limit::read(limit).ok()??);
+            self.current.block.limit = Some(self.row_count(limit)?);
         }
         if let Some(offset) = offset {
-            self.current.block.offset = Some(Limit::read(&offset.value).ok()??);
+            self.current.block.offset = Some(self.row_count(&offset.value)?);
         }
         limit_by.is_empty().then_some(())
+    }
+
+    fn row_count(&self, mut count: &ast::Expr) -> Option<Limit> {
+        if let ast::Expr::Cast {
+            expr, data_type, ..
+        } = count
+            && matches!(
+                kalam_sql::cast_type(data_type),
+                Ok(DataType::Int | DataType::BigInt)
+            )
+        {
+            self.beyond_simple()?;
+            count = expr;
+        }
+        Limit::read(count).ok()?
     }
 }
 

@@ -1,7 +1,7 @@
 //! Plain queries: SELECT statements that can run without the planner.
 //!
 //! A plain query is a tree of *blocks*, one for each SELECT. A block joins its sources with nested loops, and filters,
-//! groups, sorts and limits the rows. A source is a table, another block or a UNION of blocks.
+//! groups, sorts and limits the rows. A source is a table, a set-returning function, another block or a UNION of blocks.
 //!
 //! ```text
 //! AST ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
@@ -17,10 +17,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use kalam_link_core::DataType;
-use kalam_model::{Field, OrderColumn};
+use kalam_model::{EnumType, Field, OrderColumn};
 use kalam_sql::Limit;
 use kalam_sql::expr_tree::{Comparison, Function, Node, TypedNode};
 use kalam_sql::query_shape::JoinKind;
+use kalam_sql::set_function::Elements;
 use sqlparser::ast;
 
 pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
@@ -58,6 +59,10 @@ struct Block {
     subqueries: Vec<Subquery>,
     /// The values of subqueries and of a merged block's outputs. Each reads only those before it.
     computed: Vec<ComputedValue>,
+    /// The columns of each set-returning function in FROM.
+    functions: Vec<Vec<FunctionColumn>>,
+    /// The position of `row_number() OVER ()` in the working row.
+    row_number: Option<usize>,
     /// The sources, in join order. There is at least one.
     sources: Vec<Source>,
     /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
@@ -94,6 +99,7 @@ struct CompiledExpr {
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
     is_condition: bool,
+    enum_type: Option<Arc<EnumType>>,
 }
 
 /// An item in FROM.
@@ -121,8 +127,18 @@ pub enum Relation {
     Subquery(usize),
     /// The rows of the block's first subqueries, whose number this is.
     Union(usize),
+    /// An index into the block's set-returning functions.
+    Function(usize),
     /// The single, empty row of a SELECT without FROM.
     OneRow,
+}
+
+/// A column of a set-returning function, whose values are the elements of an array.
+#[derive(Debug)]
+struct FunctionColumn {
+    array: ExprId,
+    elements: Elements,
+    data_type: DataType,
 }
 
 /// A block inside another block.
@@ -187,6 +203,8 @@ struct Grouping {
 struct AggregateCall {
     function: Aggregate,
     argument: ExprId,
+    /// The elements of the argument of `array_agg(ARRAY[…])`. `argument` is the first.
+    elements: Vec<ExprId>,
     /// The second argument of `string_agg`.
     separator: Option<ExprId>,
     is_distinct: bool,
@@ -275,7 +293,10 @@ impl AggregateCall {
     /// Returns the expressions that it evaluates for each row.
     fn inputs(&self) -> impl Iterator<Item = &ExprId> {
         let arguments = std::iter::once(&self.argument).chain(&self.separator);
-        arguments.chain(&self.order_values).chain(&self.filter)
+        arguments
+            .chain(&self.elements)
+            .chain(&self.order_values)
+            .chain(&self.filter)
     }
 }
 

@@ -135,7 +135,13 @@ pub async fn collect(
         }
         row_count += batch.num_rows() as u64;
         env.result_budget.check(row_count, encoded.len())?;
-        json_encoding::json_rows(&batch, env.meta.bytes, &env.result_budget, &mut encoded)?;
+        json_encoding::json_rows(
+            &batch,
+            env.meta.bytes,
+            env.meta.array_bytes,
+            &env.result_budget,
+            &mut encoded,
+        )?;
         memory.try_resize(encoded.len())?;
     }
     let result = result::encoded_rows(&env.caller.user, fields, encoded, row_count);

@@ -54,13 +54,72 @@ pub fn calls_text_search(sql: &str) -> bool {
 /// Returns whether a default, a CHECK constraint or a policy of the table calls a text search function.
 #[must_use]
 pub fn table_calls_text_search(table: &TableDef) -> bool {
+    stored_expressions(table).any(|sql| calls_text_search(sql))
+}
+
+/// Returns whether an expression has a function or a cast that needs cluster level 14 and storage format 17.
+#[must_use]
+pub fn needs_level_14(sql: &str) -> bool {
+    // Older servers reject this escape in a regular expression.
+    let mentions = |word: &str| sql.to_ascii_lowercase().contains(word);
+    if sql.contains(r"\Z")
+        && ["~", "regexp_", "similar", "substring"]
+            .into_iter()
+            .any(mentions)
+    {
+        return true;
+    }
+    const FUNCTIONS: &[&str] = &["jsonb_path_match", "json_values_to_json"];
+    let find = |expr: &ast::Expr| match expr {
+        ast::Expr::Cast {
+            data_type: ast::DataType::Enum(..),
+            ..
+        } => true,
+        // The older names are unqualified and unquoted.
+        ast::Expr::Cast {
+            data_type: ast::DataType::Custom(name, _),
+            ..
+        } => !["vector", "embedding"].contains(&&*name.to_string().to_ascii_lowercase()),
+        ast::Expr::Function(function) => {
+            simple_call(function).is_some_and(|(name, _)| FUNCTIONS.contains(&&*name))
+        }
+        _ => false,
+    };
+    parse_expr(sql).is_ok_and(|expr| walk::any_expression(&expr, find) || has_array_value(expr))
+}
+
+/// Returns whether an expression creates an array, other than the list of an IN that is written with ANY.
+fn has_array_value(mut expr: ast::Expr) -> bool {
+    let _ = walk::expressions_mut(&mut expr, |part| {
+        if let Some(list) = crate::functions::syntax::array_comparison_as_list(part) {
+            *part = list;
+        }
+        std::ops::ControlFlow::<()>::Continue(())
+    });
+    let is_cast = |part: &ast::Expr| {
+        matches!(
+            part,
+            ast::Expr::Cast {
+                data_type: ast::DataType::Array(_),
+                ..
+            }
+        )
+    };
+    matches!(expr, ast::Expr::Array(_)) || walk::any_expression(&expr, is_cast)
+}
+
+/// Returns whether a field or an expression of the table needs cluster level 14 and storage format 17.
+#[must_use]
+pub fn table_needs_level_14(table: &TableDef) -> bool {
+    table.needs_format_17() || stored_expressions(table).any(|sql| needs_level_14(sql))
+}
+
+fn stored_expressions(table: &TableDef) -> impl Iterator<Item = &String> {
     let policies = table
         .each_policy()
         .flat_map(Policy::conditions)
         .map(|condition| &condition.sql);
-    defaults_and_checks(table)
-        .chain(policies)
-        .any(|sql| calls_text_search(sql))
+    defaults_and_checks(table).chain(policies)
 }
 
 /// Returns the SQL of the column defaults and CHECK constraints.

@@ -3,10 +3,12 @@
 //! Parsing uses sqlparser with this crate's dialect. Statements that sqlparser does not know are parsed by hand from
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
+pub mod array_operation;
 mod array_params;
 mod check_constraint;
 mod column_defaults;
 mod column_restrictions;
+pub mod enum_names;
 mod eval;
 mod expr;
 pub mod expr_tree;
@@ -14,6 +16,7 @@ mod expression_rules;
 mod extended_functions;
 mod file_placeholders;
 pub mod functions;
+mod index_mapping;
 mod limit_clause;
 mod namespace_alias;
 mod params;
@@ -26,6 +29,7 @@ pub mod query_shape;
 mod redact;
 mod rounded_params;
 mod scalar_functions;
+pub mod set_function;
 pub mod statement;
 mod subscribe;
 #[cfg(test)]
@@ -51,6 +55,7 @@ pub use extended_functions::{
     table_calls_text_search, table_is_extended, table_needs_level_14,
 };
 pub use file_placeholders::replace_file_placeholders;
+pub use index_mapping::{declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
@@ -60,7 +65,9 @@ pub use kalam_functions::json_operators::{
     JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,
 };
 pub use kalam_functions::scan_budget::ScanBudget;
-pub use kalam_functions::{PARAMETERS_MAX, TEXT_BYTES_MAX, bytea, decimal_arithmetic, error};
+pub use kalam_functions::{
+    PARAMETERS_MAX, TEXT_BYTES_MAX, array, bytea, decimal_arithmetic, error,
+};
 pub use limit_clause::Limit;
 pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};
 pub use params::{
@@ -86,5 +93,7 @@ pub use subscribe::projection::Projection;
 pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription};
 pub use token_reader::fold;
 pub use tokenize::{EXPRESSION_DEPTH_MAX, SET_OPERATIONS_MAX};
-pub use type_names::{cast_type, column_type, is_unconstrained_decimal, is_unsized_vector};
+pub use type_names::{
+    cast_type, column_type, element_type, is_unconstrained_decimal, is_unsized_vector,
+};
 pub use vector_distance::{metric_of_function, metric_of_operator, parse_vector};

@@ -4,12 +4,13 @@
 //! caller can see. Every accepted node is destructured without `..`, so a field that a parser upgrade adds is a compile
 //! error. A field that is bound to `_` is known to work.
 
+mod deparsed;
 mod expr;
 mod rewrite;
 
 use std::ops::ControlFlow;
 
-use kalam_model::check_identifier;
+use kalam_model::object_name;
 use sqlparser::ast::{
     Cte, Expr, Fetch, Function, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator,
     LimitClause, NamedWindowDefinition, NamedWindowExpr, ObjectName, ObjectNamePart, OrderBy,
@@ -20,6 +21,7 @@ use sqlparser::ast::{
 
 use crate::error::Error;
 use crate::parse::all_users;
+use crate::set_function::SetFunctionCall;
 use crate::text_search_call::{self, TextSearchCall};
 use crate::token_reader::fold;
 use crate::tokenize::standard_syntax::volatile_function;
@@ -33,7 +35,7 @@ use rewrite::rewrite;
 /// the plan at every step.
 pub const RELATIONS_MAX: usize = 256;
 
-/// The functions that are allowed in FROM.
+/// The functions that are allowed in FROM, apart from those of [`SetFunctionCall`].
 const TABLE_FUNCTIONS: [&str; 3] = ["generate_series", "range", "unnest"];
 
 /// Checks a whole query.
@@ -68,7 +70,8 @@ pub(crate) fn check_write(
 }
 
 /// Checks the list after RETURNING.
-pub(crate) fn check_returning(items: &[SelectItem]) -> Result<(), Error> {
+pub(crate) fn check_returning(items: &mut [SelectItem]) -> Result<(), Error> {
+    items.iter_mut().try_for_each(rewrite)?;
     items.iter().try_for_each(check_select_item)?;
     items
         .iter()
@@ -554,7 +557,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             alias,
         } => {
             reject_ordinality(*with_ordinality)?;
-            check_table_function(name)?;
+            check_table_function(name, factor)?;
             check_optional_alias(alias.as_ref())
         }
         TableFactor::UNNEST {
@@ -614,7 +617,7 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
         match all_users::called_table(factor) {
             Some(table) => table.map(drop)?,
             None if text_search_call::is_text_search(name) => text_search_call::check(factor)?,
-            None => check_table_function(name)?,
+            None => check_table_function(name, factor)?,
         }
     } else {
         check_table_name(name)?;
@@ -634,7 +637,10 @@ fn reject_ordinality(present: bool) -> Result<(), Error> {
     )
 }
 
-fn check_table_function(name: &ObjectName) -> Result<(), Error> {
+fn check_table_function(name: &ObjectName, factor: &TableFactor) -> Result<(), Error> {
+    if let Some(call) = SetFunctionCall::of(factor) {
+        return call.check();
+    }
     let folded = single_part(name).map(fold);
     if folded
         .as_deref()
@@ -645,11 +651,11 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
     Err(Error::UnsupportedClause {
         clause: format!("the table function `{name}`"),
         hint: Some(match folded {
-            Some(name) if name.starts_with("json") || name.ends_with("_to_table") => {
-                "call the function in the select list of a subquery: FROM (SELECT id, jsonb_array_elements(items) AS item FROM t) AS e"
+            Some(name) if name.starts_with("json") => {
+                "expand JSON with jsonb_array_elements, jsonb_each or jsonb_object_keys"
             }
             _ => {
-                "the supported table functions are all_users, generate_series, range, text_search and unnest"
+                "the supported table functions include all_users, generate_series, range, text_search and unnest"
             }
         }),
     })
@@ -682,7 +688,7 @@ fn check_table_name(name: &ObjectName) -> Result<(), Error> {
         ObjectNamePart::Identifier(ident) if ident.quote_style == Some('\'') => {
             Err(Error::unsupported("a string instead of a table name"))
         }
-        ObjectNamePart::Identifier(ident) => Ok(check_identifier(&ident.value)?),
+        ObjectNamePart::Identifier(ident) => Ok(object_name::check_table_name(&ident.value)?),
         ObjectNamePart::Function(_) => {
             Err(Error::unsupported("a function instead of a table name"))
         }

@@ -13,10 +13,11 @@ use kalam_model::Timestamp;
 use kalam_search::Metric;
 use sqlparser::ast;
 
+use crate::array_operation::ArrayOperation;
 use crate::error::Error;
 use crate::eval::compare::compare;
 use crate::eval::{Context, arithmetic, text_of};
-use crate::expr::{RowValues, Ty, TypedNode};
+use crate::expr::{RowValues, Ty, TypedNode, arrays};
 
 /// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub enum Function {
     JsonGetText,
     /// The distance between two EMBEDDINGs of the same dimension.
     Distance(Metric),
+    /// An operation on arrays of this element type.
+    Array(ArrayOperation, DataType),
 }
 
 /// Returns the lower-case name and the arguments of a call that has no OVER, FILTER, DISTINCT or named arguments.
@@ -82,7 +85,7 @@ pub fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast::Expr>)
     Some((name.value.to_ascii_lowercase(), arguments))
 }
 
-pub fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
+pub(crate) fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
     match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
         _ => None,
@@ -132,6 +135,7 @@ impl Function {
             Self::Lower | Self::Upper | Self::Length | Self::Abs => count == 1,
             Self::NullIf | Self::JsonGet | Self::JsonGetText | Self::Distance(_) => count == 2,
             Self::Concat | Self::Coalesce | Self::Greatest | Self::Least => count >= 1,
+            Self::Array(..) => true,
         }
     }
 
@@ -170,6 +174,7 @@ impl Function {
             // DataFusion types ABS(NULL) as DOUBLE.
             Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
             Self::Concat if all(has_plain_text_form) => known(DataType::Text),
+            Self::Array(operation, element) => Some(operation.result_type(element)),
             Self::Distance(_) => known(DataType::Double),
             Self::JsonGet if is_json_access(arguments) => known(DataType::Json),
             Self::JsonGetText if is_json_access(arguments) => known(DataType::Text),
@@ -211,6 +216,9 @@ impl Function {
             })?,
             Self::Abs => arithmetic::absolute(&*first()?)?,
             Self::Concat => concat(arguments, rows, context)?,
+            Self::Array(operation, element) => {
+                arrays::eval((operation, element), arguments, rows, context)?
+            }
             Self::Distance(metric) => distance(metric, arguments, rows, context)?,
             Self::Coalesce => return coalesce(arguments, rows, context),
             Self::NullIf => return null_if(arguments, rows, context),

@@ -4,7 +4,7 @@
 //! - Subqueries and result columns without a name get one.
 //! - A table exposes the hidden column `_seq` only to statements that mention it. In such a statement, every wildcard
 //!   over a table gets an `EXCLUDE`, and a wildcard over several tables becomes one wildcard per table. A subquery that
-//!   selects `_seq` by name exposes it like any other column.
+//!   selects `_seq` by name exposes it like any other column. A hidden key is exposed together with `_seq`.
 //! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
 //! - GROUP BY a primary key includes the other columns of that table.
 //! - The names of windows, whole rows, table functions and sort keys resolve as in PostgreSQL.
@@ -12,6 +12,7 @@
 //! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
 mod cte_scopes;
+pub(crate) mod enum_casts;
 mod expression_builders;
 pub(crate) mod from_clause;
 mod from_sources;
@@ -26,6 +27,7 @@ pub(crate) mod operators;
 mod order_by_names;
 mod row_comparisons;
 mod series_in_select;
+mod set_functions;
 pub(crate) mod table_references;
 mod using_columns;
 mod whole_rows;
@@ -34,8 +36,9 @@ mod wildcard_expansion;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, Ident, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
+    self, Expr, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
 };
+use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
@@ -63,8 +66,8 @@ pub trait RelationLookup {
     /// The error of a failed lookup, which [`rewrite_names`] passes on to its caller.
     type Error: From<Error>;
 
-    /// Returns whether `name` refers to a table that has a `_seq` column.
-    fn has_seq(&self, name: &ObjectName) -> bool;
+    /// Returns the last columns of the table that `name` refers to, which `*` omits: `_seq`, and any hidden key before it.
+    fn system_columns(&self, name: &ObjectName) -> &'static [&'static str];
 
     /// Returns the columns that `*` expands to, or `None` if the name is malformed, which DataFusion reports later.
     fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Self::Error>;
@@ -159,6 +162,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         named_windows::inline_windows(select, order_by)?;
         order_by_names::resolve_distinct_positions(select)?;
         function_aliases::name_function_columns(select, order_by, self.relations, &self.scopes)?;
+        set_functions::calls_to_subqueries(select)?;
         self.resolve_columns(select, order_by)?;
         whole_rows::mark_whole_rows(select, order_by);
         Ok(())
@@ -203,14 +207,16 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
 
 fn mentions_seq(query: &Query) -> bool {
     contains_expr(query, |expr| match expr {
-        Expr::Identifier(ident) => is_seq(ident),
-        Expr::CompoundIdentifier(parts) => parts.last().is_some_and(is_seq),
+        Expr::Identifier(ident) => is_system_column(&folded_name(ident)),
+        Expr::CompoundIdentifier(parts) => parts
+            .last()
+            .is_some_and(|last| is_system_column(&folded_name(last))),
         _ => false,
     })
 }
 
-fn is_seq(ident: &Ident) -> bool {
-    folded_name(ident) == SEQ_COLUMN
+pub(crate) fn is_system_column(name: &str) -> bool {
+    name == SEQ_COLUMN || name == ROW_ID
 }
 
 /// Returns the number of parameters of a query, which is the highest `$n` in it.

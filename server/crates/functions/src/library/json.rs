@@ -9,6 +9,7 @@ mod containment;
 mod document;
 mod modify;
 pub(crate) mod order;
+mod path_match;
 
 use kalam_link_core::DataType;
 
@@ -52,7 +53,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         build::object(call, [":", ","]).map(Datum::json)
     })
     .for_any_arguments(),
-    // A cast to `TEXT[]`, as in `j - '{a,b}'::text[]`.
+    // Expressions that were stored before format 17 have this call in place of a cast to `TEXT[]`.
     Function::new("text_array_to_json", &[Path], JSON, build::text_array),
     // Inspection.
     Function::new("json_typeof jsonb_typeof", &[Json], TEXT, access::type_name),
@@ -92,6 +93,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .variadic(),
     // The rows of `json_object_keys`.
     Function::new("json_keys_to_json", &[Json], JSON, access::keys),
+    // The column `value` of `json_each`.
+    Function::new("json_values_to_json", &[Json], JSON, access::values).revised(),
     // Containment.
     Function::new("jsonb_contains", &[Json, Json], BOOLEAN, |call| {
         containment::contains(call, &call.json(0)?, &call.json(1)?)
@@ -113,6 +116,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let mut wanted = wanted.iter().flatten();
         Ok(Datum::Boolean(wanted.all(|key| keys.contains(key))))
     }),
+    Function::new(
+        "jsonb_path_match",
+        &[Json, Text, Json],
+        BOOLEAN,
+        path_match::path_match,
+    )
+    .optional(1)
+    .revised(),
     // Modification.
     Function::new("jsonb_set", &[Json, Path, Json, Boolean], JSON, modify::set).optional(1),
     Function::new(

@@ -122,9 +122,10 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str) -> Result<Compiled, Erro
     if pattern.len() + flags.len() > PATTERN_BYTES_MAX {
         return Err(too_large());
     }
+    let translated = translate_end_anchors(pattern);
     let mut builder = match flags.replace('g', "") {
-        flags if flags.is_empty() => RegexBuilder::new(pattern),
-        flags => RegexBuilder::new(&format!("(?{flags}){pattern}")),
+        flags if flags.is_empty() => RegexBuilder::new(&translated),
+        flags => RegexBuilder::new(&format!("(?{flags}){translated}")),
     };
     builder
         .dot_matches_new_line(!flags.contains('m'))
@@ -151,6 +152,18 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str) -> Result<Compiled, Erro
         }
     }
     Err(too_large())
+}
+
+/// Replaces PostgreSQL's `\Z`, which matches at the end of the string, by the `\z` of the `regex` crate.
+#[must_use]
+pub fn translate_end_anchors(pattern: &str) -> String {
+    let mut is_escaped = false;
+    let translate = |character| {
+        let is_anchor = is_escaped && character == 'Z';
+        is_escaped = !is_escaped && character == '\\';
+        if is_anchor { 'z' } else { character }
+    };
+    pattern.chars().map(translate).collect()
 }
 
 /// Returns whether the first argument contains a match of the second.

@@ -1,14 +1,15 @@
 //! Groups, sorts and limits the working rows that have passed the filter.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kalam_link_core::{SeqId, Value};
+use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::{OrderColumn, Row};
 use kalam_sql::Error;
 
 use super::{BoundQuery, NearestRows, Rows};
-use crate::aggregate::Accumulator;
+use crate::aggregate::{Accumulator, Aggregate};
 use crate::{AggregateCall, ExprId};
 
 /// The values by which rows are grouped. All NULLs are equal.
@@ -64,6 +65,15 @@ impl BoundQuery<'_> {
             }
         }
         Ok(grouped)
+    }
+
+    /// Computes `row_number() OVER ()`.
+    pub fn number_rows(&self, rows: &mut Rows) {
+        if let Some(position) = self.block.row_number {
+            for (number, (_, row)) in (1..).zip(rows) {
+                self.store(row, position, Value::BigInt(number));
+            }
+        }
     }
 
     /// Applies HAVING, ORDER BY, DISTINCT, OFFSET and LIMIT. Without ORDER BY, the order of the rows is preserved.
@@ -177,7 +187,11 @@ impl BoundQuery<'_> {
         let mut seen = BTreeSet::new();
         for (group, seq, row) in input {
             let eval = |id: ExprId| self.eval(&self.exprs[id.0], *seq, row);
-            let (value, separator) = (eval(call.argument)?, call.separator.map(eval).transpose()?);
+            let value = match call.function {
+                Aggregate::ArrayAgg => Cow::Owned(self.array_cell(call, *seq, row)?),
+                _ => eval(call.argument)?,
+            };
+            let separator = call.separator.map(eval).transpose()?;
             let separator = match separator.as_deref() {
                 Some(Value::Text(text)) => text,
                 _ => "",
@@ -191,6 +205,33 @@ impl BoundQuery<'_> {
             }
         }
         Ok(accumulators)
+    }
+
+    /// Returns the wire form of the element, or of the inner array, that a row adds to `array_agg`.
+    fn array_cell(&self, call: &AggregateCall, seq: SeqId, row: &Row) -> Result<Value, Error> {
+        let append = |id: ExprId, cell: &mut Vec<u8>| {
+            let value = self.eval(&self.exprs[id.0], seq, row)?;
+            append_cell(&self.array_bytes.apply(&value), cell);
+            Ok::<_, Error>(())
+        };
+        let mut cell = Vec::new();
+        for element in &call.elements {
+            cell.push(if cell.is_empty() { b'[' } else { b',' });
+            append(*element, &mut cell)?;
+            if cell.len() > kalam_sql::TEXT_BYTES_MAX {
+                return Err(Error::ResultTooLarge {
+                    function: "array_agg",
+                });
+            }
+        }
+        if cell.is_empty() {
+            append(call.argument, &mut cell)?;
+        } else {
+            cell.push(b']');
+        }
+        Ok(Value::Json(
+            String::from_utf8(cell).expect("cells are UTF-8"),
+        ))
     }
 }
 

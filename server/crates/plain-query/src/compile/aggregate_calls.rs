@@ -1,13 +1,14 @@
 //! Compiles the calls of aggregate functions. The result of each becomes a computed column.
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Value};
 use kalam_sql::expr_tree::{Node, Ty, TypedNode, constant, simple_call};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr};
 
 use super::select_list::{TERMS_MAX, order_column};
 use super::{Compiler, Operand};
-use crate::AggregateCall;
 use crate::aggregate::{Aggregate, AggregateSyntax};
+use crate::{AggregateCall, ExprId};
 
 impl Compiler<'_, '_> {
     /// Returns the node that reads an aggregate's result, and whether that is a computed number.
@@ -15,8 +16,18 @@ impl Compiler<'_, '_> {
         use Aggregate as A;
         std::mem::take(&mut self.current.allows_aggregates).then_some(())?;
         let captures = self.current.block.captures.len();
-        let argument = self.aggregate_argument(syntax)?;
+        let is_result = std::mem::take(&mut self.current.is_at_result_column);
+        let (argument, elements) = match syntax.function {
+            A::ArrayAgg => self.array_argument(syntax.argument.filter(|_| is_result)?)?,
+            _ => (self.aggregate_argument(syntax)?, Vec::new()),
+        };
+        if matches!(syntax.function, A::Min | A::Max)
+            && self.current.block.exprs[argument.id.0].enum_type.is_some()
+        {
+            return None;
+        }
         let mut call = self.aggregate_call(syntax, argument)?;
+        call.elements = elements;
         let data_type = syntax.function.result_type(argument.data_type)?;
         let is_simple = matches!(syntax.function, A::Count | A::Min | A::Max)
             || (syntax.function == A::Sum && data_type != DataType::Double);
@@ -41,9 +52,31 @@ impl Compiler<'_, '_> {
         let is_computed_number = match syntax.function {
             A::Min | A::Max => argument.is_computed_number,
             A::Sum | A::Avg => true,
-            A::Count | A::BoolAnd | A::BoolOr | A::StringAgg | A::JsonAgg(_) => false,
+            A::Count | A::BoolAnd | A::BoolOr | A::StringAgg | A::JsonAgg(_) | A::ArrayAgg => false,
         };
         Some((result, is_computed_number))
+    }
+
+    /// Compiles the argument of `array_agg`. For `ARRAY[…]`, returns its first element and all its elements.
+    fn array_argument(&mut self, argument: &ast::Expr) -> Option<(Operand, Vec<ExprId>)> {
+        let ast::Expr::Array(array) = argument else {
+            return Some((self.array_element(argument)?, Vec::new()));
+        };
+        let elements = array.elem.iter().map(|element| self.array_element(element));
+        let elements = elements.collect::<Option<Vec<_>>>()?;
+        let first = *elements.first()?;
+        let id = |element: &Operand| (element.data_type == first.data_type).then_some(element.id);
+        Some((first, elements.iter().map(id).collect::<Option<_>>()?))
+    }
+
+    /// Compiles an element that certainly has the same type in the planner.
+    fn array_element(&mut self, element: &ast::Expr) -> Option<Operand> {
+        let value = self.value(element)?;
+        let is_certain = matches!(value.data_type, DataType::Text | DataType::Bytes)
+            || (self.current.block.root(value.id).is_column()
+                && is_integer(value.data_type)
+                && !value.is_computed_number);
+        (is_certain && value.is_storable()).then_some(value)
     }
 
     fn aggregate_argument(&mut self, syntax: &AggregateSyntax<'_>) -> Option<Operand> {
@@ -86,15 +119,15 @@ impl Compiler<'_, '_> {
         let (mut order, mut order_values) = (Vec::new(), Vec::new());
         for term in Some(syntax.order_by).filter(|terms| terms.len() <= TERMS_MAX)? {
             order.push(order_column(term, order.len())?);
-            order_values.push(
-                self.term_value(&term.expr)
-                    .filter(|own| own.is_sortable())?
-                    .id,
-            );
+            let value = self
+                .term_value(&term.expr)
+                .filter(|own| own.is_sortable())?;
+            order_values.push(self.sort_key(value.id, &term.expr)?);
         }
         Some(AggregateCall {
             function: syntax.function,
             argument: argument.id,
+            elements: Vec::new(),
             separator,
             is_distinct: syntax.is_distinct,
             order,

@@ -104,6 +104,7 @@ impl<'t> Compiler<'_, 't> {
             (columns.iter().map(data_type).eq(own.iter().map(data_type))).then_some(())?;
             for (column, other) in columns.iter_mut().zip(own) {
                 column.is_computed_number |= other.is_computed_number;
+                column.field.set_enum_type(other.field.enum_type());
             }
         }
         let (current, relation) = (&mut self.current, Relation::Union(operands.len()));
@@ -128,7 +129,7 @@ impl<'t> Compiler<'_, 't> {
 }
 
 impl<'t> PendingBlock<'t> {
-    fn add_derived(
+    pub(super) fn add_derived(
         &mut self,
         relation: Relation,
         qualifier: Vec<String>,
@@ -149,6 +150,7 @@ impl<'t> PendingBlock<'t> {
             != Some(block.width)
             || !block.outputs.iter().all(|id| block.root(*id).is_column());
         block.grouping.is_none()
+            && block.row_number.is_none()
             && block.distinct.is_empty()
             && block.order.is_empty()
             && !block.is_limited()
@@ -203,6 +205,7 @@ fn derived_names<'t>(
         columns,
         offset: 0,
         is_optional: kind == JoinKind::Left,
+        is_scalar: false,
     }
 }
 

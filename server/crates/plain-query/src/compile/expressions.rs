@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
 use kalam_link_core::DataType;
 use kalam_sql::expr_tree::{
-    Arithmetic, Node, OnFailure, ResolvedOperands, Ty, TypedNode, cast_to, conjuncts, negate,
+    Arithmetic, Node, OnFailure, ResolvedOperands, Ty, TypedNode, cast_to, conjuncts,
+    enum_position, negate,
 };
 use kalam_sql::functions::operators::INTERVAL_TEXT;
 use kalam_sql::{ColumnScope, compile, walk};
@@ -13,6 +14,7 @@ use sqlparser::ast::{self, Visitor};
 
 use super::aggregate_calls::is_json_aggregate_or_default;
 use super::names::reference;
+use super::set_functions::is_row_number;
 use super::{Compiler, PendingBlock};
 use crate::aggregate::AggregateSyntax;
 use crate::{Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind};
@@ -55,6 +57,7 @@ impl Block {
             ast: ast.filter(|_| !root.is_column()).cloned().map(Box::new),
             root,
             is_condition: false,
+            enum_type: None,
         });
         ExprId(self.exprs.len() - 1)
     }
@@ -141,9 +144,22 @@ impl Compiler<'_, '_> {
         })
     }
 
+    /// Returns the expression by which a value is sorted, which for an enum is its position.
+    pub(super) fn sort_key(&mut self, value: ExprId, ast: &ast::Expr) -> Option<ExprId> {
+        let compiled = &self.current.block.exprs[value.0];
+        let Some(of) = &compiled.enum_type else {
+            return Some(value);
+        };
+        // A live query learns from the planner that its clients cannot sort the rows.
+        self.beyond_simple()?;
+        let position = enum_position(compiled.root.clone(), of, ast).ok()?;
+        Some(self.current.block.add_expr(position, Some(ast)))
+    }
+
     /// Compiles any expression. Also returns whether it holds JSON, and whether it reads a computed number.
     pub(super) fn expr(&mut self, ast: &ast::Expr) -> Option<(ExprId, bool, bool)> {
         let (mut resolved, mut reads_computed_number) = (Vec::new(), false);
+        let mut enums = Vec::new();
         for operand in unresolved_operands(ast) {
             let (value, is_computed_number) = match reference(&operand) {
                 Some(parts) => self.column(&parts).or_else(|| {
@@ -153,9 +169,14 @@ impl Compiler<'_, '_> {
                 None => self.computed_column(&operand)?,
             };
             reads_computed_number |= is_computed_number;
+            enums.extend(self.operand_enum.take().map(|of| (operand.clone(), of)));
             resolved.push((operand, value));
         }
-        let expr = compile(ast, &ColumnScope::Resolved(&ResolvedOperands(resolved))).ok()?;
+        let expr = compile(
+            ast,
+            &ColumnScope::Resolved(&ResolvedOperands(resolved, enums)),
+        )
+        .ok()?;
         if expr.is_volatile()
             || expr.root.contains(&planner_rejects)
             || (reads_computed_number && expr.root.contains(&may_divide_or_round))
@@ -163,6 +184,7 @@ impl Compiler<'_, '_> {
             return None;
         }
         let id = self.current.block.add_expr(expr.root, Some(ast));
+        self.current.block.exprs[id.0].enum_type = expr.enum_type;
         Some((id, expr.holds_json, reads_computed_number))
     }
 
@@ -179,6 +201,7 @@ impl Compiler<'_, '_> {
                 let operand = self.value(expr).filter(|operand| operand.is_groupable())?;
                 (subquery, SubqueryKind::In(operand.id), *negated)
             }
+            _ if is_row_number(ast) => return Some((self.row_number()?, false)),
             _ => return self.aggregate(&AggregateSyntax::of(ast)?),
         };
         let (value, is_computed_number) = self.subquery(query, kind)?;
@@ -190,12 +213,14 @@ impl Compiler<'_, '_> {
         let mut inner = PendingBlock::default();
         // For IN, the planner may look up the subquery's rows by the values of the outer query.
         inner.block.may_scan = !matches!(kind, SubqueryKind::In(_));
+        inner.is_result = std::mem::take(&mut self.current.is_at_result_column);
         let inner = self.inner_block(inner, |this| this.query(query))?;
         let inner = self.finish(inner)?;
         let block = &mut self.current.block;
         let (data_type, is_computed_number) = match (kind, &inner.outputs[..]) {
             (SubqueryKind::Exists, _) => (DataType::Boolean, false),
             (SubqueryKind::Scalar, [(_, output)]) if output.is_storable() => {
+                self.operand_enum = inner.outputs[0].0.enum_type().cloned();
                 (output.data_type, output.is_computed_number)
             }
             (SubqueryKind::In(operand), [(_, output)]) if output.is_groupable() => {
@@ -206,7 +231,12 @@ impl Compiler<'_, '_> {
             _ => return None,
         };
         let node = block.add_subquery_value(inner.block, kind);
-        let ty = Ty::Known(data_type);
+        let ty = match kind {
+            SubqueryKind::Scalar => {
+                Ty::of_declared(data_type, inner.outputs[0].0.declared.as_ref())
+            }
+            _ => Ty::Known(data_type),
+        };
         Some((TypedNode { node, ty }, is_computed_number))
     }
 }
@@ -228,7 +258,7 @@ fn unresolved_operands(ast: &ast::Expr) -> Vec<ast::Expr> {
             let is_operand = || match expr {
                 E::Identifier(_) | E::CompoundIdentifier(_) => true,
                 E::Subquery(_) | E::Exists { .. } | E::InSubquery { .. } => true,
-                _ => AggregateSyntax::of(expr).is_some(),
+                _ => AggregateSyntax::of(expr).is_some() || is_row_number(expr),
             };
             if self.depth > 0 {
                 self.depth += 1;

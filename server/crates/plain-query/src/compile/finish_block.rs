@@ -14,6 +14,7 @@ impl<'t> Compiler<'_, 't> {
         pending.break_ties();
         self.choose_join_keys(&mut pending)?;
         let block = &mut pending.block;
+        (block.row_number.is_none() || block.grouping.is_none()).then_some(())?;
         block.schedule_values();
         self.list_columns(block);
         // The planner may look up the rows of the first table by the values of a subquery.
@@ -22,7 +23,9 @@ impl<'t> Compiler<'_, 't> {
             this.reads_only_grouped_columns(block).then_some(())
         })?;
         // The planner can use a vector index.
-        let is_nearest = self.shapes == Shapes::All && block.nearest_column().is_some();
+        let is_nearest = self.shapes == Shapes::All
+            && block.nearest_column().is_some()
+            && !block.filters_table_by_function();
         self.blame("a vector search in a nested query", None, |_| {
             (!is_nearest).then_some(pending)
         })
@@ -137,6 +140,15 @@ impl PendingBlock<'_> {
 impl Block {
     pub(super) const fn is_limited(&self) -> bool {
         self.limit.is_some() || self.offset.is_some()
+    }
+
+    /// Returns whether the block reads one table, and filters it with a correlated set-returning function in a subquery, which
+    /// the planner cannot do.
+    fn filters_table_by_function(&self) -> bool {
+        matches!(&self.sources[..], [only] if matches!(only.relation, Relation::Table(_)))
+            && !self.filter.is_empty()
+            && (self.subqueries.iter())
+                .any(|own| own.is_correlated && !own.block.functions.is_empty())
     }
 
     /// Returns the nodes that read the outer values of a subquery.

@@ -6,6 +6,7 @@ use kalam_link_core::value::FieldFlag;
 use kalam_model::{Field, TableDef};
 use kalam_sql::expr_tree::{Node, conjuncts};
 use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
+use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::text_search_call::with_score_column;
 use kalam_sql::walk;
 use sqlparser::ast::{self, TableFactor};
@@ -37,6 +38,7 @@ enum Target<'q, 't> {
     /// An index into [`Compiler::tables`].
     Table(usize),
     Derived(Derived<'q, 't>),
+    Function(SetFunctionCall<'q>),
     /// The item's rows that satisfy a join condition with a subquery.
     Filtered(&'q ast::Expr),
 }
@@ -150,6 +152,12 @@ impl<'t> Compiler<'_, 't> {
                     (self.current).place_source(index, Relation::Table(table), width, item.kind);
                     continue;
                 }
+                Target::Function(call) => {
+                    self.blame(UNSUPPORTED_ITEM, Some(item.factor), |this| {
+                        this.add_function(&call, item.kind)
+                    })?;
+                    continue;
+                }
                 Target::Derived(derived) => {
                     // The planner passes the conditions and join keys of a query on to the tables in its subqueries.
                     let is_alone = items.len() == 1 && filter.is_none();
@@ -178,6 +186,12 @@ impl<'t> Compiler<'_, 't> {
 
     /// Returns the object that an item reads, and the item's alias.
     fn resolve<'q>(&mut self, item: &FromItem<'q>) -> Option<(Target<'q, 't>, Option<String>)> {
+        if let Some(call) = SetFunctionCall::of(item.factor) {
+            return item
+                .on_with_subquery
+                .is_none()
+                .then_some((Target::Function(call), None));
+        }
         if let Some(condition) = item.on_with_subquery {
             return Some((Target::Filtered(condition), None));
         }
@@ -267,6 +281,7 @@ impl<'t> Compiler<'_, 't> {
             columns,
             offset: 0,
             is_optional: kind == JoinKind::Left,
+            is_scalar: false,
         })?;
         Some(def.columns.len())
     }
@@ -284,7 +299,7 @@ fn source_column(table: &TableDef, index: usize, name: &str, kind: JoinKind) -> 
             data_type: column.data_type,
             index,
             flags: flags.into_iter().flatten().collect(),
-            declared: column.declared.clone(),
+            declared: column.declared.clone().filter(|own| own.is_in_results()),
         },
         node: Node::Column(index),
         is_computed_number: false,

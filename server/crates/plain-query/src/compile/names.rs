@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use kalam_link_core::Value;
+use kalam_model::hidden_key::ROW_ID;
 use kalam_model::{Field, TableId};
 use kalam_sql::expr_tree::{
     Node, SEQ, SEQ_COLUMN, Ty, TypedNode, boolean, constant, json_row, negate,
@@ -34,6 +35,8 @@ pub(super) struct SourceNames<'t> {
     pub offset: usize,
     /// Whether a left join can pad it with NULLs.
     pub is_optional: bool,
+    /// Whether its name also stands for its only column, as that of a function does.
+    pub is_scalar: bool,
 }
 
 /// A column of a source.
@@ -100,6 +103,18 @@ impl<'t> BlockNames<'t> {
                 found.extend((field.name == *name).then_some(Lookup::Column(index, column)));
             }
         }
+        if found.is_empty() {
+            let is_named = |index: &usize| {
+                let source = &self.sources[*index];
+                source.is_scalar && parts.iter().all(|part| source.qualifier.contains(part))
+            };
+            found.extend(
+                self.visible
+                    .clone()
+                    .find(is_named)
+                    .map(|index| Lookup::Column(index, 0)),
+            );
+        }
         match found.pop() {
             Some(only) if found.is_empty() => only,
             None if !may_be_generated => Lookup::Missing,
@@ -123,8 +138,9 @@ impl<'t> BlockNames<'t> {
         let source = (self.sources[self.visible.clone()].iter())
             .find(|source| name.len() == 1 && source.qualifier.ends_with(&name))?;
         let columns = source.columns.iter().enumerate();
-        let columns = (columns.filter(|(_, column)| column.field.name != SEQ))
-            .map(|(index, column)| (column.field.name.clone(), source.node(index)));
+        let columns = (columns
+            .filter(|(_, column)| ![SEQ, ROW_ID].contains(&column.field.name.as_str())))
+        .map(|(index, column)| (column.field.name.clone(), source.node(index)));
         let object = json_row(columns.clone(), ast).ok()?;
         if !source.is_optional {
             return Some(object);
@@ -150,7 +166,7 @@ impl SourceNames<'_> {
                 Node::Column(position) => Node::Column(self.offset + position),
                 other => other.clone(),
             },
-            ty: Ty::Known(field.data_type.value_type()),
+            ty: Ty::of_declared(field.data_type, field.declared.as_ref()),
         }
     }
 }
@@ -165,6 +181,7 @@ impl Compiler<'_, '_> {
                 Lookup::Column(source, column) => {
                     let source = &names.sources[source];
                     let is_computed_number = source.columns[column].is_computed_number;
+                    self.operand_enum = source.columns[column].field.enum_type().cloned();
                     break (source.node(column), is_computed_number);
                 }
                 Lookup::Seq => break (SEQ_COLUMN, false),

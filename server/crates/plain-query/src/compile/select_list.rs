@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use kalam_link_core::value::FieldFlag;
 use kalam_link_core::DataType;
-use kalam_model::{Field, OrderColumn};
+use kalam_link_core::value::FieldFlag;
+use kalam_model::hidden_key::ROW_ID;
+use kalam_model::{DeclaredType, Field, OrderColumn};
 use kalam_sql::expr_tree::{Node, SEQ, Ty, TypedNode, folded_parts};
 use kalam_sql::functions::text_search::TEXT_HIGHLIGHTS;
 use kalam_sql::query_shape::{JoinKind, NAME_CHARS_MAX, is_plain_wildcard};
@@ -44,10 +45,11 @@ impl Compiler<'_, '_> {
                     groupable(values.collect::<Option<_>>()?)
                 })?;
                 // As in PostgreSQL, the result is sorted even without ORDER BY.
-                let block = &mut self.current.block;
                 if order_by.is_none() {
-                    for id in block.distinct.clone() {
-                        let column = block.sort_column(id);
+                    for (id, term) in self.current.block.distinct.clone().into_iter().zip(terms) {
+                        let key = self.sort_key(id, term)?;
+                        let block = &mut self.current.block;
+                        let column = block.sort_column(key);
                         block.order.push(OrderColumn::ascending(column));
                     }
                 }
@@ -109,6 +111,8 @@ impl Compiler<'_, '_> {
             SelectItem::ExprWithAlias { expr, alias } => (expr, fold(alias)),
             _ => return None,
         };
+        self.current.is_at_result_column = self.current.is_result
+            && (matches!(expr, ast::Expr::Subquery(_)) || AggregateSyntax::of(expr).is_some());
         let value = self.value(expr)?;
         if !has_predictable_flags(self.current.block.root(value.id), expr) {
             self.beyond_simple()?;
@@ -145,11 +149,12 @@ impl Compiler<'_, '_> {
 
     fn order_term(&mut self, term: &ast::OrderByExpr, projection: &[SelectItem]) -> Option<()> {
         let value = self.sort_value(&term.expr, projection)?;
+        let key = self.sort_key(value.id, &term.expr)?;
         let block = &mut self.current.block;
         if !block.root(value.id).reads_row() || !value.is_sortable() {
             return None;
         }
-        let column = block.sort_column(value.id);
+        let column = block.sort_column(key);
         block.order.push(order_column(term, column)?);
         Some(())
     }
@@ -182,6 +187,9 @@ impl PendingBlock<'_> {
         let mut outputs = Vec::new();
         for source in sources.filter(|source| source.qualifier.ends_with(qualifier)) {
             for (index, column) in source.columns.iter().enumerate() {
+                if source.table.is_some() && column.field.name == ROW_ID {
+                    continue;
+                }
                 // The planner leaves a subquery's `_seq` out of some wildcards.
                 let name = Some(&column.field.name).filter(|name| *name != SEQ)?;
                 let data_type = column.field.data_type.value_type();
@@ -192,6 +200,7 @@ impl PendingBlock<'_> {
                     is_interval: false,
                     is_computed_number: column.is_computed_number,
                 };
+                self.block.exprs[value.id.0].enum_type = column.field.enum_type().cloned();
                 outputs.push((name.clone(), value));
             }
         }
@@ -200,21 +209,25 @@ impl PendingBlock<'_> {
     }
 
     fn add_output(&mut self, name: String, value: Operand) -> Option<()> {
-        let (data_type, flags) = match self.block.root(value.id).node {
+        let root = self.block.root(value.id);
+        let mut declared = root.ty.element().map(DeclaredType::array_of);
+        let (data_type, flags) = match root.node {
             Node::Column(position) if let Some(column) = self.names.column_at(position) => {
+                declared.clone_from(&column.field.declared);
                 (column.field.data_type, column.field.flags.clone())
             }
             Node::Seq => (value.data_type, vec![FieldFlag::NotNull]),
             _ => (value.data_type, Vec::new()),
         };
         let index = self.outputs.len();
-        let field = Field {
+        let mut field = Field {
             name,
             data_type,
             index,
             flags,
-            declared: None,
+            declared,
         };
+        field.set_enum_type(self.block.exprs[value.id.0].enum_type.as_ref());
         self.outputs.push((field, value));
         self.block.outputs.push(value.id);
         (index <= COLUMNS_MAX).then_some(())

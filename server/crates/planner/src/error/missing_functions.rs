@@ -6,15 +6,17 @@ pub(super) fn hint(name: &str, suggestion: Option<&str>) -> Option<String> {
         "regexp_matches" => {
             "regexp_match returns the groups of the first match, and regexp_substr(text, pattern, 1, n) returns the nth match"
         }
-        "regexp_split_to_array" => {
-            "use regexp_split_to_table, or string_to_array for a fixed delimiter"
-        }
         "pg_typeof" => "every result lists the types of its columns; for a table, use DESCRIBE",
         "json_each" | "jsonb_each" | "json_each_text" | "jsonb_each_text" => {
-            "select jsonb_object_keys(j) AS key in a subquery, and read the values with j -> key"
+            "call it in FROM: SELECT e.key, e.value FROM t, jsonb_each(t.j) AS e"
         }
-        "uuid_generate_v4" => "use gen_random_uuid()",
         "file" => "FILE('key') needs a multipart/form-data request with the part `file:key`",
+        "setval" => {
+            "use ALTER TABLE … ALTER COLUMN … RESTART AFTER n; setval works only on the PostgreSQL listener, in a query without tables"
+        }
+        "nextval" | "currval" | "lastval" => {
+            "use a SERIAL column, and read its number with INSERT … RETURNING"
+        }
         "digest" => "use md5, sha256 or sha512",
         _ if name.starts_with("jsonb_path_") => {
             "read values with ->, ->>, #> and #>>, and search with @> and ?"

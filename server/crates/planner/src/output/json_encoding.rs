@@ -7,9 +7,10 @@ use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch};
 use arrow::datatypes::{
     self as types, ArrowPrimitiveType, DataType as ArrowType, IntervalUnit, Schema, TimeUnit,
 };
-use kalam_dialect::wire_type;
+use kalam_dialect::{declared_type, wire_type};
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{BytesEncoding, Field, Value, append_cell, cell};
+use kalam_link_core::{BytesEncoding, Value, append_cell, cell};
+use kalam_model::Field;
 use kalam_sql::functions::iso_interval;
 use serde_json::value::RawValue;
 
@@ -31,14 +32,15 @@ const LINES_BYTES_MAX: usize = 4 * PART_BYTES_MAX;
 type Writer = Box<dyn Fn(usize, &mut Vec<u8>)>;
 
 /// Appends the rows of `batch` as comma-separated JSON arrays, with a leading comma unless `out` is empty. Fails at the
-/// first value that makes `out` exceed the budget.
+/// first value that makes `out` exceed the budget. `array_bytes` applies to the elements of arrays.
 pub fn json_rows(
     batch: &RecordBatch,
     encoding: BytesEncoding,
+    array_bytes: BytesEncoding,
     result_budget: &ResultBudget,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let writers = writers(batch, encoding)?;
+    let writers = writers(batch, encoding, array_bytes)?;
     for row in 0..batch.num_rows() {
         if !out.is_empty() {
             out.push(b',');
@@ -54,7 +56,7 @@ pub fn ndjson_rows(
     encoding: BytesEncoding,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let writers = writers(batch, encoding)?;
+    let writers = writers(batch, encoding, BytesEncoding::Array)?;
     for row in 0..batch.num_rows() {
         write_row(&writers, row, out, |bytes| {
             require_row_fits(bytes <= LINES_BYTES_MAX)
@@ -105,6 +107,15 @@ fn written_bytes(array: &ArrayRef) -> usize {
     }
 }
 
+/// Appends the value of a result column. An array is nested, as a list is, whereas other JSON is a string.
+#[inline]
+pub fn append_value(field: &Field, value: &Value, encoding: BytesEncoding, out: &mut Vec<u8>) {
+    match value {
+        Value::Json(array) if field.is_array() => out.extend_from_slice(array.as_bytes()),
+        _ => append_cell(&encoding.apply(value), out),
+    }
+}
+
 /// Appends rows of values in the same format as [`json_rows`].
 pub fn json_value_rows(rows: &[Vec<Value>], out: &mut Vec<u8>) {
     for row in rows {
@@ -150,15 +161,24 @@ pub fn fields_of(schema: &Schema) -> Vec<Field> {
             data_type: wire_type(field),
             index,
             flags,
+            declared: declared_type(field),
         }
     };
     schema.fields().iter().enumerate().map(describe).collect()
 }
 
-fn writers(batch: &RecordBatch, encoding: BytesEncoding) -> Result<Vec<Writer>, Error> {
+fn writers(
+    batch: &RecordBatch,
+    encoding: BytesEncoding,
+    array_bytes: BytesEncoding,
+) -> Result<Vec<Writer>, Error> {
     let columns = batch.columns().iter();
     columns
-        .map(|column| column_writer(column, encoding))
+        .map(|column| match column.data_type() {
+            ArrowType::List(_) => column_writer(column, array_bytes),
+            other if other.is_nested() => writer(column),
+            _ => column_writer(column, encoding),
+        })
         .collect()
 }
 
@@ -256,7 +276,7 @@ fn value_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Err
         | ArrowType::Timestamp(..) => time_writer(array),
         ArrowType::Duration(_) | ArrowType::Interval(_) => interval_writer(array),
         ArrowType::List(_) | ArrowType::LargeList(_) | ArrowType::FixedSizeList(..) => {
-            list_writer(array)?
+            list_writer(array, encoding)?
         }
         ArrowType::Struct(_) => struct_writer(array)?,
         ArrowType::Map(..) => map_writer(array)?,
@@ -441,7 +461,7 @@ fn interval_writer(array: &ArrayRef) -> Writer {
     }
 }
 
-fn list_writer(array: &ArrayRef) -> Result<Writer, Error> {
+fn list_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Error> {
     let range: Box<dyn Fn(usize) -> std::ops::Range<usize>>;
     let values: ArrayRef;
     match array.data_type() {
@@ -471,7 +491,7 @@ fn list_writer(array: &ArrayRef) -> Result<Writer, Error> {
             });
         }
     }
-    let write = writer(&values)?;
+    let write = column_writer(&values, encoding)?;
     Ok(Box::new(move |row, out| {
         out.push(b'[');
         for (position, item) in range(row).enumerate() {

@@ -20,14 +20,15 @@ use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::{
     AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
-    TableSource as LogicalSource, WindowUDF,
+    TableSource as LogicalSource, WindowUDF, ident,
 };
 use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
     CastTypePlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
-    align_recursive_cte_metadata, check_clauses, inherit_subquery_order, normalize_literals,
-    number_duplicates, remove_repeated_sort_keys, resolve_types, rewrite_names, rewrite_operators,
+    align_recursive_cte_metadata, check_clauses, enum_cast, flatten_lateral_unnests,
+    inherit_subquery_order, normalize_literals, number_duplicates, order_enums,
+    remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
     table_function,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
@@ -65,6 +66,7 @@ pub(crate) struct NameScope<'a> {
     /// The tables that the statement reads through `all_users`, which must be audited before it runs.
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
+    has_enums: bool,
     cte_results: Vec<CteResult>,
     batch: Option<CteResult>,
     /// The tables and views used by the query that is being planned.
@@ -87,6 +89,7 @@ impl<'a> NameScope<'a> {
         state: &'a SessionState,
     ) -> Self {
         let ReadView { snapshot, catalog } = context.read_view.clone();
+        let has_enums = catalog.enums().next().is_some();
         let functions = StatementFunctions::new(context, &caller.user);
         Self {
             engine: &shared.engine,
@@ -95,6 +98,7 @@ impl<'a> NameScope<'a> {
             now: context.now,
             state,
             snapshot,
+            has_enums,
             catalog,
             all_users_tables: RefCell::default(),
             functions,
@@ -158,6 +162,13 @@ impl<'a> NameScope<'a> {
     ) -> Result<LogicalPlan, Error> {
         self.functions
             .bind_plan(plan)
+            .and_then(|plan| {
+                if self.has_enums {
+                    order_enums(plan)
+                } else {
+                    Ok(plan)
+                }
+            })
             .and_then(|plan| resolve_types(plan, consumer))
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)
@@ -193,12 +204,20 @@ impl<'a> NameScope<'a> {
         let (mut query, seq) = rewrite_names(query, &names)?;
         names.seq = seq;
         check_clauses(&mut query, |name| self.function_kind(name))?;
+        if self.has_enums {
+            rewrite_enum_casts(&mut query, |name| {
+                let found = self.catalog.resolve_enum(name, namespace).ok();
+                self.sources.borrow_mut().enums.extend(found.clone());
+                found
+            });
+        }
         rewrite_operators(&mut query)?;
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)
             .map_err(|error| self.convert_error(error))?;
         number_duplicates(plan)
+            .and_then(flatten_lateral_unnests)
             .and_then(normalize_literals)
             .map_err(|error| self.convert_error(error))
     }
@@ -370,7 +389,17 @@ impl NameResolver<'_> {
             (None, None) => self.namespace.as_str(),
         };
         if let Some(search) = text_search_calls::find(&self.searches, namespace, name.table()) {
-            return Ok(provider_of(TextSearchSource::new(search.clone(), self.seq)));
+            let source = provider_of(TextSearchSource::new(search.clone(), self.seq));
+            if !search.table.def.has_hidden_key() {
+                return Ok(source);
+            }
+            // The source has the hidden key before the score.
+            let names = search.table.def.visible_columns().iter();
+            let names = names
+                .map(|column| column.name.as_str())
+                .chain([SCORE_COLUMN]);
+            return view_binding::project(source, &search.table, name, names.map(ident), self.seq)
+                .map_err(|error| self.scope.convert_error(error));
         }
         let scope = self.scope;
         if namespace == CteWrites::NAMESPACE
@@ -454,8 +483,13 @@ impl NameResolver<'_> {
 impl RelationLookup for NameResolver<'_> {
     type Error = Error;
 
-    fn has_seq(&self, name: &ast::ObjectName) -> bool {
-        self.readable_table(name).is_some() || self.all_users_table(name).is_some()
+    fn system_columns(&self, name: &ast::ObjectName) -> &'static [&'static str] {
+        let table = self
+            .readable_table(name)
+            .or_else(|| self.all_users_table(name));
+        table.map_or(&[], |table| {
+            view_binding::system_columns(table, SeqColumn::Exposed)
+        })
     }
 
     fn columns(&self, name: &ast::ObjectName) -> Result<Option<Vec<String>>, Error> {
@@ -472,7 +506,11 @@ impl RelationLookup for NameResolver<'_> {
             ));
         }
         if let Some(table) = self.all_users_table(name) {
-            let own = table.def.columns.iter().map(|column| column.name.clone());
+            let own = table
+                .def
+                .visible_columns()
+                .iter()
+                .map(|column| column.name.clone());
             return Ok(Some(
                 std::iter::once(USER_COLUMN.to_owned()).chain(own).collect(),
             ));
@@ -551,6 +589,7 @@ impl ContextProvider for NameResolver<'_> {
             .functions
             .placeholder(name)
             .or_else(|| self.scope.state.scalar_functions().get(name).cloned())
+            .or_else(|| enum_cast(name))
     }
 
     fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {

@@ -45,6 +45,7 @@ impl CacheableQuery {
             env.sql,
             env.params,
             env.meta.bytes,
+            env.meta.array_bytes,
         );
         let key = serde_json::to_vec(&inputs).expect("the inputs are plain data");
         Some(Self { key, sources })

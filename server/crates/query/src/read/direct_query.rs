@@ -14,12 +14,13 @@ mod row_fetching;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use kalam_model::Field;
 use kalam_engine::ReadView;
+use kalam_link_core::Value;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{Value, append_cell};
+use kalam_model::Field;
 use kalam_plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
 use kalam_planner::Error;
+use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_sql::ast;
 use kalam_store::{NearestSearch, SliceReader};
@@ -77,7 +78,8 @@ impl DirectPlan {
         query: &ast::Query,
     ) -> Result<Attempt<StatementResult>, Error> {
         let read = async {
-            let read = self.bind(env, read_view).await?;
+            let mut read = self.bind(env, read_view).await?;
+            read.query.encode_array_bytes_as(env.meta.array_bytes);
             if let Some(result) = column_scan::try_encode(&read, env)? {
                 return Ok(result);
             }
@@ -256,7 +258,7 @@ impl DirectRows<'_> {
                 let cell = self.query.cell(index, *seq, row)?;
                 check_not_null(field, &cell)?;
                 encoded.push(if index == 0 { b'[' } else { b',' });
-                append_cell(&env.meta.bytes.apply(&cell), &mut encoded);
+                append_value(field, &cell, env.meta.bytes, &mut encoded);
                 env.result_budget.check_bytes(encoded.len())?;
             }
             encoded.extend_from_slice(b"],");

@@ -33,6 +33,7 @@ use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use super::input_rows::InputRows;
 use super::routine_context::{CatalogQueries, RoutineContext, WritingCalls};
+use super::row_locks::{LockTable, LockWait};
 use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
@@ -54,8 +55,13 @@ pub struct RequestMeta<'a> {
     pub presence: Option<&'a Arc<Presence>>,
     /// The client's chosen encoding for BYTES values.
     pub bytes: BytesEncoding,
+    /// The preferred encoding for BYTES elements of arrays. A result may still have arrays of numbers.
+    pub array_bytes: BytesEncoding,
     pub freshness: Freshness,
     pub writing_calls: WritingCalls,
+    /// Whether the variables of a new routine may take their types from tables that do not exist yet.
+    pub allows_missing_tables: bool,
+    pub lock_wait: LockWait,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
     /// The memory of the request's syntax trees and plans. The executor sets it.
@@ -135,6 +141,7 @@ pub struct ExecutorState {
     pub transactions: TransactionCounters,
     pub impersonations: RecentImpersonations,
     pub new_writers: NewWriters,
+    pub row_locks: Arc<LockTable>,
     pub routines: RoutineCache,
     /// Unset until the server has supplied the interpreter, which in turn needs the executor.
     pub catalog_queries: OnceLock<Weak<dyn CatalogQueries>>,

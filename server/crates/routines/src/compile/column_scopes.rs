@@ -13,6 +13,7 @@ use kalam_sql::ast::{
     Visitor,
 };
 use kalam_sql::parse::call::{is_plain, routine_name};
+use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::{fold, walk};
 
 use super::{Compiler, Origin};
@@ -109,6 +110,12 @@ impl Finder<'_> {
             std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
         {
             match factor {
+                _ if let Some(call) = SetFunctionCall::of(factor) => {
+                    scope.columns.extend(call.column_names());
+                    scope
+                        .columns
+                        .extend(call.is_scalar().then(|| call.qualifier()));
+                }
                 TableFactor::Table {
                     name,
                     alias,

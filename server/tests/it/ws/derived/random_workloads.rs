@@ -15,7 +15,7 @@ use crate::ws::raw_client::HANG_TIMEOUT;
 const USERS: [&str; 2] = ["alice", "bob"];
 
 /// The queries. Every ORDER BY at the end of a query sorts its rows completely.
-const QUERIES: [&str; 16] = [
+const QUERIES: [&str; 17] = [
     UNREAD,
     UNREAD_BY_ROOM,
     WITH_NAMES,
@@ -31,6 +31,7 @@ const QUERIES: [&str; 16] = [
     "SELECT name, n FROM signed WHERE room = 1",
     "SELECT n FROM messages UNION ALL SELECT last_read FROM markers ORDER BY 1",
     "SELECT room, array_agg(id ORDER BY id) AS ids FROM messages GROUP BY room",
+    "SELECT id, e.key, e.value FROM messages, jsonb_each_text(jsonb_build_object('room', room, 'n', n)) e",
     "WITH ranked AS (SELECT id, row_number() OVER (ORDER BY n, room, id) AS place FROM messages) SELECT id FROM ranked ORDER BY place LIMIT 3 OFFSET 1",
 ];
 

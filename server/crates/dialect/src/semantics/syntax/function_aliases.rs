@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_sql::ast::{Expr, OrderBy, Select, TableAliasColumnDef, TableFactor, Visit};
+use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::walk;
 
 use super::RelationLookup;
@@ -43,7 +44,11 @@ pub(super) fn name_function_columns<R: RelationLookup>(
     for (factor, _) in factors(&mut select.from) {
         let is_function = is_function(factor);
         let columns = match factor {
-            TableFactor::Table { alias, .. } | TableFactor::UNNEST { alias, .. } if is_function => {
+            TableFactor::Table { alias, .. }
+            | TableFactor::Function { alias, .. }
+            | TableFactor::UNNEST { alias, .. }
+                if is_function =>
+            {
                 aliases.extend(alias);
                 None
             }
@@ -73,19 +78,17 @@ pub(super) fn name_function_columns<R: RelationLookup>(
     Ok(())
 }
 
-/// Returns whether `factor` is a function with one column, and has an alias without column names.
+/// Returns whether `factor` is a function with one column, which no alias renames.
 fn is_function(factor: &TableFactor) -> bool {
+    if let Some(call) = SetFunctionCall::of(factor) {
+        return call.is_scalar();
+    }
     match factor {
         TableFactor::Table {
             args: Some(_),
             alias: Some(alias),
             ..
         } => alias.columns.is_empty(),
-        TableFactor::UNNEST {
-            array_exprs,
-            alias: Some(alias),
-            ..
-        } => array_exprs.len() == 1 && alias.columns.is_empty(),
         _ => false,
     }
 }

@@ -4,32 +4,29 @@ use std::borrow::Cow;
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Ident, Value};
 use kalam_sql::functions::syntax;
+use kalam_sql::set_function::ROW_FUNCTIONS;
 
 use super::expression_builders::{as_json, binary, call, call_parts, collect, take};
 use super::json_aggregates::{self, JSON_AGGREGATES, is_json_aggregate};
 use super::whole_rows::takes_rows;
 use crate::error::Error;
 
-/// The functions that return one row per element in a select list.
-const ROW_FUNCTIONS: [&str; 7] = [
-    "json_array_elements",
-    "jsonb_array_elements",
-    "json_array_elements_text",
-    "jsonb_array_elements_text",
-    "json_object_keys",
-    "jsonb_object_keys",
-    "regexp_split_to_table",
-];
-
 /// Returns whether `name` is a function that is not an aggregate, and that is rewritten instead of being registered.
 #[must_use]
 pub fn is_rewritten_scalar(name: &str) -> bool {
-    matches!(name, "mod" | "ceiling") || ROW_FUNCTIONS.contains(&name)
+    matches!(name, "mod" | "ceiling" | "regexp_split_to_array") || ROW_FUNCTIONS.contains(&name)
 }
 
 /// Returns the names of all functions that are rewritten instead of being registered.
 pub(crate) fn rewritten_names() -> impl Iterator<Item = &'static str> {
-    let others = ["mod", "ceiling", "variance", "every", "mode"];
+    let others = [
+        "mod",
+        "ceiling",
+        "variance",
+        "every",
+        "mode",
+        "regexp_split_to_array",
+    ];
     others
         .into_iter()
         .chain(ROW_FUNCTIONS)
@@ -54,16 +51,23 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
             *expr = if is_json { as_json(choice) } else { choice };
         }
         ("ceiling", _) => rename(expr, "ceil"),
+        ("regexp_split_to_array", [_, _] | [_, _, _]) => {
+            rename(expr, "regexp_split_to_json");
+            *expr = call("json_array_to_text_list", vec![take(expr)]);
+        }
         ("variance", _) => rename(expr, "var_samp"),
         ("every", _) => rename(expr, "bool_and"),
         ("mode", []) => mode(expr)?,
         ("json_agg" | "jsonb_agg", [_]) | ("json_object_agg" | "jsonb_object_agg", [_, _]) => {
             json_aggregates::rewrite(expr, &name)
         }
-        ("mod" | "mode", _) => return Err(argument_count(&name, arguments.len())),
+        ("mod" | "mode" | "regexp_split_to_array", _) => {
+            return Err(argument_count(&name, arguments.len()));
+        }
         _ if is_row_function(&name) => {
             let what = format!("`{name}` in this position");
-            let hint = "call it in the select list of a subquery, and use that column here";
+            let hint =
+                "call it in FROM or in the select list of a subquery, and use that column here";
             return Err(Error::unsupported_with_hint(what, hint));
         }
         _ if JSON_AGGREGATES.contains(&name.as_str()) => {
@@ -108,33 +112,4 @@ fn mode(expr: &mut Expr) -> Result<(), Error> {
 
 pub(super) fn is_row_function(name: &str) -> bool {
     ROW_FUNCTIONS.contains(&name)
-}
-
-/// Returns the replacement of a call in a select list, for a function that returns rows.
-pub(super) fn rows_of(name: &str, arguments: &mut [&mut Expr]) -> Expr {
-    let mut arguments: Vec<Expr> = arguments
-        .iter_mut()
-        .map(|argument| take(argument))
-        .collect();
-    if name.starts_with("jsonb") {
-        arguments = arguments
-            .into_iter()
-            .map(|json| call("to_jsonb", vec![as_json(json)]))
-            .collect();
-    }
-    let rows = |split, arrays| call("unnest", vec![call(split, arrays)]);
-    match name {
-        "json_array_elements" | "jsonb_array_elements" => {
-            as_json(rows("json_array_to_list", arguments))
-        }
-        "json_object_keys" | "jsonb_object_keys" => rows(
-            "json_array_to_text_list",
-            vec![call("json_keys_to_json", arguments)],
-        ),
-        "regexp_split_to_table" => rows(
-            "json_array_to_text_list",
-            vec![call("regexp_split_to_json", arguments)],
-        ),
-        _ => rows("json_array_to_text_list", arguments),
-    }
 }

@@ -6,7 +6,8 @@
 use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem};
 
 use super::expression_builders::{call, call_parts, take};
-use super::function_calls::{is_row_function, rows_of};
+use super::function_calls::is_row_function;
+use super::set_functions::rows_of;
 
 /// Substrings of the names of functions that take a list. A series that is passed to one of them remains a list.
 const LIST_FUNCTIONS: [&str; 9] = [
@@ -45,7 +46,9 @@ fn unnest_series(expr: &mut Expr) {
             unnest_series(right);
         }
         _ => match call_parts(expr) {
-            Some((name, mut args)) if is_row_function(&name) => *expr = rows_of(&name, &mut args),
+            Some((name, args)) if is_row_function(&name) => {
+                *expr = rows_of(&name, args.into_iter().map(take).collect())
+            }
             Some((name, args)) if name == "generate_series" && args.len() > 1 => {
                 let values = call("series_values", args.into_iter().map(take).collect());
                 *expr = call("unnest", vec![values]);

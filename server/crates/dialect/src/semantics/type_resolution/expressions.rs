@@ -24,6 +24,7 @@ use crate::common::plan_inspection::is_comparison;
 use crate::common::wire_types::wire_type_of;
 use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
 use crate::semantics::functions::aggregates::correct_in_groups;
+use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{holds_json, resolve_call};
@@ -114,6 +115,7 @@ impl<'a> ExprScope<'a> {
                 )?;
             }
             Expr::Case(case) => *parts = branches(case, parts)?,
+            Expr::ScalarFunction(call) if ArrayCall::of(&call.func).is_some() => parts.clear(),
             Expr::ScalarFunction(call) if call.name() == "json_sort_key" => {
                 if holds_json(&call.args[0], &self.schema) {
                     return not_impl_err!(
@@ -299,6 +301,7 @@ fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr
         | Operator::RegexIMatch
         | Operator::RegexNotMatch
         | Operator::RegexNotIMatch => {
+            function_calls::translate_anchors(&mut sides[1]);
             function_calls::dot_matches_newline(&mut sides[1]);
         }
         _ if is_comparison(operator) => unify(sides, CoercionContext::Comparison)?,

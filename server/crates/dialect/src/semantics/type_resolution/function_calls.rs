@@ -105,6 +105,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         _ if CHOICE_FUNCTIONS.contains(&name) => unify(args, CoercionContext::Choice)?,
         ("regexp_replace", [_, pattern, _, options @ ..])
         | ("regexp_like" | "regexp_count" | "regexp_instr", [_, pattern, options @ ..]) => {
+            translate_anchors(pattern);
             if !options
                 .iter()
                 .any(|flags| flags.text().is_some_and(|flags| flags.contains('m')))
@@ -284,6 +285,14 @@ pub(super) fn format_timestamps_for_concat(parts: &mut [Operand<'_>]) {
         .filter(|part| matches!(part.data_type(), ArrowType::Timestamp(_, None)))
     {
         part.wrap(ArrowType::Utf8, |time| TimestampInText.call(vec![time]));
+    }
+}
+
+/// Lets a constant regular expression use `\Z`.
+pub(super) fn translate_anchors(pattern: &mut Operand<'_>) {
+    if let Some(text) = pattern.text().filter(|text| text.contains(r"\Z")) {
+        let translated = kalam_sql::functions::translate_end_anchors(text);
+        pattern.replace(ScalarValue::Utf8(Some(translated)));
     }
 }
 

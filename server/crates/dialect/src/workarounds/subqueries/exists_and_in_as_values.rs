@@ -89,7 +89,7 @@ pub(super) fn needs_join(plan: &LogicalPlan) -> Result<bool> {
 }
 
 /// Returns whether the expression is a subquery or a comparison with one.
-pub(super) fn is_subquery(expr: &Expr) -> bool {
+pub(crate) fn is_subquery(expr: &Expr) -> bool {
     is_predicate_subquery(expr) || matches!(expr, Expr::ScalarSubquery(_) | Expr::SetComparison(_))
 }
 

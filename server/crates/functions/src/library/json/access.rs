@@ -109,12 +109,25 @@ pub(super) fn length<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 /// Returns the keys of an object as a JSON array.
 pub(super) fn keys<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let document = call.json(0)?;
-    let Level::Object(members) = Level::read(call, &document, 0)? else {
-        return Err(Error::argument(
-            "cannot get the keys of JSON that is not an object",
-        ));
-    };
-    let keys: Vec<_> = members.into_iter().map(|(key, _)| key).collect();
+    let keys = Vec::from_iter(members(call, &document)?.into_iter().map(|(key, _)| key));
     let json = serde_json::to_string(&keys).expect("strings can be serialized");
     Ok(Datum::json(json))
+}
+
+/// Returns the values of an object as a JSON array.
+pub(super) fn values<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let document = call.json(0)?;
+    let values = members(call, &document)?
+        .into_iter()
+        .map(|(_, value)| value);
+    Ok(Datum::json(Level::Array(values.collect()).to_json()))
+}
+
+fn members<'j>(call: &Call<'_>, object: &'j str) -> Result<Vec<(String, &'j str)>, Error> {
+    match Level::read(call, object, 0)? {
+        Level::Object(members) => Ok(members),
+        _ => Err(Error::argument(
+            "cannot get the keys of JSON that is not an object",
+        )),
+    }
 }

@@ -29,7 +29,14 @@ fn check(array: impl Array + 'static, cells: &str, data_type: DataType) {
     );
     let batch = RecordBatch::try_new(Arc::new(Schema::new(vec![field])), vec![array]).unwrap();
     let mut out = Vec::new();
-    json_rows(&batch, BytesEncoding::Array, &budget(u64::MAX), &mut out).unwrap();
+    json_rows(
+        &batch,
+        BytesEncoding::Array,
+        BytesEncoding::Array,
+        &budget(u64::MAX),
+        &mut out,
+    )
+    .unwrap();
     let rows: Vec<Vec<serde_json::Value>> =
         serde_json::from_slice(&[b"[", out.as_slice(), b"]"].concat()).unwrap();
     let column = rows
@@ -263,7 +270,14 @@ fn each_ndjson_row_is_a_line() {
     ndjson_rows(&batch, BytesEncoding::Array, &mut out).unwrap();
     assert_eq!(out, b"[1,\"x\"]\n[2,\"y\"]\n");
     let mut rows = Vec::new();
-    json_rows(&batch, BytesEncoding::Array, &budget(u64::MAX), &mut rows).unwrap();
+    json_rows(
+        &batch,
+        BytesEncoding::Array,
+        BytesEncoding::Array,
+        &budget(u64::MAX),
+        &mut rows,
+    )
+    .unwrap();
     assert_eq!(raw_rows(rows).get(), "[[1,\"x\"],[2,\"y\"]]");
 }
 
@@ -278,7 +292,13 @@ fn shared(text: &str, rows: usize, columns: usize) -> RecordBatch {
 fn i13_the_budget_is_checked_after_each_value() {
     let batch = shared(&"x".repeat(1_000), 1, 1_000);
     let mut out = Vec::new();
-    let written = json_rows(&batch, BytesEncoding::Array, &budget(5_000), &mut out);
+    let written = json_rows(
+        &batch,
+        BytesEncoding::Array,
+        BytesEncoding::Array,
+        &budget(5_000),
+        &mut out,
+    );
     assert!(matches!(written, Err(Error::ResultTooLarge { .. })));
     assert!(out.len() < 7_000, "{} bytes were written", out.len());
 }

@@ -6,12 +6,14 @@ use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
-use kalam_executor::{Freshness, InputRows, RequestMeta, RowStream, StatementResult, WritingCalls};
+use kalam_executor::{
+    Freshness, InputRows, LockWait, RequestMeta, RowStream, StatementResult, WritingCalls,
+};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
 use kalam_link_core::statements::enclosable;
-use kalam_model::Caller;
+use kalam_model::{Caller, Role};
 use kalam_serving::metrics::RunningSql;
 use serde_json::Value as Json;
 
@@ -21,6 +23,7 @@ use crate::listener::statement::Statement;
 use crate::listener::{internal_error, query_error};
 use crate::protocol::command::Effect;
 use crate::protocol::error::sqlstate;
+use crate::protocol::rows::ResultStyle;
 use crate::protocol::{Error, parameters, rewrite};
 
 /// The unit of work in which the executor runs a statement.
@@ -108,7 +111,7 @@ impl Connection {
         // A client may declare more parameters than the statement uses.
         params.truncate(statement.command.parameters);
         let sql = match statement.command.keywords.as_str() {
-            "CREATE TABLE" | "DO" if self.settings.creates_shared_tables() => {
+            "CREATE TABLE" | "DO" if self.settings.table_type() == Some("shared") => {
                 rewrite::shared_by_default(&statement.sql)
             }
             _ => parameters::with_casts(&statement.sql, &statement.parameters, &params),
@@ -117,7 +120,7 @@ impl Connection {
     }
 
     /// Returns the user of SET ROLE, unless that is the authenticated account.
-    fn role(&self) -> Option<&str> {
+    pub(super) fn role(&self) -> Option<&str> {
         self.settings
             .role()
             .filter(|role| *role != self.caller.user.as_str())
@@ -176,6 +179,9 @@ impl Connection {
         let meta = RequestMeta {
             input_rows,
             presence: Some(&self.presence),
+            allows_missing_tables: unit == Unit::Uninterrupted
+                && self.settings.get("check_function_bodies")?.1 == "off",
+            lock_wait: self.lock_wait(unit),
             is_committing: Some(&is_committing),
             ..meta
         };
@@ -226,11 +232,24 @@ impl Connection {
             .inspect(|_| runner.metrics.statements_done(1))
     }
 
+    /// Chooses by the authenticated role, because an end user must not be able to delay anyone.
+    fn lock_wait(&self, unit: Unit) -> LockWait {
+        if self.caller.role <= Role::User || unit == Unit::Uninterrupted {
+            return LockWait::Never;
+        }
+        let timeout = self.settings.timeout("lock_timeout");
+        timeout.map_or(LockWait::Bounded, LockWait::Timeout)
+    }
+
     /// Returns the context of the next request. Only the first request after a catch-up can rely on it.
     fn meta(&mut self) -> RequestMeta<'static> {
         RequestMeta {
             client_ip: Some(self.address),
             bytes: BytesEncoding::Base64,
+            array_bytes: match self.settings.result_style() {
+                ResultStyle::Http => BytesEncoding::Array,
+                _ => BytesEncoding::Base64,
+            },
             writing_calls: if self.settings.is_read_only() {
                 WritingCalls::Forbidden
             } else {

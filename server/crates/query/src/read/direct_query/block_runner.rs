@@ -117,8 +117,13 @@ impl<'a> BlockRunner<'a> {
             Relation::Table(table) => RowFetcher::new(self, query, table).fetch().await?,
             Relation::Subquery(only) => self.read_subqueries(query, only..only + 1).await?,
             Relation::Union(count) => self.read_subqueries(query, 0..count).await?,
+            Relation::Function(function) => {
+                let rows = Box::pin(self.join_function(query, 0, function, no_row.into())).await?;
+                self.matching(query, rows).await?
+            }
             Relation::OneRow => self.matching(query, no_row.into()).await?,
         };
+        query.number_rows(&mut rows);
         self.add_values(query, Stage::Group, &mut rows).await?;
         let mut rows = query.group(rows)?;
         self.budget.recount(|| before + memory_bytes(&rows))?;

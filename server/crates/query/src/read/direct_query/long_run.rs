@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kalam_model::Field;
 use kalam_engine::{ReadView, Table};
-use kalam_link_core::UserId;
+use kalam_link_core::{BytesEncoding, UserId};
+use kalam_model::Field;
 use kalam_plain_query::{BoundQuery, PlainQuery, Rows};
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::output::arrow_conversion::{batch_of, row_bytes};
@@ -123,6 +123,8 @@ impl LongRunTask {
     ) -> Result<(Vec<RecordBatch>, String), FetchError> {
         let mut query =
             (self.plain).bind_for_long_run(&self.context.eval(&self.user), is_cancelled)?;
+        // The batches hold decoded arrays, so the shorter form suits every client.
+        query.encode_array_bytes_as(BytesEncoding::Base64);
         let budget = Budget::long(self.rows_max, self.bytes_max, memory);
         // The rows of a large read would displace those of many small ones.
         let mut runner = BlockRunner::new(

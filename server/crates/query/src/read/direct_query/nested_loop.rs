@@ -43,6 +43,9 @@ impl BlockRunner<'_> {
             Relation::Subquery(subquery) => {
                 return self.join_subquery(query, source, subquery, rows).await;
             }
+            Relation::Function(function) => {
+                return self.join_function(query, source, function, rows).await;
+            }
             // These are always the first source.
             Relation::Union(_) | Relation::OneRow => return Ok(rows),
         };
@@ -64,6 +67,30 @@ impl BlockRunner<'_> {
             let own = indexes.split_off(..count).unwrap_or_default().iter();
             let own = own.filter_map(|index| fetched[*index].as_ref());
             join_row(query, source, row, own, &mut joined, &mut self.budget)?;
+            self.budget.checkpoint(query).await?;
+        }
+        Ok(joined)
+    }
+
+    pub async fn join_function(
+        &mut self,
+        query: &mut BoundQuery<'_>,
+        source: usize,
+        function: usize,
+        rows: Rows,
+    ) -> Result<Rows, FetchError> {
+        let mut joined = Vec::new();
+        for (seq, row) in rows {
+            let own = query.function_rows(function, seq, &row)?;
+            self.budget.spend_steps(1 + own.len())?;
+            join_row(
+                query,
+                source,
+                (seq, row),
+                own.iter(),
+                &mut joined,
+                &mut self.budget,
+            )?;
             self.budget.checkpoint(query).await?;
         }
         Ok(joined)
