@@ -104,9 +104,9 @@ export function conditions(where: Row, params: unknown[]): string {
     .join(" AND ");
 }
 
-/** Returns false for `_seq`, so that a row of a live query can be written back. */
+/** Returns false for a system column, so that a row of a live query can be written back. */
 export function isWritable(column: string): boolean {
-  return column !== "_seq";
+  return column !== "_seq" && column !== "_row_id";
 }
 
 export function quoted(name: string): string {

@@ -275,7 +275,10 @@ function writableColumns(row: object): Row {
   return Object.fromEntries(
     Object.entries(row).filter(
       ([name, value]) =>
-        value !== undefined && name !== "_seq" && !name.startsWith("$"),
+        value !== undefined &&
+        name !== "_seq" &&
+        name !== "_row_id" &&
+        !name.startsWith("$"),
     ),
   );
 }

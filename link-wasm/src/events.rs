@@ -151,15 +151,19 @@ fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
     object.raw("batch_control", &batch_control(&ack.batch_control));
 }
 
-/// Returns the key and ORDER BY columns that every row includes although they are not selected. `_seq` is left out,
-/// because it stays a string.
+/// Returns the key and ORDER BY columns that every row includes although they are not selected. `_seq` and `_row_id` are
+/// left out, because they stay strings.
 fn unselected_columns(ack: &SubscriptionAck) -> Vec<Field> {
     let key = ack.key.iter();
     let key = key.map(|column| (&column.name, column.data_type));
     let terms = ack.order_by.iter();
     let terms = terms.map(|term| (&term.column, term.data_type));
     key.chain(terms)
-        .filter(|(name, _)| *name != "_seq" && ack.schema.iter().all(|field| field.name != **name))
+        .filter(|(name, _)| {
+            *name != "_seq"
+                && *name != "_row_id"
+                && ack.schema.iter().all(|field| field.name != **name)
+        })
         .map(|(name, data_type)| Field {
             name: name.clone(),
             data_type,

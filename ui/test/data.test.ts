@@ -161,3 +161,13 @@ test("creates a table from a dropped file, and writes nothing from an invalid fi
     ),
   ).toEqual([["8001", "Jürgen", -1.5, "00"]]);
 });
+
+test("deletes one of two identical rows in a table without a primary key", async () => {
+  await fixture.root.query(
+    "CREATE TABLE chat.log (n INT); INSERT INTO chat.log VALUES (1), (1)",
+  );
+  const root = await fixture.visit("/data/chat/log");
+  await root.inGrid("Delete");
+  await root.confirm("Delete", /WHERE "?_row_id"? =/);
+  expect(await fixture.cells("SELECT * FROM chat.log")).toEqual([[1]]);
+});

@@ -116,7 +116,10 @@ impl PartialCopies {
                     }
                 }
             }
-            Effect::DropColumn { table, column } => return self.drop_column(&table, &column),
+            Effect::DropColumns { table, columns } => {
+                let risks = columns.iter().flat_map(|one| self.drop_column(&table, one));
+                return risks.collect();
+            }
             Effect::DeleteRows(tables) => return self.delete_rows(|table| tables.contains(table)),
             Effect::DropNamespace(name) => {
                 return self.delete_rows(|table| table.namespace == name);

@@ -178,3 +178,36 @@ test("a collection over a view is live, and rolls back a write with a clear erro
   );
   await becomes(() => signed.size).toBe(1);
 });
+
+test("equal rows of a table without a primary key stay apart", async () => {
+  const client = connect();
+  await client.query("CREATE TABLE log (line TEXT)");
+  await client.insert("log", { line: "same" });
+  const live = client.live("SELECT * FROM log");
+  const lines = () => becomes(() => live.rows.map((row) => row.line));
+  const [first = {}] = await live.ready();
+  await client.insert("log", first);
+  await lines().toEqual(["same", "same"]);
+  await client.query("UPDATE log SET line = 'other' WHERE _row_id = $1", [
+    String(first._row_id),
+  ]);
+  await lines().toEqual(["other", "same"]);
+  await client.delete("log", { line: "same" });
+  await lines().toEqual(["other"]);
+});
+
+test("enums are sorted and filtered in declared order, also after a new label", async () => {
+  const client = connect();
+  await client.query(`CREATE TYPE level AS ENUM ('low', 'mid', 'high');
+    CREATE TABLE alerts (id INT PRIMARY KEY, level level);
+    INSERT INTO alerts VALUES (1, 'high'), (2, 'low'), (3, 'mid')`);
+  const lives = ["ORDER BY level", "WHERE level > 'low' ORDER BY id"].map(
+    (clause) => client.live(`SELECT * FROM alerts ${clause}`),
+  );
+  const levels = () =>
+    lives.map(({ rows }) => rows.map(({ level }) => level).join());
+  await becomes(levels).toEqual(["low,mid,high", "high,mid"]);
+  await client.query("ALTER TYPE level ADD VALUE 'fatal'");
+  await client.insert("alerts", { id: 4, level: "fatal" });
+  await becomes(levels).toEqual(["low,mid,high,fatal", "high,mid,fatal"]);
+});

@@ -3,6 +3,7 @@
 mod add_constraint;
 mod cascades;
 mod errors;
+mod hidden_keys;
 mod races;
 mod restore;
 

@@ -56,7 +56,9 @@ pub fn open(
     let fields = file.fields().iter();
     let mut names: Vec<String> = fields.map(|field| field.name().clone()).collect();
     if segment::is_segment(&file) {
-        names.pop_if(|name| *name == segment::SEQ_COLUMN && !input.columns.contains(name));
+        for system_column in [segment::SEQ_COLUMN, "_row_id"] {
+            names.pop_if(|name| *name == system_column && !input.columns.contains(name));
+        }
     }
     let mut columns = Vec::new();
     for (index, name) in names.iter().enumerate() {

@@ -24,9 +24,9 @@ pub enum Effect {
         from: String,
         to: String,
     },
-    DropColumn {
+    DropColumns {
         table: TableName,
-        column: String,
+        columns: Vec<String>,
     },
     /// DROP TABLE, or a DELETE for all users.
     DeleteRows(Vec<TableName>),
@@ -105,6 +105,14 @@ pub fn of(sql: &str, namespace: Option<&str>) -> Option<Effect> {
         ["drop", "namespace" | "schema", name, "cascade"] => {
             identifier(name).map(Effect::DropNamespace)
         }
+        ["alter", "table", "only", name, ..]
+            if !matches!(
+                *name,
+                "." | "add" | "alter" | "drop" | "modify" | "rename" | "validate"
+            ) =>
+        {
+            alter_table(&words[3..], namespace)
+        }
         ["alter", "table", rest @ ..] => alter_table(rest, namespace),
         _ => None,
     }
@@ -113,10 +121,6 @@ pub fn of(sql: &str, namespace: Option<&str>) -> Option<Effect> {
 fn alter_table(words: &[&str], namespace: &str) -> Option<Effect> {
     let (table, length) = table_name(words, namespace)?;
     Some(match words[length..] {
-        ["drop", column] => Effect::DropColumn {
-            table,
-            column: identifier(column)?,
-        },
         ["rename", "to", to] => Effect::RenameTable {
             from: table,
             to: identifier(to)?,
@@ -126,7 +130,17 @@ fn alter_table(words: &[&str], namespace: &str) -> Option<Effect> {
             from: identifier(from)?,
             to: identifier(to)?,
         },
-        _ => return None,
+        _ => {
+            let changes = words[length..].split(|word| *word == ",");
+            let dropped = changes.filter_map(|change| match change {
+                ["drop", column] => identifier(column),
+                _ => None,
+            });
+            Effect::DropColumns {
+                table,
+                columns: dropped.collect(),
+            }
+        }
     })
 }
 

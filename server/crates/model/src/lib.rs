@@ -11,7 +11,11 @@ pub mod column_restriction;
 pub mod command;
 pub mod connector;
 pub mod constraint;
+pub mod declared_index;
+mod declared_type;
 mod definition_change;
+mod enum_type;
+pub mod hidden_key;
 pub mod index;
 pub mod member;
 pub mod object_name;
@@ -60,7 +64,10 @@ pub use constraint::{
     Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey, ForeignKeyViolation,
     OnDelete,
 };
-pub use definition_change::DefinitionChange;
+pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
+pub use declared_type::{ColumnType, DeclaredType, Field, TypeSynonym};
+pub use definition_change::{DefinitionChange, EnumChange};
+pub use enum_type::EnumType;
 pub use index::{
     IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
     IndexValues,
@@ -91,7 +98,7 @@ pub use segment::{
     SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;
-pub use serial::SerialCounter;
+pub use serial::{Identity, Sequence, SerialCounter};
 pub use server_error::ServerError;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;

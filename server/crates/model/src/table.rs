@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use kalam_link_core::{DataType, SeqId, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::column_privileges::UpdatableColumns;
 use crate::constraint::Constraint;
+use crate::declared_type::DeclaredType;
+use crate::enum_type::EnumType;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
 use crate::routine::{Language, RoutineKind};
-use crate::serial::SerialCounter;
+use crate::serial::{Sequence, SerialCounter};
 use crate::storage_definition::StorageKind;
 use crate::timestamp::Timestamp;
 use crate::trigger::{TriggerDef, TriggerEvent, TriggerTiming};
@@ -197,6 +200,9 @@ pub struct TableOptions {
     /// The latest `RESTART` of each serial column that has had one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub serial_restarts: BTreeMap<ColumnId, SerialCounter>,
+    /// The sequences that IDENTITY and OWNED BY have declared.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sequences: BTreeMap<ColumnId, Sequence>,
     /// The columns that the role `user` may update.
     #[serde(default, skip_serializing_if = "UpdatableColumns::is_unrestricted")]
     pub updatable_columns: UpdatableColumns,
@@ -235,6 +241,7 @@ impl Default for TableOptions {
             deletes_on_disconnect: false,
             pending_not_null: BTreeSet::new(),
             serial_restarts: BTreeMap::new(),
+            sequences: BTreeMap::new(),
             updatable_columns: UpdatableColumns::default(),
             retention_seconds: None,
             owner_column: None,
@@ -254,6 +261,8 @@ pub struct ColumnDef {
     pub default: Option<String>,
     /// The maximum length in characters, for VARCHAR(n) and CHAR(n).
     pub max_chars: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<DeclaredType>,
     /// The value for rows written before the column existed: the default of ADD COLUMN, evaluated once.
     pub initial: Value,
     pub comment: Option<String>,
@@ -347,6 +356,21 @@ impl TableDef {
         }
     }
 
+    /// Returns whether a server without storage format 17 and cluster level 14 would ignore a field of the table.
+    #[must_use]
+    pub fn needs_format_17(&self) -> bool {
+        let mut names = self
+            .columns
+            .iter()
+            .map(|column| column.name.as_str())
+            .chain([&*self.id.name]);
+        names.any(|name| crate::check_identifier(name).is_err())
+            || self.has_hidden_key()
+            || self.columns.iter().any(|column| column.declared.is_some())
+            || !self.options.sequences.is_empty()
+            || self.foreign_keys().any(|(_, key)| key.on_update.is_some())
+    }
+
     /// Returns whether all callers share one slice of the table.
     #[must_use]
     pub fn has_one_scope(&self) -> bool {
@@ -364,6 +388,12 @@ pub struct NamespaceDef {
     pub name: Namespace,
     pub description: Option<String>,
     pub created_at: Timestamp,
+    /// The enum types, ordered by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub enums: Vec<Arc<EnumType>>,
+    /// The extensions that were created here. Their features are built in, so only the catalogs depend on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extensions: Vec<String>,
 }
 
 #[cfg(test)]

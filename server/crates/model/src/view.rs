@@ -43,7 +43,10 @@ pub struct TableBinding {
 impl TableBinding {
     #[must_use]
     pub fn new(table: &TableDef) -> Self {
-        let columns = table.columns.iter().map(|column| column.name.clone());
+        let columns = table
+            .visible_columns()
+            .iter()
+            .map(|column| column.name.clone());
         Self {
             table: table.id.clone(),
             number: table.number,
@@ -85,10 +88,8 @@ impl TableBinding {
         });
         let (mut name, mut current) = (name, None::<&ColumnDef>);
         for version in versions {
-            let position = match current {
-                Some(column) => version.position_of(column.id),
-                None => version.column_index(name),
-            };
+            let position = current.and_then(|column| version.position_of(column.id));
+            let position = position.or_else(|| version.column_index(name));
             current = position.map(|position| &version.columns[position]);
             name = current.map_or(name, |column| &column.name);
         }

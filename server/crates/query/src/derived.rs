@@ -153,6 +153,7 @@ fn failure(error: &Error, stage: Stage) -> DerivedFailure {
             FailureCause::User
         }
         _ if error.code() == ErrorCode::StatementTimeout => FailureCause::Timeout,
+        _ if error.code() == ErrorCode::Conflict => FailureCause::OldSnapshot,
         _ => FailureCause::Query,
     };
     let error = error.to_server_error();

@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use kalam_functions::cast::{OnFailure, cast, completed_time, is_castable, local_date, to_text};
+use kalam_functions::cast::{OnFailure, cast, completed_time, is_castable, local_date};
+use kalam_functions::library::enums::find_label;
 use kalam_link_core::cell::append_cell;
-use kalam_link_core::{DataType, Decimal, Field, Value};
-use kalam_model::TableDef;
+use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
+use kalam_model::{ColumnType, DeclaredType, EnumType, Field, TableDef};
 use kalam_planner::Error;
-use kalam_sql::{bytea, timestamp_in_text, unconstrained_decimal};
+use kalam_sql::{bytea, unconstrained_decimal};
 
 use crate::conditions::error;
 
@@ -20,6 +21,9 @@ pub struct Column {
     /// `None` accepts a value of any type.
     pub value_type: Option<ValueType>,
     pub max_chars: Option<u32>,
+    pub enum_type: Option<Arc<EnumType>>,
+    /// The type of a one-dimensional array, whose `value_type` is JSON.
+    pub array: Option<DeclaredType>,
 }
 
 /// The columns that the records of one source share.
@@ -47,6 +51,8 @@ impl Column {
             name: name.into(),
             value_type,
             max_chars: None,
+            enum_type: None,
+            array: None,
         }
     }
 
@@ -55,35 +61,50 @@ impl Column {
     }
 
     pub fn of_table(table: &TableDef) -> Columns {
-        Columns::from_iter(table.columns.iter().map(|column| Self {
+        Columns::from_iter(table.visible_columns().iter().map(|column| Self {
             max_chars: column.max_chars,
+            enum_type: scalar_enum(column.declared.as_ref()),
+            array: flat_array(column.declared.as_ref()),
             ..Self::typed(&column.name, column.data_type)
         }))
     }
 
     pub fn of_fields(fields: &[Field]) -> Columns {
-        Columns::from_iter(
-            fields
-                .iter()
-                .map(|field| Self::typed(&field.name, field.data_type)),
-        )
+        Columns::from_iter(fields.iter().map(|field| Self {
+            enum_type: scalar_enum(field.declared.as_ref()),
+            array: flat_array(field.declared.as_ref()),
+            ..Self::typed(&field.name, field.data_type)
+        }))
     }
 
     /// Returns the type that a NULL in this column has.
     pub fn data_type(&self) -> Option<DataType> {
-        self.value_type.map(|value_type| match value_type {
-            ValueType::Fixed(data_type) => data_type,
-            ValueType::Numeric => decimal(0),
-        })
+        self.value_type
+            .as_ref()
+            .map(|value_type| match *value_type {
+                ValueType::Enum(_) => DataType::Text,
+                ValueType::Fixed(data_type) => data_type,
+                ValueType::Numeric => decimal(0),
+            })
+    }
+
+    /// Returns the element type of an array.
+    pub fn element(&self) -> Option<DataType> {
+        Some(self.array.as_ref()?.element()?.data_type)
     }
 
     /// Converts a value for assignment. As in PL/pgSQL, types without a cast are converted through text.
     pub fn convert(&self, mut value: Value) -> Result<Value, Error> {
-        let (Some(own), Some(wanted)) = (value.data_type(), self.value_type) else {
+        if let Some(array) = &self.array {
+            let column = ColumnType::declared(DataType::Json, array.clone()).column(&self.name);
+            return Ok(kalam_sql::coerce(value, &column)?);
+        }
+        let (Some(own), Some(wanted)) = (value.data_type(), &self.value_type) else {
             return Ok(value);
         };
         let target = match (wanted, &value) {
-            (ValueType::Fixed(target), _) => target,
+            (ValueType::Fixed(target), _) => *target,
+            (ValueType::Enum(_), _) => DataType::Text,
             (ValueType::Numeric, Value::Decimal(_)) => own,
             (ValueType::Numeric, _) => match text_of(&value)?.trim().parse() {
                 Ok(exact) => return Ok(Value::Decimal(exact)),
@@ -101,6 +122,9 @@ impl Column {
                 (Value::Text(text), DataType::Bytes) => Value::Bytes(bytea::decode(&text)?),
                 (value, _) => cast(Cow::Owned(value), target, OnFailure::Error)?,
             };
+        }
+        if let (Value::Text(text), Some(of)) = (&value, &self.enum_type) {
+            find_label(of, text)?;
         }
         match (&value, self.max_chars) {
             (Value::Text(text), Some(max)) if text.chars().nth(max as usize).is_some() => {
@@ -189,13 +213,18 @@ impl Rows {
             let data_type = match column.value_type {
                 Some(ValueType::Fixed(data_type)) => data_type,
                 Some(ValueType::Numeric) => decimal(scales.max().unwrap_or(0)),
-                None => DataType::Text,
+                Some(ValueType::Enum(_)) | None => DataType::Text,
             };
             Field {
                 name: column.name.clone(),
                 data_type,
                 index,
                 flags: Vec::new(),
+                declared: column
+                    .enum_type
+                    .clone()
+                    .map(DeclaredType::Enum)
+                    .or_else(|| column.array.clone()),
             }
         };
         self.columns.iter().enumerate().map(field).collect()
@@ -209,18 +238,12 @@ pub fn row_bytes(row: &[Value]) -> usize {
 /// Formats a value as PostgreSQL prints it. NULL is an empty string.
 pub fn text_of(value: &Value) -> Result<String, Error> {
     Ok(match value {
-        Value::Null => String::new(),
-        Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
-        Value::Float(_) | Value::Double(_) => to_text(value)?.trim_end_matches(".0").to_owned(),
-        Value::Timestamp(micros) => timestamp_in_text(*micros)?,
-        Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
-        Value::Bytes(bytes) => bytea::format(bytes),
         Value::Embedding(_) => {
             let mut json = Vec::new();
             append_cell(value, &mut json);
             String::from_utf8(json).map_err(Error::library)?
         }
-        _ => to_text(value)?,
+        _ => kalam_sql::array_operation::text_of(value)?,
     })
 }
 
@@ -229,6 +252,18 @@ pub fn not_a_record() -> Error {
         "datatype_mismatch",
         "expected a record, but the expression is a single value",
     )
+}
+
+fn flat_array(declared: Option<&DeclaredType>) -> Option<DeclaredType> {
+    let is_nested = matches!(declared?.element()?.declared, Some(DeclaredType::Array(_)));
+    declared.filter(|_| !is_nested).cloned()
+}
+
+fn scalar_enum(declared: Option<&DeclaredType>) -> Option<Arc<EnumType>> {
+    declared
+        .filter(|own| own.element().is_none())?
+        .enum_type()
+        .cloned()
 }
 
 const fn decimal(scale: u8) -> DataType {

@@ -5,7 +5,10 @@
 mod properties;
 
 use kalam_link_core::{DataType, Role};
-use kalam_model::{AccessLevel, FlushPolicy, Impersonation, OnPurge, Quota, TableKind, WriteLevel};
+use kalam_model::{
+    AccessLevel, ColumnType, DeclaredType, FlushPolicy, Identity, Impersonation, OnPurge, Quota,
+    TableKind, WriteLevel,
+};
 use sqlparser::ast;
 
 use crate::limit_clause::Limit;
@@ -16,6 +19,8 @@ use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
 use crate::parse::connector::ConnectorStatement;
 use crate::parse::constraint::{ConstraintChange, NewConstraint};
+use crate::parse::enum_type::TypeStatement;
+use crate::parse::extension::ExtensionStatement;
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::routine::RoutineStatement;
@@ -126,9 +131,13 @@ pub enum Statement {
     ShowCreate(ShowCreate),
 
     Index(IndexStatement),
+    Extension(ExtensionStatement),
     Policy(PolicyStatement),
     /// Functions, procedures and triggers.
     Routine(Box<RoutineStatement>),
+    /// DDL for a property that KalamDB does not store, such as an owner. A notice of the parser says so.
+    NoEffect,
+    Type(Box<TypeStatement>),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
     Cluster(ClusterStatement),
@@ -361,13 +370,34 @@ pub struct NewColumn {
     pub name: String,
     pub data_type: DataType,
     pub max_chars: Option<u32>,
+    pub declared: Option<DeclaredType>,
     pub nullable: bool,
     /// A constant expression. SERIAL, AUTO_INCREMENT and IDENTITY become `nextval()` or `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
     /// Whether IDENTITY has become `SNOWFLAKE_ID()`, although it counts from 1 in other databases.
     pub is_snowflake_identity: bool,
+    /// An IDENTITY clause with options.
+    pub identity: Option<NewIdentity>,
     /// The column constraints of ADD COLUMN. CREATE TABLE lists them with its table constraints.
     pub constraints: Vec<NewConstraint>,
+}
+
+/// A `GENERATED … AS IDENTITY` clause.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NewIdentity {
+    pub kind: Identity,
+    pub sequence: Option<TableRef>,
+    pub start: u64,
+}
+
+/// A statement that connects a column with a sequence.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SequenceChange {
+    /// `ALTER SEQUENCE … OWNED BY`.
+    Own(TableRef),
+    /// `SET DEFAULT nextval('…')`.
+    SetDefault(TableRef),
+    AddIdentity(NewIdentity),
 }
 
 /// The table options that a statement sets. The others keep their current or default values.
@@ -401,8 +431,7 @@ pub enum AlterTable {
     /// MODIFY COLUMN or ALTER COLUMN … TYPE. `nullable` is set only if the statement has NULL or NOT NULL.
     ModifyColumn {
         name: String,
-        data_type: DataType,
-        max_chars: Option<u32>,
+        new_type: ColumnType,
         nullable: Option<bool>,
     },
     RenameColumn {
@@ -423,10 +452,18 @@ pub enum AlterTable {
         name: String,
         used: u64,
     },
-    /// Makes a serial column continue at `next`.
+    /// Makes a serial column continue at `next`, or else at its start.
     RestartSerial {
         name: String,
-        next: u64,
+        next: Option<u64>,
+    },
+    Sequence {
+        column: String,
+        change: SequenceChange,
+    },
+    /// ENABLE or DISABLE ROW LEVEL SECURITY.
+    SetRowSecurity {
+        is_enabled: bool,
     },
     RenameTable {
         to: String,
@@ -437,6 +474,8 @@ pub enum AlterTable {
         comment: Option<String>,
     },
     Constraint(ConstraintChange),
+    /// Two or more changes to columns and constraints.
+    Several(Vec<Self>),
 }
 
 /// A parsed CREATE VIEW statement.
@@ -455,6 +494,7 @@ pub enum ShowCreate {
     Relation(TableRef),
     Routine(TableRef),
     Schedule(TableRef),
+    Type(TableRef),
     /// Namespaces, with all objects in them.
     Namespaces(Vec<String>),
 }
@@ -499,6 +539,8 @@ pub enum AlterUser {
     Impersonation(Impersonation),
     /// `None` restores the default.
     Quota(Option<Quota>),
+    /// The value of `kalam.table_type`. `None` resets it.
+    TableType(Option<String>),
 }
 
 impl std::fmt::Debug for AlterUser {
@@ -510,6 +552,7 @@ impl std::fmt::Debug for AlterUser {
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
             Self::Quota(quota) => write!(f, "Quota({quota:?})"),
+            Self::TableType(name) => write!(f, "TableType({name:?})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }

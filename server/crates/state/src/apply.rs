@@ -7,6 +7,7 @@
 //! Each command runs in a savepoint of the batch, so a rejected command leaves no trace (I3), and each command sees the
 //! commands before it. In-memory state is changed last, after everything that can fail.
 
+mod add_primary_key;
 mod all_users_jobs;
 mod api_key;
 mod commit_effects;
@@ -415,6 +416,7 @@ impl Applier {
             .is_some_and(|old| old.file_columns().any(|(_, id)| table.column(id).is_none()));
         let key = (self.group.data(), number);
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
+        self.follow_new_key(batch, &table)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
         self.refresh_foreign_keys();

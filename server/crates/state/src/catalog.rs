@@ -4,6 +4,7 @@
 //! same definitions from start to finish.
 
 mod dependencies;
+mod enums;
 mod foreign_keys;
 mod topics;
 
@@ -92,7 +93,7 @@ impl Table {
     pub fn search_index(&self, column: usize) -> Option<&Arc<IndexDef>> {
         self.indexes.iter().find(|index| {
             index.state != IndexState::Building
-                && !index.method.is_btree()
+                && index.method.is_search()
                 && index.positions(&self.def).eq([column])
         })
     }
@@ -101,11 +102,15 @@ impl Table {
         let def = Arc::new(def);
         let mut history = self.history.clone();
         history.push(Arc::clone(&def));
+        let mut indexes = self.indexes.clone();
+        if def.replaces_hidden_key_of(&self.def) {
+            indexes.retain(|index| !index.becomes_key_of(&def));
+        }
         Self {
             layouts: Arc::new(self.layouts.with(TableDef::clone(&def))),
             def,
             history,
-            indexes: self.indexes.clone(),
+            indexes,
             checks: OnceLock::new(),
         }
     }

@@ -193,12 +193,12 @@ impl ChildScan<'_> {
     }
 }
 
-fn key_types(table: &TableDef) -> impl Iterator<Item = DataType> {
+pub(crate) fn key_types(table: &TableDef) -> impl Iterator<Item = DataType> {
     table.key_indexes().map(|key| table.columns[key].data_type)
 }
 
 /// Appends the key encoding that a value has in a column of type `to`. Returns `None` if the type cannot hold it.
-fn push_as(bytes: &mut Vec<u8>, value: &Value, to: DataType) -> Option<()> {
+pub(crate) fn push_as(bytes: &mut Vec<u8>, value: &Value, to: DataType) -> Option<()> {
     let number = match *value {
         Value::SmallInt(number) => i64::from(number),
         Value::Int(number) => i64::from(number),

@@ -88,13 +88,7 @@ impl<'a> IndexEntries<'a> {
     }
 
     pub fn put(&self, batch: &mut Batch, entry: &IndexEntry) {
-        let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are rejected");
-        let value = [
-            &hot_tier::encode_seq(entry.seq)[..],
-            &key_bytes.to_be_bytes(),
-            &entry.values.payload,
-        ]
-        .concat();
+        let value = entry_value(entry.seq, &entry.key.0, &entry.values.payload);
         batch.put(
             Family::Keys,
             self.stored_key(&entry.values, &entry.key),
@@ -200,6 +194,17 @@ impl<'a> IndexEntries<'a> {
             seq,
         })
     }
+}
+
+/// Returns the stored value of an entry.
+pub(crate) fn entry_value(seq: SeqId, key: &[u8], payload: &[u8]) -> Vec<u8> {
+    let key_bytes = u16::try_from(key.len()).expect("longer keys are rejected");
+    [
+        &hot_tier::encode_seq(seq)[..],
+        &key_bytes.to_be_bytes(),
+        payload,
+    ]
+    .concat()
 }
 
 /// The parts of a stored entry. A primary key entry has only the key.

@@ -34,7 +34,7 @@ const END: u8 = 1;
 pub(crate) const SCOPE_SHARED: u8 = 0;
 const SCOPE_USER: u8 = 1;
 
-const INDEXED_VALUE: u8 = 1;
+pub(crate) const INDEXED_VALUE: u8 = 1;
 const INDEXED_NULL: u8 = 2;
 
 const REQUEST_RECORD: u8 = 1;
@@ -524,7 +524,7 @@ impl KeyParser<'_> {
         }))
     }
 
-    fn double(&mut self) -> Result<f64, Error> {
+    pub(crate) fn double(&mut self) -> Result<f64, Error> {
         let bits = u64::from_be_bytes(self.array()?);
         Ok(f64::from_bits(if bits >> 63 == 1 {
             bits ^ 1 << 63
@@ -533,7 +533,7 @@ impl KeyParser<'_> {
         }))
     }
 
-    fn value(&mut self, data_type: DataType) -> Result<Value, Error> {
+    pub(crate) fn value(&mut self, data_type: DataType) -> Result<Value, Error> {
         Ok(match data_type {
             DataType::Boolean => match self.array()? {
                 [0] => Value::Boolean(false),

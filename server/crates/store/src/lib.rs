@@ -29,6 +29,7 @@ pub mod raft_groups;
 pub mod raft_records;
 pub mod read_log;
 mod record_cache;
+pub mod rekey;
 pub mod remote;
 pub mod replicated_keys;
 pub mod restored_database;

@@ -1,4 +1,4 @@
-//! Caches the system records that almost every query reads and few commits change: index definitions and sweep requests.
+//! Caches the system records that almost every query reads and few commits change: definitions and sweep requests.
 //!
 //! The commits that change such records are counted. A snapshot that was taken while none of them was in progress has that
 //! count as its *generation*. All snapshots of one generation see the same records, so they share their cache entries.
@@ -10,7 +10,7 @@ use quick_cache::sync::Cache;
 
 use crate::db::Family;
 use crate::error::Error;
-use crate::system_records::{INDEX_COPIES, SWEEPS};
+use crate::system_records::{INDEX_COPIES, SCHEMAS, SWEEPS};
 
 /// The maximum number of entries. Each recently read slice and index has one.
 const ENTRIES_MAX: usize = 4_096;
@@ -39,7 +39,7 @@ impl RecordCache {
     /// Returns whether the key belongs to a cached kind of record.
     #[inline]
     pub fn is_cached(family: Family, key: &[u8]) -> bool {
-        let tags = [INDEX_COPIES.tag(), SWEEPS.tag()];
+        let tags = [INDEX_COPIES.tag(), SCHEMAS.tag(), SWEEPS.tag()];
         family == Family::Meta && key.first().is_some_and(|tag| tags.contains(tag))
     }
 

@@ -18,6 +18,8 @@ pub struct Layouts {
     /// For each current column, its value in rows that predate the column, converted to the column's current type.
     initial: Vec<Value>,
     key_indexes: Vec<usize>,
+    /// The schema version that has replaced a hidden key, if one has.
+    pub(crate) key_version: Option<u32>,
 }
 
 /// The layout of the rows of one schema version.
@@ -78,7 +80,7 @@ impl Layouts {
 
     fn build(current: Arc<TableDef>, older: impl Iterator<Item = Arc<TableDef>>) -> Self {
         let newest = Arc::new(StoredLayout::new(Arc::clone(&current), &current));
-        let older = older
+        let older: BTreeMap<_, _> = older
             .filter(|def| def.schema_version != current.schema_version)
             .map(|def| {
                 (
@@ -96,7 +98,9 @@ impl Layouts {
             })
             .collect();
         let key_indexes = current.key_indexes().collect();
+        let last_hidden = (older.values()).rfind(|old| current.replaces_hidden_key_of(&old.def));
         Self {
+            key_version: last_hidden.map(|old| old.def.schema_version + 1),
             current,
             newest,
             older,

@@ -52,14 +52,14 @@ pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, Scan
 pub use search_all_slices::AllSlicesSearch;
 pub use top_n::TopNScan;
 
-use crate::db::Reader as _;
+use crate::db::{Family, Reader as _};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan, Tombstone};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
-use crate::system_records::SWEEPS;
+use crate::system_records::{SCHEMAS, SWEEPS};
 use crate::{row_codec, stream_table};
 
 /// A summary of the cold rows in a range.
@@ -90,9 +90,10 @@ pub struct SliceReader {
     /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
     policy_check: Option<PolicyCheck>,
-    /// An index that is known to be readable. This and the next field save a lookup for each probe of a nested loop.
+    /// An index that is known to be readable. This and the next fields save a lookup for each probe of a nested loop.
     readable_index: OnceLock<IndexNumber>,
     has_only_live_entries: OnceLock<bool>,
+    has_current_keys: OnceLock<bool>,
 }
 
 impl SliceReader {
@@ -110,6 +111,7 @@ impl SliceReader {
             policy_check: None,
             readable_index: OnceLock::new(),
             has_only_live_entries: OnceLock::new(),
+            has_current_keys: OnceLock::new(),
         }
     }
 
@@ -159,10 +161,37 @@ impl SliceReader {
         &self.slice
     }
 
+    /// Returns false if the definition has a primary key that was added after the snapshot, whose entries then still
+    /// contain the hidden key. Only scans are possible in that case.
+    #[inline]
+    fn has_current_keys(&self) -> Result<bool, Error> {
+        let Some(version) = self.layouts.key_version else {
+            return Ok(true);
+        };
+        if let Some(known) = self.has_current_keys.get() {
+            return Ok(*known);
+        }
+        let group = crate::raft_groups::owner(&self.snapshot, &self.slice)?;
+        let key = SCHEMAS.key(&(group, self.slice.table(), version));
+        let copy = self.snapshot.read(Family::Meta, &key, |_| Ok(()))?;
+        Ok(*self.has_current_keys.get_or_init(|| copy.is_some()))
+    }
+
+    /// Fails if the snapshot predates the table's primary key.
+    #[inline]
+    pub fn require_current_keys(&self) -> Result<(), Error> {
+        if self.has_current_keys()? {
+            return Ok(());
+        }
+        let table = self.layouts.current().id.to_string();
+        Err(Error::SnapshotPredatesKey { table })
+    }
+
     /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
     ///
     /// If the reader [checks whole rows](Self::checks_whole_rows), the row may be hidden. Only fetching it shows that.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
+        self.require_current_keys()?;
         match crate::hot_tier::live_seq(&self.snapshot, &self.slice, key)? {
             Some(_) if !self.allows_key(key)? => Ok(None),
             seq => Ok(seq),

@@ -7,7 +7,7 @@ use super::rows;
 use crate::harness::TestNode;
 
 /// Takes a backup, and returns it with the statement that restores root's rows from it.
-async fn back_up(node: &TestNode) -> (TempDir, String) {
+pub(super) async fn back_up(node: &TestNode) -> (TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
     node.sql_ok("root", &format!("BACKUP DATABASE TO '{path}'"))

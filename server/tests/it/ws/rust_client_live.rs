@@ -65,3 +65,32 @@ async fn the_rows_of_every_kind_of_live_query_equal_its_select() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn live_queries_follow_duplicate_rows_and_an_added_key() {
+    let node = prepared(&["CREATE TABLE app.log (a INT, b TEXT)"]).await;
+    let auth = Auth::jwt(node.token("root").await);
+    let client = Client::connect(node.url(), auth).await.unwrap();
+    let mut queries = Vec::new();
+    for sql in [
+        "SELECT * FROM app.log ORDER BY a",
+        "SELECT * FROM app.log ORDER BY a LIMIT 2",
+        "SELECT x.*, y.a AS other FROM app.log x JOIN app.log y ON x.a = y.a ORDER BY x.a",
+    ] {
+        queries.push((sql, client.live(sql, &[]).await.unwrap()));
+    }
+    for write in [
+        "INSERT INTO app.log VALUES (2, 'y'), (1, 'x'), (1, 'x'); STORAGE FLUSH TABLE app.log",
+        "UPDATE app.log SET b = 'z' WHERE a = 1",
+        "DELETE FROM app.log WHERE a = 1 LIMIT 1",
+        "ALTER TABLE app.log ADD PRIMARY KEY (a)",
+        "DELETE FROM app.log WHERE a = 2",
+    ] {
+        node.sql_ok("root", write).await;
+        for (sql, live) in &mut queries {
+            let response = node.sql_ok("root", sql).await;
+            wait_for(live, &response["results"][0]["rows"]).await;
+        }
+    }
+    node.stop().await;
+}

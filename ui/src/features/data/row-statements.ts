@@ -78,11 +78,21 @@ export function condition(column: Column, { operator, value }: Filter): string {
   return `${isTextType(column.data_type) ? name : `CAST(${name} AS TEXT)`} ILIKE ${quoted(`%${value.replace(/[%_\\]/g, "\\$&")}%`)}`;
 }
 
-/** Returns the columns that identify a row. A STREAM table does not enforce its primary key, so it uses `_seq`. */
-function identity({ table, columns }: Target): string[] {
-  return table.kind === "STREAM"
-    ? ["_seq"]
-    : columns
+/** Returns the system column that identifies a row, if the table has no primary key or does not enforce it. */
+export function systemKey({ table, columns }: Target): string[] {
+  if (table.kind === "STREAM") return ["_seq"];
+  return table.kind.endsWith("VIEW") ||
+    columns.some((column) => column.primary_key)
+    ? []
+    : ["_row_id"];
+}
+
+/** Returns the columns that identify a row. */
+function identity(target: Target): string[] {
+  const system = systemKey(target);
+  return system.length > 0
+    ? system
+    : target.columns
         .filter((column) => column.primary_key)
         .map((column) => column.column_name);
 }
@@ -103,7 +113,7 @@ export function select(
         (order.direction === "descending" ? " DESC" : ""),
     );
   return [
-    `SELECT ${list}${target.table.kind === "STREAM" ? ", _seq" : ""} FROM ${target.table.id}`,
+    `SELECT ${[list, ...systemKey(target)].join(", ")} FROM ${target.table.id}`,
     conditions.length > 0 && `WHERE ${conditions.join(" AND ")}`,
     by.length > 0 && `ORDER BY ${by.join(", ")}`,
   ]

@@ -30,6 +30,7 @@ import { useRowEditing } from "./row-editing";
 import {
   type Order,
   select,
+  systemKey,
   type Target,
   withImpersonation,
 } from "./row-statements";
@@ -60,7 +61,7 @@ export function Rows({
   const { conditions, skipped } = values;
   // The sort column may have been dropped since the order was saved.
   const order = [
-    "_seq",
+    ...systemKey(target),
     ...columns.map((column) => column.column_name),
   ].includes(values.order?.column ?? "")
     ? values.order

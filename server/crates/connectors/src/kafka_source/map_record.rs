@@ -46,6 +46,9 @@ pub(super) fn map_record(
 ) -> Result<RowWrite, String> {
     let key = record.key.as_deref().unwrap_or_default();
     let Some(value) = &record.value else {
+        if table.has_hidden_key() {
+            return Err("a tombstone needs a table with a primary key".to_owned());
+        }
         let values = key_values(table, key, encoding)?;
         return match table
             .key_indexes()
@@ -110,10 +113,13 @@ fn column_values(
 ) -> Result<Values, String> {
     let mut values = Values::new();
     for (name, value) in fields {
-        let exact = table.columns.iter().position(|column| column.name == name);
+        let exact = table
+            .visible_columns()
+            .iter()
+            .position(|column| column.name == name);
         match exact.or_else(|| {
             table
-                .columns
+                .visible_columns()
                 .iter()
                 .position(|column| column.name.eq_ignore_ascii_case(&name))
         }) {

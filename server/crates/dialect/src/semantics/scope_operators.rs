@@ -9,7 +9,7 @@ use datafusion::logical_expr::utils::disjunction;
 use datafusion::logical_expr::{Cast, Expr, lit, when};
 use kalam_link_core::DataType;
 use kalam_sql::ast::BinaryOperator;
-use kalam_store::arrow_types::{SEQ_COLUMN, typed_field};
+use kalam_store::arrow_types::typed_field;
 
 use super::functions::shared::call_by_name;
 
@@ -65,7 +65,7 @@ fn text(operand: &Expr) -> &str {
 fn row(operator: &str, table: &str, is_optional: &Expr, schema: &DFSchema) -> Result<Expr> {
     let mut columns = schema.columns();
     columns.retain(|column| {
-        column.name != SEQ_COLUMN
+        !super::syntax::is_system_column(&column.name)
             && column
                 .relation
                 .as_ref()

@@ -1,5 +1,6 @@
 //! Generates random logs with commands of all types. Most commands fit the state that the earlier ones have produced.
 
+mod add_primary_key;
 mod all_users_jobs;
 mod connectors;
 mod definitions;

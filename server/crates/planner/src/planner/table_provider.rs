@@ -11,7 +11,7 @@ use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::BoxFuture;
-use kalam_dialect::SeqColumn;
+use kalam_dialect::{SeqColumn, planned_field};
 use kalam_engine::{PolicyCache, ReadView, Table};
 use kalam_model::{Caller, TableDef, Timestamp};
 use kalam_store::{SliceReader, arrow_types};
@@ -122,8 +122,12 @@ impl TableSource {
 
 pub(super) fn schema_of(table: &TableDef, seq: SeqColumn) -> SchemaRef {
     let mut fields = Vec::with_capacity(table.columns.len() + 1);
-    for column in &table.columns {
-        let field = arrow_types::arrow_field(column);
+    let columns = match seq {
+        SeqColumn::Hidden => table.visible_columns(),
+        SeqColumn::Exposed => &table.columns,
+    };
+    for column in columns {
+        let field = planned_field(&column.name, &column.column_type(), column.nullable);
         let mut metadata = field.metadata().clone();
         if table.is_key(column.id) {
             metadata.insert(PRIMARY_KEY_METADATA.to_owned(), String::new());

@@ -30,7 +30,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
 fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for table in context.catalog.tables().map(|table| &table.def) {
-        for (index, column) in table.columns.iter().enumerate() {
+        for (index, column) in table.visible_columns().iter().enumerate() {
             let key = table.primary_key.iter().position(|key| *key == column.id);
             rows.push(vec![
                 text(table.id.namespace.as_str()),
@@ -53,8 +53,5 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 
 /// Returns the SQL name of the column's type, including its length.
 pub(super) fn type_text(column: &ColumnDef) -> String {
-    match column.max_chars {
-        Some(chars) => format!("VARCHAR({chars})"),
-        None => column.data_type.to_string(),
-    }
+    column.column_type().to_string()
 }

@@ -43,6 +43,7 @@ pub struct ConstraintDescription {
     /// The table that a foreign key references, unless it is hidden from the caller.
     pub parent: Option<Arc<Table>>,
     pub on_delete: Option<&'static str>,
+    pub on_update: Option<&'static str>,
     /// The index that was created for the constraint.
     pub index: Option<String>,
     pub is_validated: bool,
@@ -75,7 +76,7 @@ pub fn describe(catalog: &Catalog, caller: &Caller, table: &Table) -> Vec<Constr
         });
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
-    if !def.primary_key.is_empty() {
+    if !def.declared_key().is_empty() {
         let (name, kind) = (def.primary_key_name(), ConstraintKind::PrimaryKey);
         all.insert(0, of_key(def, name, kind, &def.primary_key));
     }
@@ -127,6 +128,7 @@ fn of_key(
         definition: format!("{kind} {}", column_list(def, columns)),
         parent: None,
         on_delete: None,
+        on_update: None,
         index: None,
         is_validated: true,
     }
@@ -157,6 +159,9 @@ fn of_foreign_key(
             column_list(parent, &parent.primary_key)
         );
     }
+    if let Some(action) = &key.on_update {
+        definition += &format!(" ON UPDATE {}", action.as_str());
+    }
     if key.on_delete != OnDelete::NoAction {
         definition += &format!(" ON DELETE {}", key.on_delete.as_str());
     }
@@ -170,6 +175,7 @@ fn of_foreign_key(
     ConstraintDescription {
         parent: parent.cloned(),
         on_delete: Some(key.on_delete.as_str()),
+        on_update: key.on_update.as_ref().map(OnDelete::as_str),
         index: index.map(|index| index.name.clone()),
         ..of_rule(def, constraint, definition)
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::{ColumnType, DeclaredType};
+use kalam_store::arrow_types::DECLARED_METADATA;
 
-use super::columns::type_text;
 use super::context::SystemContext;
 use super::{INFORMATION_SCHEMA, Rows, SystemTable, count, number, optional_text, text};
 use crate::error::Error;
@@ -108,7 +109,7 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .tables()
         .filter(|table| context.caller.can_see(&table.def))
     {
-        for (index, column) in table.def.columns.iter().enumerate() {
+        for (index, column) in table.def.visible_columns().iter().enumerate() {
             rows.push(column_row(&ColumnDescription {
                 namespace: table.def.id.namespace.as_str(),
                 table: &table.def.id.name,
@@ -116,7 +117,7 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
                 position: index + 1,
                 default: column.default.as_deref(),
                 nullable: column.nullable,
-                type_name: type_text(column),
+                type_name: type_name(&column.column_type()),
                 data_type: column.data_type,
                 max_chars: column.max_chars,
             }));
@@ -131,14 +132,29 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             continue;
         };
         let (namespace, table) = (view.id.namespace.as_str(), &view.id.name);
+        // A computed array is reported as JSON.
+        let is_array_column = |index| {
+            schema
+                .field(index)
+                .metadata()
+                .contains_key(DECLARED_METADATA)
+                && schema.field(index).data_type().is_nested()
+        };
         for field in json_encoding::fields_of(&schema) {
-            let described = ColumnDescription::bare(
+            let mut described = ColumnDescription::bare(
                 namespace,
                 table,
                 &field.name,
                 field.index,
                 field.data_type,
             );
+            if let Some(declared) = field
+                .declared
+                .clone()
+                .filter(|own| own.enum_type().is_some() || is_array_column(field.index))
+            {
+                described.type_name = type_name(&ColumnType::declared(field.data_type, declared));
+            }
             rows.push(column_row(&described));
         }
     }
@@ -151,6 +167,21 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         }
     }
     Ok(rows)
+}
+
+/// Returns the SQL name of a type. An enum is shown with its labels as JSON strings, from which clients generate types.
+fn type_name(of: &ColumnType) -> String {
+    match &of.declared {
+        Some(DeclaredType::Array(element)) => type_name(element) + "[]",
+        Some(DeclaredType::Enum(own)) => {
+            let labels = own
+                .labels
+                .iter()
+                .map(|label| serde_json::json!(label).to_string());
+            format!("ENUM({})", Vec::from_iter(labels).join(","))
+        }
+        _ => of.to_string(),
+    }
 }
 
 /// A column of a table, view or system table.

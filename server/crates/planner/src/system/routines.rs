@@ -134,7 +134,7 @@ fn parameters(context: &SystemContext<'_>) -> Vec<Vec<Value>> {
         let table = def
             .returned_table()
             .and_then(|id| context.catalog.table(id));
-        for column in table.iter().flat_map(|table| &table.def.columns) {
+        for column in table.iter().flat_map(|table| table.def.visible_columns()) {
             add(
                 "OUT",
                 Some(&column.name),

@@ -94,9 +94,9 @@ fn options(table: &TableDef) -> serde_json::Value {
     }
     let is_updatable =
         |column: &&kalam_model::ColumnDef| options.updatable_columns.contains(column.id);
-    let updatable = table.columns.iter().filter(is_updatable);
+    let updatable = table.visible_columns().iter().filter(is_updatable);
     let names = Vec::from_iter(updatable.map(|column| &column.name));
-    if names.len() < table.columns.len() {
+    if names.len() < table.visible_columns().len() {
         shown["updatable_columns"] = json!(names);
     }
     shown
@@ -113,5 +113,5 @@ fn columns(table: &TableDef) -> serde_json::Value {
             "primary_key": table.is_key(column.id),
         })
     };
-    table.columns.iter().map(column).collect()
+    table.visible_columns().iter().map(column).collect()
 }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use kalam_dialect::{folded_name, has_join};
+use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, Select, SelectItem,
     SelectItemQualifiedWildcardKind,
@@ -129,7 +130,7 @@ impl<'a> ResultColumns<'a> {
             }
             _ => false,
         };
-        (includes && !self.merges_columns && name != SEQ_COLUMN).then_some(name)
+        (includes && !self.merges_columns && name != SEQ_COLUMN && name != ROW_ID).then_some(name)
     }
 }
 

@@ -119,7 +119,7 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
                     });
                 }
                 row.iter()
-                    .map(|cell| source(cell, &ColumnScope::None))
+                    .map(|cell| source(cell, &ColumnScope::TypesOf(&def.columns)))
                     .collect()
             };
             rows.iter()
@@ -157,7 +157,7 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
 /// Returns the indexes of the columns that INSERT lists, or of all columns if it has no list.
 pub fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
     if names.is_empty() {
-        return Ok((0..table.def.columns.len()).collect());
+        return Ok((0..table.def.visible_columns().len()).collect());
     }
     let mut seen = BTreeSet::new();
     names
@@ -173,17 +173,22 @@ pub fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
         .collect()
 }
 
-/// Returns the position of a column. If it is not found, the error suggests a similar name.
+/// Returns the position of a visible column. If it is not found, the error suggests a similar name.
 pub fn column(name: &str, table: &Table) -> Result<usize, Error> {
     table
         .def
         .column_index(name)
+        .filter(|index| !table.def.columns[*index].is_hidden())
         .ok_or_else(|| Error::ColumnNotFound {
             column: name.to_owned(),
             table: table.def.id.to_string(),
             suggestion: nearest(
                 name,
-                table.def.columns.iter().map(|column| column.name.clone()),
+                table
+                    .def
+                    .visible_columns()
+                    .iter()
+                    .map(|column| column.name.clone()),
             ),
         })
 }

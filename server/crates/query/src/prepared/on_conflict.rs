@@ -55,7 +55,9 @@ impl Arbiters {
             });
         }
         match unique.find(|index| {
-            index.state == IndexState::Ready && is_named(index.positions(def).collect())
+            index.state == IndexState::Ready
+                && index.method.is_btree()
+                && is_named(index.positions(def).collect())
         }) {
             Some(index) => Ok(Self {
                 has_key: false,
@@ -68,7 +70,7 @@ impl Arbiters {
     }
 
     fn of_constraint(name: &str, table: &Table) -> Result<Self, Error> {
-        let has_key = name == table.def.primary_key_name();
+        let has_key = !table.def.has_hidden_key() && name == table.def.primary_key_name();
         let mut unique = table.indexes.iter().filter(|index| index.is_unique);
         let index = unique.find(|index| index.name == name && index.state == IndexState::Ready);
         if !has_key && index.is_none() {

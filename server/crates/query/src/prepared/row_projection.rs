@@ -6,9 +6,10 @@ use std::sync::OnceLock;
 use kalam_dialect::folded_name;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, SeqId, Value, append_cell};
-use kalam_model::{ColumnDef, Field, Row, TableDef};
+use kalam_model::{ColumnDef, DeclaredType, Field, Row, TableDef};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::row_bytes;
+use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
@@ -117,7 +118,7 @@ impl RowProjection {
     }
 
     fn push_all(&mut self, def: &TableDef) {
-        for (index, column) in def.columns.iter().enumerate() {
+        for (index, column) in def.visible_columns().iter().enumerate() {
             self.push_column(column.name.clone(), def, index, column);
         }
     }
@@ -135,7 +136,7 @@ impl RowProjection {
             data_type: column.data_type,
             index: self.items.len(),
             flags,
-            declared: column.declared.clone(),
+            declared: column.declared.clone().filter(|own| own.is_in_results()),
         });
         self.items.push(Item::Column(index));
     }
@@ -188,8 +189,14 @@ impl RowProjection {
             data_type,
             index,
             flags: Vec::new(),
-            declared: None,
+            declared: match compiled.element_type() {
+                Some(element) => Some(DeclaredType::array_of(element)),
+                None => compiled
+                    .returns_interval()
+                    .then_some(DeclaredType::Interval),
+            },
         });
+        self.fields[index].set_enum_type(compiled.enum_type.as_ref());
         self.items.push(Item::Expr(compiled));
         Ok(())
     }
@@ -214,8 +221,6 @@ impl RowProjection {
         env: &StatementEnv<'_>,
         out: &mut Vec<u8>,
     ) -> Result<usize, Error> {
-        let append =
-            |value: &Value, out: &mut Vec<u8>| append_cell(&env.meta.bytes.apply(value), out);
         let mut placeholders = 0;
         if !out.is_empty() {
             out.push(b',');
@@ -225,6 +230,9 @@ impl RowProjection {
             if index > 0 {
                 out.push(b',');
             }
+            let append = |value: &Value, out: &mut Vec<u8>| {
+                append_value(&self.fields[index], value, env.meta.bytes, out)
+            };
             match (item, seq) {
                 (Item::Column(column), _) => {
                     append(row.0.get(*column).unwrap_or(&Value::Null), out)

@@ -27,7 +27,9 @@ impl Compiler<'_> {
         };
         let (name, qualifier) = names.split_last().ok_or_else(unknown)?;
         let (table, alias, has_excluded) = match *self.scope {
-            ColumnScope::None | ColumnScope::Resolved(_) => return Err(unknown()),
+            ColumnScope::None | ColumnScope::TypesOf(_) | ColumnScope::Resolved(_) => {
+                return Err(unknown());
+            }
             ColumnScope::Table { table, alias } => (table, alias, false),
             ColumnScope::TableAndExcluded { table, alias } => (table, alias, true),
         };
@@ -57,7 +59,11 @@ impl Compiler<'_> {
             return None;
         }
         self.uses.whole_row = true;
-        let columns = table.columns.iter().enumerate();
+        let columns = table
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| !column.is_hidden());
         let columns = columns.map(|(index, column)| {
             (
                 column.name.clone(),
@@ -85,6 +91,6 @@ pub(crate) fn qualifies(qualifier: &[String], table: &TableDef, alias: Option<&s
 fn column_of(table: &TableDef, index: usize, node: Node) -> TypedNode {
     TypedNode {
         node,
-        ty: Ty::Known(table.columns[index].data_type.value_type()),
+        ty: Ty::of_column(&table.columns[index]),
     }
 }

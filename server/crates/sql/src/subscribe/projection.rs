@@ -83,6 +83,14 @@ impl Projection {
     }
 
     #[must_use]
+    pub fn is_array(&self, table: &TableDef, position: usize) -> bool {
+        match position.checked_sub(table.columns.len()) {
+            None => table.columns[position].element().is_some(),
+            Some(index) => self.computed[index].root.ty.element().is_some(),
+        }
+    }
+
+    #[must_use]
     pub fn has_computed(&self) -> bool {
         !self.computed.is_empty()
     }
@@ -164,7 +172,7 @@ impl<'a> SelectListBinder<'a> {
                             column: format!("{}.*", qualifier.join(".")),
                         });
                     }
-                    let all = 0..self.table.columns.len();
+                    let all = 0..self.table.visible_columns().len();
                     selected.extend(all.map(SelectedColumn::Column));
                 }
                 SelectedName::Column(name) => {

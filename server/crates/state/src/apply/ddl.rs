@@ -11,7 +11,7 @@ use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, system_records, widens};
 
 use super::index::store_new_index;
-use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
+use super::{Applier, ApplyError, add_primary_key, constraint_dependencies, policy_dependencies};
 use crate::catalog::Table;
 
 impl Applier {
@@ -33,6 +33,8 @@ impl Applier {
                 name,
                 description: None,
                 created_at: at,
+                enums: Vec::new(),
+                extensions: Vec::new(),
             },
         )
     }
@@ -69,6 +71,7 @@ impl Applier {
         self.require_namespace(name)?;
         if self.catalog.tables_in(name).next().is_some()
             || self.catalog.views_in(name).next().is_some()
+            || self.catalog.enums().any(|own| own.id.namespace == *name)
             || self.catalog.routines().any(|def| def.id.namespace == *name)
             || self.catalog.topics().of_namespace(name).next().is_some()
             || !CONNECTORS.under(batch, name)?.is_empty()
@@ -98,6 +101,9 @@ impl Applier {
             .into());
         }
         check_rows_stay_readable(&table, &[])?;
+        if !self.catalog.has_enums_of(&table) {
+            return Err(Rejection::Stale.into());
+        }
         let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
         let number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
         assign_number(&mut table, number);
@@ -159,6 +165,9 @@ impl Applier {
         policy_dependencies::check_alter(&self.catalog, &stored.def, table)?;
         let indexes: Vec<&IndexDef> = stored.indexes.iter().map(AsRef::as_ref).collect();
         constraint_dependencies::check_definition(&self.catalog, table, &indexes)?;
+        if table.replaces_hidden_key_of(&stored.def) {
+            add_primary_key::take_index(batch, stored, table)?;
+        }
         if table.policies.is_some() {
             batch.use_format_4()?;
         }
@@ -293,6 +302,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     }
     if table.needs_format_16() {
         batch.use_format_16()?;
+    }
+    if kalam_sql::table_needs_level_14(table) {
+        batch.use_format_17()?;
     }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);

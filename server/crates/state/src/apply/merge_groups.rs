@@ -50,7 +50,14 @@ impl Applier {
     /// in this user group.
     fn catch_up_with(&mut self, main: &Self, batch: &mut Batch) -> Result<(), Error> {
         let mut commands = Vec::new();
-        for &table in self.schemas.keys() {
+        for (&table, layouts) in &self.schemas {
+            let stored = main.catalog.table_by_number(table);
+            let mut versions = stored.into_iter().flat_map(|stored| &stored.history);
+            if let Some(keyed) = versions.find(|def| def.replaces_hidden_key_of(layouts.current()))
+            {
+                let table = (**keyed).clone();
+                commands.push(Command::PutSchema { table });
+            }
             let indexes = main.indexes_of(table).to_vec();
             for index in indexes
                 .iter()

@@ -122,6 +122,7 @@ impl Subquery<'_> {
         };
         let candidates = self.candidates(&reader, values.as_ref(), rows_max)?;
         if let (None, Some(keys)) = (&candidates, keys) {
+            reader.require_current_keys()?;
             return Ok(Members {
                 columns: vec![MemberSet::Stored(Arc::new(keys))],
                 ..Members::default()

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, ConstraintRule, FileTask, GroupId, NamespaceDef, ReplacedFile, Role, Scope,
-    Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber, TableOptions,
-    Timestamp, UserId, UserRecord, Value,
+    Authentication, ConstraintRule, EnumType, FileTask, GroupId, NamespaceDef, ReplacedFile, Role,
+    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableId,
+    TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -286,20 +286,33 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Returns the enum types of all columns. A manifest may be older than some labels, so the longest list is the newest.
+    fn newest_enums(&self) -> BTreeMap<TableId, Arc<EnumType>> {
+        let columns = self
+            .tables
+            .values()
+            .flat_map(|found| &found.current().columns);
+        let mut copies = Vec::from_iter(columns.filter_map(|column| column.enum_type().cloned()));
+        copies.sort_by_key(|copy| copy.labels.len());
+        copies
+            .into_iter()
+            .map(|copy| (copy.id.clone(), copy))
+            .collect()
+    }
+
     fn put_tables(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
         batch.use_cold_tier()?;
+        let enums = self.newest_enums();
         for def in self.tables.values().flat_map(|found| &found.versions) {
-            let namespace = NamespaceDef {
-                name: def.id.namespace.clone(),
-                description: None,
-                created_at: def.created_at,
-            };
             if def.policies.is_some() {
                 batch.use_format_4()?;
             }
             if def.has_file_column() {
                 batch.use_format_11()?;
+            }
+            if def.needs_format_17() {
+                batch.use_format_17()?;
             }
             if def.needs_format_16() {
                 batch.use_format_16()?;
@@ -307,7 +320,27 @@ impl Recovery<'_> {
             if def.needs_format_9() {
                 batch.use_format_9()?;
             }
-            system_records::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
+            let types = def
+                .columns
+                .iter()
+                .filter_map(|column| Some(&column.enum_type()?.id));
+            for TableId {
+                namespace: name, ..
+            } in types.chain([&def.id])
+            {
+                let namespace = NamespaceDef {
+                    name: name.clone(),
+                    description: None,
+                    extensions: Vec::new(),
+                    created_at: def.created_at,
+                    enums: enums
+                        .values()
+                        .filter(|own| own.id.namespace == *name)
+                        .cloned()
+                        .collect(),
+                };
+                system_records::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
+            }
             system_records::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);
         }
         for found in self.tables.values() {
@@ -318,7 +351,27 @@ impl Recovery<'_> {
             if found.versions.iter().any(needs_format_8) {
                 batch.use_format_8()?;
             }
-            system_records::TABLES.put(&mut batch, &current.id, current);
+            // The rebuilt entries have the current key, so the data group must not replay its addition.
+            if (found.versions.iter()).any(|old| current.replaces_hidden_key_of(old)) {
+                for def in &found.versions {
+                    let key = (GroupId::LOCAL, def.number, def.schema_version);
+                    system_records::SCHEMAS.put(&mut batch, &key, def);
+                }
+            }
+            let mut current = current.clone();
+            for copy in current
+                .columns
+                .iter_mut()
+                .filter_map(|column| column.declared.as_mut()?.enum_type_mut())
+            {
+                *copy = Arc::clone(&enums[&copy.id]);
+            }
+            system_records::TABLE_HISTORY.put(
+                &mut batch,
+                &(current.number, current.schema_version),
+                &current,
+            );
+            system_records::TABLES.put(&mut batch, &current.id, &current);
         }
         let next = self
             .tables
@@ -490,5 +543,6 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }

@@ -46,6 +46,7 @@ impl<'a> EntryScan<'a> {
         &mut self,
         mut visit: impl FnMut(SeqId, EntryParts<'_>) -> Result<ControlFlow<()>, Error>,
     ) -> Result<bool, Error> {
+        self.reader.require_current_keys()?;
         loop {
             self.work += 1;
             if self.work >= ENTRIES_PER_YIELD {

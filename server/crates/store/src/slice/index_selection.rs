@@ -293,7 +293,7 @@ impl<'a> IndexSelector<'a> {
     ) -> Result<Vec<AccessPath<'a>>, Error> {
         let (table, mut paths) = (self.reader.layouts.current(), Vec::new());
         // STREAM tables have neither keys nor indexes.
-        if self.reader.stream_floor.is_some() {
+        if self.reader.stream_floor.is_some() || !self.reader.has_current_keys()? {
             return Ok(paths);
         }
         let indexes = self.indexes.iter().filter(|index| index.fits(table));
@@ -457,6 +457,7 @@ impl SliceReader {
             return Ok(true);
         }
         if index.is_outdated()
+            || !self.has_current_keys()?
             || (index.method.analyzer().is_some() && deferred_rows(snapshot, slice)?.is_some())
         {
             return Ok(false);

@@ -4,7 +4,6 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias,
     TableAliasColumnDef, TableFactor, TableWithJoins, Value,
 };
-use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::cte_scopes::CteScopes;
 use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
@@ -197,7 +196,10 @@ impl<R: RelationLookup> FromReader<'_, R> {
         alias: Option<&mut TableAlias>,
     ) -> Result<FromSource, R::Error> {
         let cte = self.scopes.find(name);
-        let has_seq = self.exposes_seq && cte.is_none() && self.relations.has_seq(name);
+        let system_columns = match cte {
+            None if self.exposes_seq => self.relations.system_columns(name),
+            _ => &[],
+        };
         let mut columns = match cte {
             Some(cte) => cte.columns.clone(),
             None if self.by_name => self.relations.columns(name)?,
@@ -209,10 +211,10 @@ impl<R: RelationLookup> FromReader<'_, R> {
                 if !alias.columns.is_empty() {
                     let names = alias.columns.iter().map(|column| folded_name(&column.name));
                     columns = Some(names.collect());
-                    if has_seq {
+                    for column in system_columns {
                         // DataFusion requires an alias for every column.
                         alias.columns.push(TableAliasColumnDef {
-                            name: quoted(SEQ_COLUMN),
+                            name: quoted(column),
                             data_type: None,
                         });
                     }
@@ -223,7 +225,7 @@ impl<R: RelationLookup> FromReader<'_, R> {
         Ok(FromSource {
             qualifier: Some(qualifier),
             columns,
-            has_seq,
+            system_columns,
             merged: Vec::new(),
         })
     }
@@ -234,7 +236,7 @@ fn unknown(qualifier: Option<ObjectName>) -> FromSource {
     FromSource {
         qualifier,
         columns: None,
-        has_seq: false,
+        system_columns: &[],
         merged: Vec::new(),
     }
 }

@@ -31,8 +31,8 @@ pub(super) struct FromSource {
     pub qualifier: Option<ObjectName>,
     /// The columns that `*` includes, or `None` if they are not known before planning.
     pub columns: Option<Vec<String>>,
-    /// Whether the source also exposes `_seq`.
-    pub has_seq: bool,
+    /// The system columns that the source also exposes.
+    pub system_columns: &'static [&'static str],
     /// The columns that a [`MergedColumn`] has replaced.
     pub merged: Vec<String>,
 }

@@ -10,7 +10,6 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::query_shape::NAME_CHARS_MAX;
 use kalam_sql::walk;
-use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::from_clause::{factors, joins_by_name, qualifier};
 use super::group_by_key::reference;
@@ -114,7 +113,9 @@ fn wildcard_columns(select: &mut Select) -> impl Fn(&Expr) -> bool + use<> {
         included.push(None);
     }
     move |expr| {
-        reference(expr).is_some_and(|(table, name)| name != SEQ_COLUMN && included.contains(&table))
+        reference(expr).is_some_and(|(table, name)| {
+            !super::is_system_column(&name) && included.contains(&table)
+        })
     }
 }
 

@@ -5,7 +5,6 @@ use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
     WildcardAdditionalOptions,
 };
-use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::from_sources::{FromPart, FromSource, quoted};
 use super::using_columns::result_column;
@@ -37,11 +36,7 @@ pub(super) fn expand_wildcards(
                 },
             },
             SelectItem::QualifiedWildcard(kind, options) => {
-                let options = if qualifies_seq(&kind, parts) {
-                    excluding(options, &[SEQ_COLUMN])
-                } else {
-                    options
-                };
+                let options = excluding(options, system_columns(&kind, parts));
                 let item = SelectItem::QualifiedWildcard(kind, options);
                 select.projection.push(item);
             }
@@ -80,11 +75,13 @@ fn items_per_part(
 /// Returns the columns of `source` that `*` omits.
 fn hidden(source: &FromSource) -> Vec<&str> {
     let merged = source.merged.iter().map(String::as_str);
-    merged.chain(source.has_seq.then_some(SEQ_COLUMN)).collect()
+    merged
+        .chain(source.system_columns.iter().copied())
+        .collect()
 }
 
 pub(super) fn exposes_seq(part: &FromPart) -> bool {
-    matches!(part, FromPart::Source(source) if source.has_seq)
+    matches!(part, FromPart::Source(source) if !source.system_columns.is_empty())
 }
 
 fn excluding(
@@ -108,18 +105,22 @@ fn excluding(
     options
 }
 
-fn qualifies_seq(kind: &SelectItemQualifiedWildcardKind, parts: &[FromPart]) -> bool {
+/// Returns the system columns of the source that a qualified wildcard names.
+fn system_columns(
+    kind: &SelectItemQualifiedWildcardKind,
+    parts: &[FromPart],
+) -> &'static [&'static str] {
     let SelectItemQualifiedWildcardKind::ObjectName(wanted) = kind else {
-        return false;
+        return &[];
     };
     let wanted = parts_of(wanted);
-    parts.iter().any(|part| match part {
-        FromPart::Source(source) if source.has_seq => source
-            .qualifier
-            .as_ref()
-            .is_some_and(|qualifier| parts_of(qualifier).ends_with(&wanted)),
-        _ => false,
-    })
+    let found = parts.iter().find_map(|part| match part {
+        FromPart::Source(source) if exposes_seq(part) => parts_of(source.qualifier.as_ref()?)
+            .ends_with(&wanted)
+            .then_some(source.system_columns),
+        _ => None,
+    });
+    found.unwrap_or_default()
 }
 
 fn parts_of(name: &ObjectName) -> Vec<String> {

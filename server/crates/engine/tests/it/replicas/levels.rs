@@ -58,7 +58,9 @@ fn checksums(level: u32, mut log: &[u8]) -> String {
 
 fn record(level: u32) {
     let mut log = Vec::new();
-    for command in LogGenerator::new(level.into(), Fixture::at_level(level)).generate(COMMANDS) {
+    let mut generator = LogGenerator::new(level.into(), Fixture::at_level(level));
+    generator.add_primary_key();
+    for command in generator.generate(COMMANDS) {
         let encoded = command.encode();
         log.extend((encoded.len() as u32).to_be_bytes());
         log.extend(encoded);

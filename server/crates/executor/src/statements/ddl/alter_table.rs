@@ -2,13 +2,14 @@
 
 mod backfill;
 mod not_null;
+mod several;
 
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::{DataType, Value};
+use kalam_link_core::Value;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, ColumnType, SerialCounter, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::dml_plan;
@@ -18,11 +19,12 @@ use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
 
 use self::not_null::NullCheck;
+pub(super) use self::not_null::finds_null;
 use super::constraints::owner_column;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
-    column_definition, constraints, definition_change, rename_table, require_permission,
+    column_definition, constraints, definition_change, rename_table, require_permission, sequences,
     show_tables, tables, triggers,
 };
 
@@ -45,7 +47,12 @@ pub(crate) async fn run(
         _ => {}
     }
     let target = table.def.id.to_string();
-    let altering = Box::pin(alter(env, reference, &table, change));
+    let altering = Box::pin(async {
+        match change {
+            AlterTable::Several(changes) => several::alter(env, reference, changes).await,
+            _ => alter(env, reference, &table, change).await,
+        }
+    });
     let outcome = if may_take_several_commands(change) {
         let outcome = env.audited_steps("ALTER_TABLE", &target, altering).await?;
         if matches!(outcome, Outcome::Altered(_)) {
@@ -60,8 +67,17 @@ pub(crate) async fn run(
         Outcome::Altered(table) => {
             let id = &table.def.id;
             let mut result = env.message(format!("Table '{id}' altered successfully"));
-            if let AlterTable::AddColumn { column, .. } = change {
-                column_definition::add_identity_notice(&mut result, std::slice::from_ref(column));
+            let changes = match change {
+                AlterTable::Several(changes) => changes.as_slice(),
+                _ => std::slice::from_ref(change),
+            };
+            for change in changes {
+                if let AlterTable::AddColumn { column, .. } = change {
+                    column_definition::add_identity_notice(
+                        &mut result,
+                        std::slice::from_ref(column),
+                    );
+                }
             }
             Ok(dependents::report(env, result, |changed| changed == id).await)
         }
@@ -76,7 +92,7 @@ fn may_take_several_commands(change: &AlterTable) -> bool {
         }
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
-        AlterTable::Constraint(_) => true,
+        AlterTable::Constraint(_) | AlterTable::Several(_) => true,
         AlterTable::SetOptions(options) => options.owner_column.is_some(),
         _ => false,
     }
@@ -133,7 +149,7 @@ pub(super) enum Outcome {
 }
 
 /// Commits one change as a new version of the table.
-async fn apply(
+pub(super) async fn apply(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     change: &AlterTable,
@@ -222,11 +238,10 @@ fn plan_change(
         }
         AlterTable::ModifyColumn {
             name,
-            data_type,
-            max_chars,
+            new_type,
             nullable,
         } => {
-            modify_column(env, table, &mut def, name, *data_type, *max_chars)?;
+            modify_column(env, table, &mut def, name, new_type.clone())?;
             match nullable {
                 Some(nullable) => set_nullable(table, &mut def, name, *nullable)?,
                 None => None,
@@ -262,6 +277,14 @@ fn plan_change(
             restart_serial(table, &mut def, name, *next)?;
             None
         }
+        AlterTable::Sequence { column, change } => {
+            sequences::change(env, &mut def, dml_plan::column(column, table)?, change)?;
+            None
+        }
+        AlterTable::SetRowSecurity { is_enabled } => {
+            super::policies::set_enabled(&mut def, *is_enabled)?;
+            None
+        }
         AlterTable::SetComment { column, comment } => {
             let stored = match column {
                 Some(name) => &mut def.columns[dml_plan::column(name, table)?].comment,
@@ -277,6 +300,7 @@ fn plan_change(
         }
         AlterTable::RenameTable { .. }
         | AlterTable::AdvanceSerial { .. }
+        | AlterTable::Several(_)
         | AlterTable::Constraint(_) => {
             return Err(Error::internal(
                 "a rename, a counter or a constraint was planned as a change of columns",
@@ -284,6 +308,7 @@ fn plan_change(
         }
     };
     owner_column::check(&def)?;
+    sequences::follow_column_changes(&mut def);
     constraints::follow_column_changes(table, &mut def)?;
     triggers::follow_column_changes(&table.def, &mut def)?;
     Ok(PlannedChange::Changed {
@@ -313,7 +338,7 @@ fn add_column(
 ) -> Result<Option<NullCheck>, Error> {
     check_new_identifier(&new.name)?;
     column_definition::check_table_type(def.kind, new)?;
-    if def.columns.len() >= COLUMNS_MAX {
+    if def.visible_columns().len() >= COLUMNS_MAX {
         return Err(Error::definition(
             &def.id,
             format!("a table has at most {COLUMNS_MAX} columns"),
@@ -330,7 +355,9 @@ fn add_column(
         },
     });
     def.next_column = ColumnId(def.next_column.0 + 1);
-    def.columns.push(column);
+    def.append_column(column);
+    let index = def.visible_columns().len() - 1;
+    sequences::define(env, def, index, new)?;
     Ok(check)
 }
 
@@ -356,7 +383,7 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
             index: format!("{}.{}", def.id.namespace, dependent.name),
         });
     }
-    if def.columns.len() == 1 {
+    if def.visible_columns().len() == 1 {
         return Err(Error::definition(
             &def.id,
             "a table needs at least one column",
@@ -373,38 +400,34 @@ fn modify_column(
     table: &Table,
     def: &mut TableDef,
     name: &str,
-    data_type: DataType,
-    max_chars: Option<u32>,
+    mut new_type: ColumnType,
 ) -> Result<(), Error> {
+    column_definition::resolve_declared(env, &mut new_type.declared)?;
+    let data_type = new_type.data_type;
     let index = dml_plan::column(name, table)?;
     let is_key = def.is_key(def.columns[index].id);
     let column = &mut def.columns[index];
-    let longer = match (column.max_chars, max_chars) {
-        (_, None) => true,
-        (Some(old), Some(new)) => old <= new,
-        (None, Some(_)) => false,
-    };
+    // Another sort order would change the meaning of constraints and policies.
+    let is_allowed = new_type.allows_values_of(&column.column_type())
+        && (column.enum_type().is_none() || column.declared == new_type.declared);
     // Stored keys and index entries contain the key's values, whose encoding depends on the type but not on the length.
-    if is_key && (column.data_type != data_type || !longer) {
+    if is_key && (column.data_type != data_type || !is_allowed) {
         return Err(kalam_sql::Error::Invalid {
             message: format!("column '{name}' of the primary key cannot be changed"),
             hint: Some(KEY_CHANGE_HINT),
         }
         .into());
     }
-    if !kalam_store::widens(column.data_type, data_type) || !longer {
-        let shown = max_chars.map_or_else(
-            || data_type.to_string(),
-            |chars| format!("VARCHAR({chars})"),
-        );
+    if !kalam_store::widens(column.data_type, data_type) || !is_allowed {
         return Err(Error::TypeChange {
             column: name.to_owned(),
             from: show_tables::shown_type(column),
-            to: shown,
+            to: new_type.to_string(),
         });
     }
     column.data_type = data_type;
-    column.max_chars = max_chars;
+    column.max_chars = new_type.max_chars;
+    column.declared = new_type.declared;
     column.initial = coerce(std::mem::replace(&mut column.initial, Value::Null), column)?;
     column_definition::default_value(env, column).map(drop)
 }
@@ -434,7 +457,16 @@ fn set_nullable(
     }))
 }
 
-fn restart_serial(table: &Table, def: &mut TableDef, name: &str, next: u64) -> Result<(), Error> {
+fn restart_serial(
+    table: &Table,
+    def: &mut TableDef,
+    name: &str,
+    next: Option<u64>,
+) -> Result<(), Error> {
+    let next = next.unwrap_or(
+        def.sequence(&def.columns[dml_plan::column(name, table)?])
+            .start,
+    );
     let restart = SerialCounter {
         restart_version: def.schema_version,
         next,

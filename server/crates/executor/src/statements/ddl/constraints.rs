@@ -3,6 +3,7 @@
 //! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
 //! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
 //! `new_column` adds the constraints of ADD COLUMN, and `owner_column` defines the column that names a row's owner.
+//! `primary_key` replaces a hidden key.
 
 mod add;
 mod column_changes;
@@ -11,6 +12,7 @@ mod existing_rows;
 mod names;
 mod new_column;
 pub(super) mod owner_column;
+mod primary_key;
 mod remove;
 
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use kalam_sql::statement::{IfExists, TableRef};
 pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
 use self::names::Names;
 pub(super) use self::new_column::add_to_column;
-pub(super) use self::remove::{check_unreferenced, release_tables};
+pub(super) use self::remove::{check_unreferenced, drop_from_copy, release_tables};
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;

@@ -6,16 +6,15 @@
 use std::sync::Arc;
 
 use kalam_engine::{Engine, Table};
-use kalam_link_core::Field;
 use kalam_link_core::quote;
-use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, TableDef, TableKind};
+use kalam_model::object_name::{check_identifier, check_new_identifier};
+use kalam_model::{Action, DeclaredType, Field, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::ast::{Query, SelectItem, SetExpr, TableFactor};
+use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr, TableFactor};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
 
@@ -71,24 +70,28 @@ fn copy_columns(
     with_defaults: bool,
 ) -> Result<(), Error> {
     let source = tables::target_table(env, source)?;
-    for column in &source.def.columns {
+    for column in source.def.visible_columns() {
         let default = column.default.as_deref().filter(|_| with_defaults);
         create.columns.push(NewColumn {
             name: column.name.clone(),
             data_type: column.data_type,
             max_chars: column.max_chars,
+            declared: column.declared.clone(),
             nullable: column.nullable,
             default: default.map(kalam_sql::parse_expr).transpose()?,
             is_snowflake_identity: false,
+            identity: None,
             constraints: Vec::new(),
         });
     }
     let key_name = |index: usize| source.def.columns[index].name.clone();
-    create.primary_key = source.def.key_indexes().map(key_name).collect();
+    if !source.def.has_hidden_key() {
+        create.primary_key = source.def.key_indexes().map(key_name).collect();
+    }
     Ok(())
 }
 
-/// Adds a column for each result column of the query, and a primary key unless the statement names one.
+/// Adds a column for each result column of the query, and its primary key unless the statement names one.
 async fn derive_columns(
     env: &StatementEnv<'_>,
     create: &mut CreateTable,
@@ -108,7 +111,11 @@ async fn derive_columns(
     }
     for (index, field) in fields.iter().enumerate() {
         let name = names.get(index).unwrap_or(&field.name);
-        check_new_identifier(name).map_err(|error| kalam_sql::Error::Invalid {
+        let mut checked = check_new_identifier(name);
+        if index >= names.len() && generates_names(&query.body) {
+            checked = checked.and(check_identifier(name));
+        }
+        checked.map_err(|error| kalam_sql::Error::Invalid {
             message: error.to_string(),
             hint: Some("name the column with AS"),
         })?;
@@ -116,21 +123,41 @@ async fn derive_columns(
             name: name.clone(),
             data_type: field.data_type,
             max_chars: None,
+            declared: field.declared.clone().filter(|own| match own.element() {
+                Some(element) => !matches!(
+                    element.declared,
+                    Some(DeclaredType::Array(_) | DeclaredType::Interval)
+                ),
+                None => *own != DeclaredType::Interval,
+            }),
             nullable: true,
             default: None,
             is_snowflake_identity: false,
+            identity: None,
             constraints: Vec::new(),
         });
     }
     if create.primary_key.is_empty() && create.kind != TableKind::Stream {
-        let key = selected_key(env, query, &fields).ok_or_else(|| kalam_sql::Error::Invalid {
-            message: format!("a {} table needs a PRIMARY KEY", create.kind),
-            hint: Some("name it before AS: CREATE TABLE t (PRIMARY KEY (id)) AS SELECT …"),
-        })?;
+        let key = selected_key(env, query, &fields).unwrap_or_default();
         let key_name = |index: usize| create.columns[index].name.clone();
         create.primary_key = key.into_iter().map(key_name).collect();
     }
     Ok(())
+}
+
+/// Returns whether a result column is named after its expression, such as `count(*)`. Such a name is not stable.
+fn generates_names(body: &SetExpr) -> bool {
+    match body {
+        SetExpr::Select(select) => select.projection.iter().any(|item| match item {
+            SelectItem::UnnamedExpr(expr) => {
+                !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+            }
+            _ => false,
+        }),
+        SetExpr::Query(query) => generates_names(&query.body),
+        SetExpr::SetOperation { left, .. } => generates_names(left),
+        _ => false,
+    }
 }
 
 /// Returns the positions of the primary key in the result, if the query reads one table and selects its whole key.
@@ -150,7 +177,7 @@ fn selected_key(env: &StatementEnv<'_>, query: &Query, fields: &[Field]) -> Opti
         .table(&visibility::relation_id(name, &env.namespace)?)?
         .def;
     // A STREAM table does not enforce its key.
-    if table.kind == TableKind::Stream {
+    if table.kind == TableKind::Stream || table.has_hidden_key() {
         return None;
     }
     let alias = alias.as_ref().map(|alias| fold(&alias.name));
@@ -182,7 +209,7 @@ fn result_name(
 
 /// Inserts the rows of the query into the new table, and returns their number. Drops the table if that fails.
 async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Result<u64, Error> {
-    let TableDef { id, columns, .. } = &*table.def;
+    let (id, columns) = (&table.def.id, table.def.visible_columns());
     let columns = Vec::from_iter(columns.iter().map(|column| quote::identifier(&column.name)));
     let sql = format!(
         "INSERT INTO {} ({}) {}",

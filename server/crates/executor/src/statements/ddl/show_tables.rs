@@ -2,8 +2,8 @@
 
 use kalam_engine::Table;
 use kalam_link_core::quote;
-use kalam_link_core::{DataType, Field, Value};
-use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
+use kalam_link_core::{DataType, Value};
+use kalam_model::{ColumnDef, Field, TableDef, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, system};
@@ -131,7 +131,7 @@ pub(crate) async fn describe(
         return Ok(versions(env, &table));
     }
     let rows: Vec<_> = (1..)
-        .zip(&table.def.columns)
+        .zip(table.def.visible_columns())
         .map(|(position, column)| column_row(&table.def, position, column))
         .collect();
     Ok(columns_result(env, rows))
@@ -182,10 +182,7 @@ fn view_column_row(field: &Field) -> Vec<Value> {
 
 /// Returns the SQL name of the column's type, including its length.
 pub(crate) fn shown_type(column: &ColumnDef) -> String {
-    match column.max_chars {
-        Some(chars) => format!("VARCHAR({chars})"),
-        None => column.data_type.to_string(),
-    }
+    column.column_type().to_string()
 }
 
 fn versions(env: &StatementEnv<'_>, table: &Table) -> StatementResult {

@@ -17,7 +17,7 @@ use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
 use super::constraints::owner_column;
-use super::{column_definition, constraints, require_permission, storages};
+use super::{column_definition, constraints, require_permission, sequences, storages};
 
 /// The maximum number of columns in a primary key.
 const KEY_COLUMNS_MAX: usize = 16;
@@ -115,12 +115,6 @@ fn definition(
         columns.push(column_definition::define(env, ColumnId(number), new)?);
     }
     let primary_key = primary_key(&id, &statement.primary_key, &mut columns)?;
-    if primary_key.is_empty() && statement.kind != TableKind::Stream {
-        return Err(Error::definition(
-            &id,
-            format!("a {} table needs a PRIMARY KEY", statement.kind),
-        ));
-    }
     let options = options(
         env,
         &id,
@@ -144,13 +138,22 @@ fn definition(
         updated_at: env.now,
         constraints: Vec::new(),
     };
+    if def.primary_key.is_empty() && def.kind != TableKind::Stream {
+        env.state
+            .engine
+            .require_level(14, "a table without a primary key")?;
+        def.add_hidden_key();
+    }
+    for (index, new) in statement.columns.iter().enumerate() {
+        sequences::define(env, &mut def, index, new)?;
+    }
     owner_column::set(env, &mut def, &statement.options)?;
     owner_column::check(&def)?;
     Ok(def)
 }
 
 /// Returns the ids of the primary key columns, and makes those columns NOT NULL.
-fn primary_key(
+pub(super) fn primary_key(
     id: &TableId,
     names: &[String],
     columns: &mut [ColumnDef],

@@ -60,6 +60,7 @@ pub(crate) async fn evaluate(
             Box::pin(file_values::catch_up(env)).await?;
         }
     }
+    let mut width = plan.targets.len();
     let mut rows = match (&statement.source, env.meta.input_rows) {
         (_, Some(input)) => from_input(env, table, plan, input, write_set.budget())?,
         (InsertSource::Values(cells), None) => {
@@ -74,11 +75,14 @@ pub(crate) async fn evaluate(
             .await?
         }
         (InsertSource::Query(query), None) => {
-            Box::pin(from_query(env, table, plan, query, write_set.budget())).await?
+            let reading = from_query(env, statement, table, plan, query, write_set.budget());
+            let (rows, selected) = Box::pin(reading).await?;
+            width = selected;
+            rows
         }
     };
     if table.def.has_serial_column() {
-        Box::pin(serials::fill(env, &table.def, plan, &mut rows)).await?;
+        Box::pin(serials::fill(env, &table.def, plan, width, &mut rows)).await?;
     }
     if let Some(triggers) = &mut triggers.insert {
         rows = Box::pin(fire_before(env, triggers, write_set, rows)).await?;
@@ -444,18 +448,22 @@ async fn evaluate_deferred(
     Ok(())
 }
 
+/// Returns the rows, and the number of columns that the query has.
 async fn from_query(
     env: &StatementEnv<'_>,
+    statement: &statement::Insert,
     table: &Arc<Table>,
     plan: &Insert,
     query: &ast::Query,
     mut budget: WriteBudget,
-) -> Result<Vec<Row>, Error> {
+) -> Result<(Vec<Row>, usize), Error> {
     let mut found = SourceRows::open(env, query).await?;
-    if found.fields().len() != plan.targets.len() {
+    let width = found.fields().len();
+    // Without a column list, the query may omit trailing columns, which get their defaults.
+    if width > plan.targets.len() || width < statement.columns.len() {
         return Err(Error::ColumnCount {
             row: 1,
-            found: found.fields().len(),
+            found: width,
             expected: plan.targets.len(),
         });
     }
@@ -463,7 +471,7 @@ async fn from_query(
     let mut rows = Vec::new();
     while let Some(batch) = found.next_batch(env).await? {
         for mut source in batch {
-            let row = with_defaults(env, table, plan, rows.len(), |position, column| {
+            let row = with_defaults(env, table, plan, rows.len(), width, |position, column| {
                 let value = std::mem::replace(&mut source[position], Value::Null);
                 check_rounded(&value, column, &rounded)?;
                 match value {
@@ -481,7 +489,7 @@ async fn from_query(
             rows.push(row);
         }
     }
-    Ok(rows)
+    Ok((rows, width))
 }
 
 fn from_input(
@@ -493,9 +501,14 @@ fn from_input(
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::with_capacity(input.rows().len());
     for source in input.rows() {
-        let row = with_defaults(env, table, plan, rows.len(), |position, column| {
-            kalam_sql::coerce_written(source[position].clone(), column)
-        })?;
+        let row = with_defaults(
+            env,
+            table,
+            plan,
+            rows.len(),
+            plan.targets.len(),
+            |position, column| kalam_sql::coerce_written(source[position].clone(), column),
+        )?;
         budget.add_overhead(Mutation::INSERT_BYTES)?;
         budget.add(row.encoded_bytes())?;
         rows.push(row);
@@ -503,19 +516,21 @@ fn from_input(
     Ok(rows)
 }
 
-/// Builds the row at `index`. `value_at` returns the value at a position of the column list, with the column's type.
+/// Builds the row at `index`. `value_at` returns the value at a position below `width`, with the column's type.
 #[inline]
 fn with_defaults(
     env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
     index: usize,
+    width: usize,
     mut value_at: impl FnMut(usize, &ColumnDef) -> Result<Value, kalam_sql::Error>,
 ) -> Result<Row, Error> {
     let context = env.eval();
     let mut values = Vec::with_capacity(plan.positions.len());
     for (column_index, column) in table.def.columns.iter().enumerate() {
-        let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
+        let position = plan.positions[column_index].filter(|position| *position < width);
+        let value = match (position, &plan.defaults[column_index]) {
             (Some(position), _) => value_at(position, column),
             (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
             (None, None) => Ok(Value::Null),

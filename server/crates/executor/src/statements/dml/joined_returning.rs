@@ -75,6 +75,7 @@ impl<'a> JoinedReturning<'a> {
             table.columns.push(ColumnDef {
                 id: ColumnId(u32::MAX),
                 name: joined_name(position),
+                declared: field.declared.clone(),
                 ..unnamed_column(field.data_type)
             });
         }
@@ -94,7 +95,7 @@ impl<'a> JoinedReturning<'a> {
     }
 
     fn push_target_columns(&mut self) {
-        for own in &self.table.columns {
+        for own in self.table.visible_columns() {
             self.push(column(self.target_name(), &own.name), own.name.clone());
         }
     }

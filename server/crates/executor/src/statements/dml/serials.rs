@@ -10,18 +10,21 @@ use kalam_query::prepared::dml_plan::{Insert, ValueSource};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::coerce;
 
-/// Fills each serial column in the rows for which the statement has no value.
+/// Fills each serial column in the rows for which the statement has no value. The source has at most `width` columns.
 pub(super) async fn fill(
     env: &StatementEnv<'_>,
     table: &TableDef,
     plan: &Insert,
+    width: usize,
     rows: &mut [Row],
 ) -> Result<(), Error> {
     for (index, column) in table.columns.iter().enumerate() {
         if !column.is_serial() {
             continue;
         }
-        let omitted = Vec::from_iter((0..rows.len()).filter(|row| uses_default(plan, *row, index)));
+        let position = plan.positions[index].filter(|position| *position < width);
+        let omitted =
+            Vec::from_iter((0..rows.len()).filter(|row| uses_default(plan, *row, position)));
         if omitted.is_empty() {
             continue;
         }
@@ -42,9 +45,9 @@ pub(super) fn default_in_update(column: &ColumnDef) -> Error {
     }
 }
 
-/// Returns whether a row omits the column at `index`, or has the keyword DEFAULT for it.
-fn uses_default(plan: &Insert, row: usize, index: usize) -> bool {
-    let Some(position) = plan.positions[index] else {
+/// Returns whether a row omits the value at `position`, or has the keyword DEFAULT for it.
+fn uses_default(plan: &Insert, row: usize, position: Option<usize>) -> bool {
+    let Some(position) = position else {
         return true;
     };
     let values = plan.rows.get(row);

@@ -108,13 +108,19 @@ impl RowTriggers {
                 if trigger.reads_own_table && !std::mem::replace(&mut has_read_table, true) {
                     firing.check_single_row(write_set.triggers.get_or_insert_default())?;
                 }
+                let hidden_key = new
+                    .as_ref()
+                    .and_then(|new| new.0.get(all.columns.len()).cloned());
                 let result = firing.run(
                     &mut self.host,
                     &trigger.function.program,
                     new.as_deref_mut().map(std::mem::take),
                 );
                 match (result.await?, &mut new) {
-                    (Datum::Record(_, values), Some(new)) => new.0 = values,
+                    (Datum::Record(_, values), Some(new)) => {
+                        new.0 = values;
+                        new.0.extend(hidden_key);
+                    }
                     (Datum::Record(..), None) => {}
                     (Datum::Scalar(_), _) => is_kept = false,
                 }
@@ -246,7 +252,11 @@ impl Firing<'_> {
             trigger_columns: Some(&self.all.columns),
             ..Frame::new(program)
         };
-        let record = |row: Row| Datum::Record(Arc::clone(&self.all.columns), row.0);
+        let record = |mut row: Row| {
+            // A trigger does not see a hidden key.
+            row.0.truncate(self.all.columns.len());
+            Datum::Record(Arc::clone(&self.all.columns), row.0)
+        };
         frame.slots[NEW] = new.map_or(Datum::NULL, record);
         frame.slots[OLD] = self
             .old

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kalam_link_core::Field;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::{Caller, Change, OrderColumn, Row, TableDef, ViewDef};
+use kalam_model::{Caller, Change, Field, OrderColumn, Row, TableDef, ViewDef};
 use kalam_sql::LiveSelect;
 use kalam_state::Catalog;
 use kalam_state::cluster::BoxFuture;
@@ -81,6 +80,8 @@ pub enum FailureCause {
     User,
     /// Either of them, because the query shares its threads with that user's other statements.
     Timeout,
+    /// The snapshot predates a table's primary key, because the table's group has yet to apply that definition.
+    OldSnapshot,
 }
 
 impl DerivedFailure {

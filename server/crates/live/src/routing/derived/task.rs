@@ -197,6 +197,10 @@ impl FeedTask {
         let (member, _turn) = feed.next_turn().await;
         match registry.derived.turns.in_slot(self.execute(&member)).await {
             Ok(()) => self.has_timed_out = false,
+            Err(Delivery::Failed(failure)) if failure.cause == FailureCause::OldSnapshot => {
+                self.last_run.1 = PAUSE_MIN;
+                feed.request_run();
+            }
             Err(Delivery::Failed(failure)) if self.is_caused_by_user(&failure) => {
                 self.has_timed_out |= failure.cause == FailureCause::Timeout;
                 feed.fail_user(&member.caller.user, &failure);
@@ -213,7 +217,7 @@ impl FeedTask {
     /// terminate the subscriptions of all others.
     const fn is_caused_by_user(&self, failure: &DerivedFailure) -> bool {
         match failure.cause {
-            FailureCause::Query => false,
+            FailureCause::Query | FailureCause::OldSnapshot => false,
             FailureCause::User => true,
             FailureCause::Timeout => !self.has_timed_out,
         }

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
 use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_dialect::{SeqColumn, contains_expr, folded_name, has_join};
 use kalam_engine::{Catalog, Table};
+use kalam_model::hidden_key::ROW_ID;
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
 use kalam_sql::walk;
 
@@ -26,7 +27,7 @@ pub(super) fn columns<'a>(
     binding: Option<&'a TableBinding>,
 ) -> Vec<(&'a str, &'a ColumnDef)> {
     let Some(binding) = binding else {
-        let columns = table.def.columns.iter();
+        let columns = table.def.visible_columns().iter();
         return Vec::from_iter(columns.map(|column| (column.name.as_str(), column)));
     };
     let resolve = |name: &'a String| Some((name.as_str(), binding.resolve(name, &table.history)?));
@@ -38,6 +39,9 @@ pub(super) fn key_names<'a>(
     table: &'a Table,
     binding: Option<&'a TableBinding>,
 ) -> Option<Vec<&'a str>> {
+    if table.def.has_hidden_key() {
+        return Some(vec![ROW_ID]);
+    }
     let columns = columns(table, binding);
     let name_of = |id| Some(columns.iter().find(|(_, column)| column.id == id)?.0);
     table.def.primary_key.iter().copied().map(name_of).collect()
@@ -55,7 +59,7 @@ pub(super) fn provider(
     let columns = columns(table, binding);
     let current = table
         .def
-        .columns
+        .visible_columns()
         .iter()
         .map(|own| (own.name.as_str(), own.id));
     if current.eq(columns.iter().map(|(name, column)| (*name, column.id))) {
@@ -63,8 +67,28 @@ pub(super) fn provider(
     }
     let projection = columns
         .iter()
-        .map(|(name, column)| ident(&column.name).alias(*name))
-        .chain((seq == SeqColumn::Exposed).then(|| ident(SEQ_COLUMN)));
+        .map(|(name, column)| ident(&column.name).alias(*name));
+    project(source, table, reference, projection, seq)
+}
+
+/// Returns the columns that follow those of `*`.
+pub(super) fn system_columns(table: &Table, seq: SeqColumn) -> &'static [&'static str] {
+    match seq {
+        SeqColumn::Hidden => &[],
+        SeqColumn::Exposed if table.def.has_hidden_key() => &[ROW_ID, SEQ_COLUMN],
+        SeqColumn::Exposed => &[SEQ_COLUMN],
+    }
+}
+
+/// Returns a provider for some columns of a source, followed by the system columns of its table.
+pub(super) fn project(
+    source: Arc<dyn TableProvider>,
+    table: &Table,
+    reference: &TableReference,
+    columns: impl Iterator<Item = Expr>,
+    seq: SeqColumn,
+) -> Result<Arc<dyn TableProvider>> {
+    let projection = columns.chain(system_columns(table, seq).iter().copied().map(ident));
     let plan = LogicalPlanBuilder::scan(reference.clone(), provider_as_source(source), None)?
         .project(projection.collect::<Vec<_>>())?
         .build()?;

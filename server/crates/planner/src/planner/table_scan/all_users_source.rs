@@ -44,7 +44,7 @@ impl AllUsersSource {
     pub fn new(table: Arc<Table>, seq: SeqColumn) -> Self {
         let user = arrow_types::typed_field(USER_COLUMN, DataType::Text, false);
         let mut metadata = user.metadata().clone();
-        if !table.def.primary_key.is_empty() {
+        if !table.def.declared_key().is_empty() {
             metadata.insert(PRIMARY_KEY_METADATA.to_owned(), String::new());
         }
         let rows = TableSource::new(table, seq);

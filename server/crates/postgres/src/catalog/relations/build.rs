@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use kalam_model::constraint::default_name;
 use kalam_model::{
-    ColumnDef, ColumnId, ConstraintRule, ConstraintState, DataType, IndexDef, IndexMethod,
+    ColumnId, ColumnType, ConstraintRule, ConstraintState, DeclaredKey, IndexDef, IndexMethod,
     IndexOrigin, IndexState, OnDelete, TableDef,
 };
 use twox_hash::XxHash64;
@@ -14,9 +13,9 @@ use super::{
     Attribute, Catalog, Constraint, Index, Namespace, Oid, PG_CATALOG_OID, Relation, RelationKind,
     Rule,
 };
-use crate::catalog::{Schema, Table, types};
+use crate::catalog::{Schema, Table};
 use crate::protocol::Type;
-use crate::protocol::types::{modifier, pg_type};
+use crate::protocol::types::NO_MODIFIER;
 
 const NUMBERED_OID_MIN: Oid = 16_384;
 /// Hashed oids stay below 2^31, because some clients read an oid as a signed integer.
@@ -30,6 +29,7 @@ impl<'a> Catalog<'a> {
             relations: BTreeMap::new(),
             routines: BTreeMap::new(),
             triggers: BTreeMap::new(),
+            enums: BTreeMap::new(),
             constraints: BTreeMap::new(),
             namespace_oids: HashMap::new(),
             relation_oids: HashMap::new(),
@@ -39,6 +39,9 @@ impl<'a> Catalog<'a> {
                 schema.shown_name(namespace.name.as_str()),
                 namespace.description.as_deref(),
             );
+        }
+        for def in schema.namespaces.iter().flat_map(|one| &one.enums) {
+            catalog.add_enum(def);
         }
         for system in system_relations::ALL.iter() {
             let attributes = system
@@ -55,14 +58,20 @@ impl<'a> Catalog<'a> {
         }
         for view in &schema.views {
             let (id, columns) = (&view.def.id, view.columns.iter());
-            let attributes = columns.map(|(name, data_type)| Attribute::of_type(name, *data_type));
+            let attributes = Vec::from_iter(columns.map(|field| {
+                let of = ColumnType {
+                    declared: field.declared.clone(),
+                    ..field.data_type.into()
+                };
+                catalog.attribute(&field.name, &of)
+            }));
             let oid = catalog.hashed_oid(&format!("view {id}"));
             catalog.add_relation(
                 oid,
                 id.namespace.as_str(),
                 &id.name,
                 RelationKind::View(view),
-                attributes.collect(),
+                attributes,
             );
         }
         for table in &schema.tables {
@@ -94,6 +103,7 @@ impl<'a> Catalog<'a> {
                 || self.constraints.contains_key(&oid)
                 || self.routines.contains_key(&oid)
                 || self.triggers.contains_key(&oid)
+                || self.enums.contains_key(&oid)
                 || self.namespaces.contains_key(&oid))
             {
                 return oid;
@@ -143,24 +153,29 @@ impl<'a> Catalog<'a> {
     fn add_table(&mut self, table: &'a Table) {
         let (id, oid) = (&table.def.id, numbered_oid(table.def.number.0));
         let mut attributes = Vec::new();
-        for column in &table.def.columns {
+        for column in table.def.visible_columns() {
             let sequence = column
                 .is_serial()
                 .then(|| self.hashed_oid(&format!("sequence {oid} {}", column.id.0)));
             if let Some(sequence) = sequence {
-                let name = default_name(&id.name, std::slice::from_ref(&column.name), "seq");
                 self.add_relation(
                     sequence,
                     id.namespace.as_str(),
-                    &name,
-                    RelationKind::Sequence,
+                    &table.def.sequence(column).name,
+                    RelationKind::Sequence(&table.def, column),
                     Vec::new(),
                 );
             }
             attributes.push(Attribute {
                 sequence,
                 column: Some(column),
-                ..Attribute::like(column)
+                identity: table
+                    .def
+                    .options
+                    .sequences
+                    .get(&column.id)
+                    .and_then(|one| one.identity),
+                ..self.attribute(&column.name, &column.column_type())
             });
         }
         self.add_relation(
@@ -173,7 +188,7 @@ impl<'a> Catalog<'a> {
     }
 
     fn add_primary_key(&mut self, def: &'a TableDef) {
-        if def.primary_key.is_empty() {
+        if def.declared_key().is_empty() {
             return;
         }
         let (table, name, columns) = (
@@ -187,11 +202,12 @@ impl<'a> Catalog<'a> {
             columns: columns.clone(),
             descending: vec![false; columns.len()],
             method: IndexMethod::BTree,
+            declared: None,
             is_primary: true,
             is_unique: true,
             is_valid: true,
         };
-        self.add_index(def, oid, &name, index);
+        self.add_index(def, oid, &name, index, &[]);
         self.add_constraint(Constraint {
             name,
             table,
@@ -201,7 +217,7 @@ impl<'a> Catalog<'a> {
         });
     }
 
-    fn add_secondary_index(&mut self, def: &'a TableDef, index: &IndexDef) {
+    fn add_secondary_index(&mut self, def: &'a TableDef, index: &'a IndexDef) {
         let (table, oid) = (numbered_oid(def.number.0), numbered_oid(index.number.0));
         let (mut ids, descending): (Vec<_>, _) = index
             .columns
@@ -219,24 +235,51 @@ impl<'a> Catalog<'a> {
                 is_valid,
             });
         }
-        let entry = Index {
+        let mut entry = Index {
             table,
             columns,
             descending,
             method: index.method,
+            declared: kalam_sql::declared_index(index, def).map(Box::new),
             is_primary: false,
             is_unique: index.is_unique,
             is_valid,
         };
-        self.add_index(def, oid, &index.name, entry);
+        if let Some(declared) = &entry.declared {
+            let number = |key: &DeclaredKey| {
+                let position = def
+                    .column_index(&key.name)
+                    .filter(|_| key.expression.is_none());
+                position.map_or(0, |position| position as i64 + 1)
+            };
+            entry
+                .columns
+                .splice(..index.columns.len(), declared.keys.iter().map(number));
+            entry.descending = declared.keys.iter().map(|key| key.is_descending).collect();
+        }
+        let keys = index
+            .declared
+            .as_ref()
+            .map_or(&[][..], |declared| &declared.keys);
+        self.add_index(def, oid, &index.name, entry, keys);
     }
 
-    fn add_index(&mut self, def: &'a TableDef, oid: Oid, name: &str, index: Index) {
-        let columns = index
-            .columns
-            .iter()
-            .map(|number| &def.columns[*number as usize - 1]);
-        let attributes = columns.map(Attribute::like).collect();
+    fn add_index(
+        &mut self,
+        def: &'a TableDef,
+        oid: Oid,
+        name: &str,
+        index: Index,
+        keys: &'a [DeclaredKey],
+    ) {
+        let attribute = |(position, number): (usize, &i64)| match number {
+            0 => Attribute::new(&keys[position].name, Type::TEXT, NO_MODIFIER),
+            _ => {
+                let column = &def.columns[*number as usize - 1];
+                self.attribute(&column.name, &column.column_type())
+            }
+        };
+        let attributes = index.columns.iter().enumerate().map(attribute).collect();
         self.add_relation(
             oid,
             def.id.namespace.as_str(),
@@ -306,29 +349,14 @@ impl<'a> Catalog<'a> {
 }
 
 impl<'a> Attribute<'a> {
-    fn new(name: &'a str, pg_type: Type, modifier: i32) -> Self {
+    pub(super) fn new(name: &'a str, pg_type: Type, modifier: i32) -> Self {
         Self {
             name,
             pg_type,
             modifier,
             sequence: None,
+            identity: None,
             column: None,
-        }
-    }
-
-    fn of_type(name: &'a str, data_type: DataType) -> Self {
-        Self::new(name, pg_type(data_type), modifier(data_type))
-    }
-
-    /// Creates an attribute with the name and type of a column.
-    fn like(column: &'a ColumnDef) -> Self {
-        match column.max_chars {
-            Some(max) => Self::new(
-                &column.name,
-                Type::VARCHAR,
-                types::HEADER_BYTES.saturating_add_unsigned(max),
-            ),
-            None => Self::of_type(&column.name, column.data_type),
         }
     }
 }

@@ -3,22 +3,22 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use kalam_model::{Action, Condition, ConstraintKind, IndexMethod, OnDelete, PolicyCommand, Role};
+use kalam_model::{Action, Condition, ConstraintKind, Identity, OnDelete, PolicyCommand, Role};
 
 use super::build::primary_key_oid;
 use super::system_relations::SystemRelation;
 use super::{
-    Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, role_oid, routines, type_rows,
+    Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, extensions, role_oid, routines,
+    type_rows,
 };
 use crate::catalog::execute::Execution;
 use crate::catalog::value::{Row, Value};
 use crate::catalog::{Result, compile, types};
 use crate::protocol::Type;
+use crate::protocol::types::pg_type;
 
 const PG_CLASS_OID: Oid = 1_259;
 const PG_NAMESPACE_OID: Oid = 2_615;
-/// The only row of `pg_opclass`.
-const OPCLASS_OID: Oid = 16_003;
 
 /// Collects the rows of one relation from named values.
 pub(super) struct RowWriter<'w, 'a> {
@@ -26,7 +26,7 @@ pub(super) struct RowWriter<'w, 'a> {
     relation: &'static SystemRelation,
     /// The values of the columns that a row omits: NULL if the column allows it, or else zero, false or empty.
     defaults: Vec<Value>,
-    /// The positions of the named columns. Every row names the same columns in the same order.
+    /// The positions of the named columns. Rows with equally many columns name the same ones in the same order.
     positions: Vec<usize>,
     rows: Vec<Row>,
 }
@@ -49,7 +49,6 @@ pub(crate) fn build(
         .map(|(column, is_not_null)| match &column.pg_type {
             _ if !is_not_null => Value::Null,
             &Type::BOOL => false.into(),
-            &Type::REGPROC => "-".into(),
             other if types::is_number(other) => 0.into(),
             _ => "".into(),
         });
@@ -68,11 +67,16 @@ pub(crate) fn build(
         "pg_constraint" => constraints,
         "pg_depend" => dependencies,
         "pg_description" => descriptions,
+        "pg_extension" => extensions::fill,
+        "pg_enum" => super::column_types::enum_labels,
         "pg_index" => indexes,
         "pg_namespace" => namespaces,
+        "pg_opclass" => extensions::operator_classes,
         "pg_policy" => policies,
         "pg_proc" => routines::procedures,
+        "pg_range" => type_rows::ranges,
         "pg_roles" => roles,
+        "pg_sequence" => sequences,
         "pg_settings" => settings,
         "pg_trigger" => routines::triggers,
         "pg_type" => type_rows::fill,
@@ -85,7 +89,7 @@ pub(crate) fn build(
 
 impl RowWriter<'_, '_> {
     pub(crate) fn add(&mut self, names: &[&str], values: &[Value]) -> Result<()> {
-        if self.positions.is_empty() {
+        if self.positions.len() != names.len() {
             let position = |name: &&str| {
                 self.relation
                     .columns
@@ -143,24 +147,31 @@ fn classes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> 
         let (relkind, access_method, table) = match &relation.kind {
             RelationKind::Table(table) => ("r", 2, Some(&table.def)),
             RelationKind::View(_) => ("v", 0, None),
-            RelationKind::Sequence => ("S", 0, None),
+            RelationKind::Sequence(..) => ("S", 0, None),
             RelationKind::System(system) => (system.relkind, 0, None),
-            RelationKind::Index(index) => match index.method {
-                IndexMethod::BTree => ("i", 403, None),
-                IndexMethod::FullText(_) => ("i", 16_001, None),
-                IndexMethod::Vector => ("i", 16_002, None),
-            },
+            RelationKind::Index(index) => ("i", index.method_oid(), None),
         };
+        let settings = match &relation.kind {
+            RelationKind::Index(index) => {
+                index.declared.as_ref().map(|declared| &declared.settings)
+            }
+            _ => None,
+        };
+        let settings = settings
+            .filter(|list| !list.is_empty())
+            .map(|list| Value::array(list.iter().map(|(name, value)| format!("{name}={value}"))));
         let constraints = table.iter().flat_map(|table| &table.constraints);
         add_row! { writer;
             oid: *oid, relname: relation.name.as_str(), relnamespace: catalog.namespace_oid(relation.namespace),
             relowner: OWNER_OID, relam: access_method, relkind: relkind, relnatts: relation.attributes.len(),
             reltuples: if relkind == "i" { 0 } else { -1 }, relpersistence: "p", relispopulated: true,
-            relhasindex: table.is_some_and(|table| !table.primary_key.is_empty()),
+            relhasindex: matches!(&relation.kind, RelationKind::Table(table) if !table.def.declared_key().is_empty() || !table.indexes.is_empty()),
             relchecks: constraints.filter(|one| one.rule.kind() == ConstraintKind::Check).count(),
-            relhasrules: relkind == "v",
+            relhasrules: relkind == "v", reloptions: settings,
             relhastriggers: with_triggers.contains(oid) || table.is_some_and(|table| !table.triggers.is_empty()),
             relrowsecurity: table.is_some_and(|table| table.policies.is_some()),
+            // There are no row types, but Prisma reads only the columns of relations that have one.
+            reltype: if matches!(relkind, "r" | "v") { *oid } else { 0 },
             relreplident: if table.is_some() { "d" } else { "n" },
         };
     }
@@ -187,7 +198,9 @@ fn attributes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<(
             attlen: layout.length, attbyval: layout.is_by_value, attalign: layout.alignment,
             attstorage: layout.storage, attcollation: layout.collation,
             attnotnull: attribute.column.is_some_and(|column| !column.nullable),
-            atthasdef: attribute.column.is_some_and(|column| column.default.is_some()),
+            atthasdef: attribute.identity.is_none() && attribute.column.is_some_and(|column| column.default.is_some()),
+            attidentity: attribute.identity.map_or("", |kind| if kind == Identity::Always { "a" } else { "d" }),
+            attndims: i64::from(attribute.column.is_some_and(|column| column.element().is_some())),
         };
     }
     Ok(())
@@ -203,12 +216,24 @@ fn column_defaults(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Res
     Ok(())
 }
 
+fn sequences(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for (oid, relation) in &catalog.relations {
+        if let RelationKind::Sequence(table, column) = relation.kind {
+            add_row! { writer;
+                seqrelid: *oid, seqtypid: pg_type(column.data_type).oid(), seqincrement: 1, seqmin: 1, seqcache: 1,
+                seqstart: table.sequence(column).start.cast_signed(), seqmax: column.serial_max().map(u64::cast_signed),
+            };
+        }
+    }
+    Ok(())
+}
+
 /// Lists only the dependencies of sequences on their columns.
 fn dependencies(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
     for (table, number, attribute) in each_attribute(catalog) {
         if let Some(sequence) = attribute.sequence {
             add_row! { writer;
-                classid: PG_CLASS_OID, objid: sequence, deptype: "a",
+                classid: PG_CLASS_OID, objid: sequence, deptype: if attribute.identity.is_some() { "i" } else { "a" },
                 refclassid: PG_CLASS_OID, refobjid: table, refobjsubid: number,
             };
         }
@@ -225,7 +250,10 @@ fn descriptions(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result
         (0..=one.attributes.len() as i64)
             .map(|number| (PG_CLASS_OID, *oid, number, one.comment(number)))
     });
-    for (class, oid, number, comment) in of_namespaces.chain(of_relations) {
+    for (class, oid, number, comment) in of_namespaces
+        .chain(of_relations)
+        .chain([extensions::PLPGSQL_COMMENT])
+    {
         if comment.is_some() {
             add_row! { writer; classoid: class, objoid: oid, objsubid: number, description: comment };
         }
@@ -234,20 +262,34 @@ fn descriptions(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result
 }
 
 fn indexes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
-    const DESC_NULLS_FIRST: i64 = 3;
     for (oid, relation) in &catalog.relations {
         let RelationKind::Index(index) = &relation.kind else {
             continue;
         };
         let count = index.descending.len();
         let attributes = relation.attributes[..count].iter();
+        let declared = index.declared.as_ref();
+        let classes = (0..count).map(|position| declared?.keys[position].operator_class.as_deref());
+        let expressions =
+            Vec::from_iter((1..=count as i64).filter_map(|number| index.expression(number)));
+        let options = index
+            .descending
+            .iter()
+            .enumerate()
+            .map(|(position, is_descending)| {
+                let nulls_first =
+                    declared.map_or(*is_descending, |one| one.keys[position].nulls_first);
+                i64::from(*is_descending) + 2 * i64::from(nulls_first)
+            });
         add_row! { writer;
             indexrelid: *oid, indrelid: index.table, indnatts: index.columns.len(), indnkeyatts: count,
             indisunique: index.is_unique, indisprimary: index.is_primary, indisvalid: index.is_valid,
             indimmediate: true, indisready: true, indislive: true,
-            indkey: Value::vector(index.columns.clone()), indclass: Value::vector(vec![OPCLASS_OID; count]),
+            indkey: Value::vector(index.columns.clone()),
+            indclass: Value::vector(classes.zip(&relation.attributes).map(|(name, key)| catalog.operator_class_oid(name, &key.pg_type))),
             indcollation: Value::vector(attributes.map(|one| type_rows::Layout::of(&one.pg_type).collation)),
-            indoption: Value::vector(index.descending.iter().map(|is_set| i64::from(*is_set) * DESC_NULLS_FIRST)),
+            indoption: Value::vector(options), indpred: declared.and_then(|one| one.predicate.clone()),
+            indexprs: (!expressions.is_empty()).then(|| expressions.join(", ")),
         };
     }
     Ok(())
@@ -269,7 +311,7 @@ fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<
                     parent_columns,
                     set_null_columns,
                 } => {
-                    let on_delete = match key.on_delete {
+                    let code = |action: &OnDelete| match action {
                         OnDelete::NoAction => "a",
                         OnDelete::Restrict => "r",
                         OnDelete::Cascade => "c",
@@ -279,7 +321,11 @@ fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<
                         *parent,
                         Some(parent_columns.clone()),
                         set_null_columns.clone(),
-                        ["a", on_delete, "s"],
+                        [
+                            key.on_update.as_ref().map_or("a", code),
+                            code(&key.on_delete),
+                            "s",
+                        ],
                     )
                 }
                 _ => (0, None, None, [" "; 3]),

@@ -1,19 +1,27 @@
 //! Parses ALTER TABLE.
 
+use kalam_model::ColumnType;
 use sqlparser::ast::{CastKind, Expr};
 use sqlparser::tokenizer::Token;
 
+use super::COLUMNS_MAX;
 use super::column::{ParsedColumn, column, data_type, default};
 use super::create_table::unsupported_element;
+use super::sequence;
 use crate::error::Error;
-use crate::parse::constraint::{self, ConstraintChange, NewRule};
+use crate::parse::constraint::{self, ConstraintChange, NewConstraint, NewRule};
 use crate::parse::option_list;
-use crate::statement::{AlterTable, NewOptions, Statement};
+use crate::statement::{AlterTable, NewOptions, SequenceChange, Statement};
 use crate::token_reader::{TokenReader, fold};
-use crate::type_names::{ColumnType, column_type};
+use crate::type_names::defined_type;
 
 /// The workaround for a change of type that does not widen the column.
 pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the values with UPDATE (in a USER table, inside EXECUTE FOR ALL USERS), then use DROP COLUMN and RENAME COLUMN";
+
+/// The words after which `only` is the name of the table.
+const ACTIONS: [&str; 7] = [
+    "ADD", "ALTER", "DROP", "MODIFY", "RENAME", "SET", "VALIDATE",
+];
 
 /// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
@@ -23,15 +31,53 @@ pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Erro
             "remove IF EXISTS, and run the statement only where the table exists",
         ));
     }
-    let table = input.table("the name of a table")?;
-    let change = alter_change(input)?;
-    if *input.token() == Token::Comma {
-        return Err(Error::unsupported_with_hint(
-            "more than one change in ALTER TABLE",
-            "use one statement for each change",
-        ));
+    // No table inherits from another, so ONLY changes nothing. It can also be the name of the table.
+    let is_action = |word: String| ACTIONS.contains(&word.as_str());
+    if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
+        && !input.word(1).is_some_and(is_action)
+    {
+        input.eat("ONLY");
     }
+    let table = input.table("the name of a table")?;
+    if input.eat("REPLICA IDENTITY") {
+        return replica_identity(input);
+    }
+    let mut changes = input.comma_separated(alter_change)?;
+    Error::check_count(changes.len(), COLUMNS_MAX, "changes in ALTER TABLE")?;
+    let change = match changes.len() {
+        1 => changes.remove(0),
+        _ if changes.iter().all(can_be_combined) => AlterTable::Several(changes),
+        _ => {
+            return Err(Error::unsupported_with_hint(
+                "this combination of changes in ALTER TABLE",
+                "use a separate statement to rename, to set options or to change a counter",
+            ));
+        }
+    };
     Ok(Statement::AlterTable { table, change })
+}
+
+fn replica_identity(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    if input.eat("USING INDEX") {
+        input.name("the name of an index")?;
+    } else if !(input.eat("DEFAULT") || input.eat("FULL") || input.eat("NOTHING")) {
+        return Err(input.expected("DEFAULT, FULL, NOTHING or USING INDEX"));
+    }
+    let notice = "REPLICA IDENTITY has no effect: there is no logical replication";
+    input.notices.push(notice.to_owned());
+    Ok(Statement::NoEffect)
+}
+
+const fn can_be_combined(change: &AlterTable) -> bool {
+    matches!(
+        change,
+        AlterTable::AddColumn { .. }
+            | AlterTable::DropColumn { .. }
+            | AlterTable::ModifyColumn { .. }
+            | AlterTable::SetNullable { .. }
+            | AlterTable::SetDefault { .. }
+            | AlterTable::Constraint(_)
+    )
 }
 
 fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
@@ -47,6 +93,10 @@ fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         rename(input)
     } else if input.eat("ALTER") {
         alter_column(input)
+    } else if input.eat("ENABLE ROW LEVEL SECURITY") {
+        Ok(AlterTable::SetRowSecurity { is_enabled: true })
+    } else if input.eat("DISABLE ROW LEVEL SECURITY") {
+        Ok(AlterTable::SetRowSecurity { is_enabled: false })
     } else if input.is("SET SCHEMA") {
         Err(other_namespace("SET SCHEMA"))
     } else if input.eat("SET TBLPROPERTIES") {
@@ -96,9 +146,6 @@ fn other_namespace(clause: &str) -> Error {
 fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if !input.eat("COLUMN") {
         if let Some(constraint) = constraint::table_constraint(input)? {
-            if matches!(constraint.rule, NewRule::PrimaryKey(_)) {
-                return Err(Error::unsupported("ADD PRIMARY KEY"));
-            }
             return Ok(AlterTable::Constraint(ConstraintChange::Add(constraint)));
         }
         if let Some(element) = unsupported_element(input) {
@@ -106,9 +153,17 @@ fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         }
     }
     let if_exists = input.if_not_exists();
-    let ParsedColumn { column, is_key } = column(input)?;
+    let ParsedColumn { mut column, is_key } = column(input)?;
     if is_key {
-        return Err(Error::unsupported("PRIMARY KEY in ADD COLUMN"));
+        // The key comes last, because it cannot be dropped again if another constraint fails.
+        let rule = NewRule::PrimaryKey(vec![column.name.clone()]);
+        let named = column.constraints.iter().position(|one| one.rule == rule);
+        let name = named.and_then(|at| column.constraints.remove(at).name);
+        column.constraints.push(NewConstraint {
+            name,
+            rule,
+            is_not_valid: false,
+        });
     }
     if let Some(word @ ("FIRST" | "AFTER")) = input.word(0).as_deref() {
         return Err(Error::unsupported(format!("{word} in ADD COLUMN")));
@@ -135,7 +190,7 @@ fn drop_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
 fn modify_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     input.eat("COLUMN");
     let name = input.name("the name of a column")?;
-    let (data_type, max_chars) = data_type(input)?;
+    let new_type = data_type(input)?;
     let nullable = if input.eat("NOT NULL") {
         Some(false)
     } else if input.eat("NULL") {
@@ -148,8 +203,7 @@ fn modify_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     }
     Ok(AlterTable::ModifyColumn {
         name,
-        data_type,
-        max_chars,
+        new_type,
         nullable,
     })
 }
@@ -167,7 +221,20 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
             name,
             nullable: true,
         })
+    } else if input.eat("ADD GENERATED") {
+        let kind = sequence::identity_kind(input)?;
+        let change = SequenceChange::AddIdentity(sequence::identity(input, kind, None)?);
+        Ok(AlterTable::Sequence {
+            column: name,
+            change,
+        })
     } else if input.eat("SET DEFAULT") {
+        if let Some(change) = sequence::nextval(input)?.map(SequenceChange::SetDefault) {
+            return Ok(AlterTable::Sequence {
+                column: name,
+                change,
+            });
+        }
         Ok(AlterTable::SetDefault {
             name,
             default: Some(default(input)?),
@@ -193,12 +260,8 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
 
 /// Parses the rest of `ALTER COLUMN name TYPE`.
 fn change_type(input: &mut TokenReader<'_>, name: String) -> Result<AlterTable, Error> {
-    let (data_type, max_chars) = data_type(input)?;
-    let new_type = ColumnType {
-        data_type,
-        max_chars,
-    };
-    if input.eat("USING") && !is_plain_conversion(&input.expr()?, &name, new_type) {
+    let new_type = data_type(input)?;
+    if input.eat("USING") && !is_plain_conversion(&input.expr()?, &name, &new_type) {
         return Err(Error::unsupported_with_hint(
             "USING with an expression other than a cast of the column",
             TYPE_CHANGE_HINT,
@@ -206,14 +269,13 @@ fn change_type(input: &mut TokenReader<'_>, name: String) -> Result<AlterTable, 
     }
     Ok(AlterTable::ModifyColumn {
         name,
-        data_type,
-        max_chars,
+        new_type,
         nullable: None,
     })
 }
 
 /// Returns whether `expr` is the column, or its cast to the new type. Migration tools write such a USING clause.
-fn is_plain_conversion(expr: &Expr, column: &str, new_type: ColumnType) -> bool {
+fn is_plain_conversion(expr: &Expr, column: &str, new_type: &ColumnType) -> bool {
     match expr {
         Expr::Identifier(name) => fold(name) == column,
         Expr::Nested(inner) => is_plain_conversion(inner, column, new_type),
@@ -223,20 +285,23 @@ fn is_plain_conversion(expr: &Expr, column: &str, new_type: ColumnType) -> bool 
             data_type,
             array: false,
             format: None,
-        } => column_type(data_type) == Ok(new_type) && is_plain_conversion(inner, column, new_type),
+        } => {
+            defined_type(data_type).is_ok_and(|cast| cast.to_string() == new_type.to_string())
+                && is_plain_conversion(inner, column, new_type)
+        }
         _ => false,
     }
 }
 
 /// Parses the `[[WITH] n]` after RESTART.
-fn restart_number(input: &mut TokenReader<'_>) -> Result<u64, Error> {
+fn restart_number(input: &mut TokenReader<'_>) -> Result<Option<u64>, Error> {
     if !input.eat("WITH") && matches!(input.token(), Token::EOF | Token::RParen) {
-        return Ok(1);
+        return Ok(None);
     }
-    positive_integer(input)
+    positive_integer(input).map(Some)
 }
 
-fn positive_integer(input: &mut TokenReader<'_>) -> Result<u64, Error> {
+pub(super) fn positive_integer(input: &mut TokenReader<'_>) -> Result<u64, Error> {
     let number = match input.token() {
         Token::Number(digits, false) => digits.parse::<u64>().ok().filter(|number| *number > 0),
         _ => None,

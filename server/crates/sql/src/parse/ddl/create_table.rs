@@ -37,7 +37,7 @@ pub(crate) fn create_table(
             (Vec::new(), primary_key)
         }
         None if source.is_some() => (Vec::new(), Vec::new()),
-        None => columns.finish(kind)?,
+        None => columns.finish()?,
     };
     let create = CreateTable {
         table,
@@ -182,14 +182,8 @@ impl Columns {
         Ok(())
     }
 
-    fn finish(mut self, kind: TableKind) -> Result<(Vec<NewColumn>, Vec<String>), Error> {
+    fn finish(mut self) -> Result<(Vec<NewColumn>, Vec<String>), Error> {
         let primary_key = self.primary_key;
-        if primary_key.is_empty() && kind != TableKind::Stream {
-            return Err(Error::invalid_with_hint(
-                format!("a {kind} table needs a PRIMARY KEY"),
-                "for example id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()",
-            ));
-        }
         let mut seen = BTreeSet::new();
         for name in &primary_key {
             if !seen.insert(name) {

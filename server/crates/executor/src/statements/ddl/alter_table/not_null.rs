@@ -78,7 +78,7 @@ fn with_pending_column(
     if let (None, Some(position)) = (marked.position_of(column), def.position_of(column)) {
         let mut added = def.columns[position].clone();
         added.nullable = true;
-        marked.columns.push(added);
+        marked.append_column(added);
         marked.next_column = def.next_column;
     }
     marked.options.pending_not_null.insert(column);
@@ -87,7 +87,7 @@ fn with_pending_column(
 
 /// Searches the unexpired rows of every scope, in the version before `next`. If that version does not have the column
 /// yet, any row counts.
-async fn finds_null(
+pub(crate) async fn finds_null(
     env: &StatementEnv<'_>,
     next: &TableDef,
     column: ColumnId,

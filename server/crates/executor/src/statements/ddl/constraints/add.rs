@@ -25,8 +25,8 @@ use kalam_sql::statement::TableRef;
 
 use super::names::Names;
 use super::{
-    CLUSTER_LEVEL, check_count, check_index_count, definition, existing_rows, not_found, remove,
-    unique_constraints,
+    CLUSTER_LEVEL, check_count, check_index_count, definition, existing_rows, not_found,
+    primary_key, remove, unique_constraints,
 };
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
@@ -45,6 +45,9 @@ pub(super) async fn add(
         let mut rollback = Rollback::default();
         let added = match &new.rule {
             NewRule::Unique(columns) => add_unique(env, &table, new, columns).await,
+            NewRule::PrimaryKey(columns) => {
+                Box::pin(primary_key::add(env, reference, &table, new, columns)).await
+            }
             _ => add_rule(env, reference, &table, new, &mut rollback).await,
         };
         rollback.finish(added.is_err()).await;
@@ -85,7 +88,7 @@ pub(super) async fn validate(
     Err(Error::Conflict)
 }
 
-async fn add_unique(
+pub(super) async fn add_unique(
     env: &StatementEnv<'_>,
     table: &Table,
     new: &NewConstraint,

@@ -29,11 +29,11 @@ pub(super) fn rule(
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
             if id.as_ref() == Some(&table.def.id) {
-                return foreign_key(table, table, key);
+                return foreign_key(env, table, table, key);
             }
             let parent =
                 table_lookup::visible_table(catalog, env.caller, &env.namespace, &key.parent)?;
-            foreign_key(table, &parent, key)
+            foreign_key(env, table, &parent, key)
         }
         NewRule::PrimaryKey(_) | NewRule::Unique(_) => {
             Err(Error::internal("a key was defined as a rule"))
@@ -96,6 +96,7 @@ fn index(
         },
         columns: columns.iter().map(ascending).collect(),
         included: Vec::new(),
+        declared: None,
         is_unique: origin == IndexOrigin::UniqueConstraint,
         if_exists: IfExists::Fail,
         method: IndexMethod::BTree,
@@ -107,6 +108,7 @@ fn index(
 }
 
 fn foreign_key(
+    env: &StatementEnv<'_>,
     child: &Table,
     parent: &Table,
     new: &NewForeignKey,
@@ -120,6 +122,10 @@ fn foreign_key(
             ),
             hint: Some("remove that option, and schedule a DELETE instead".to_owned()),
         });
+    }
+    if parent.def.has_hidden_key() {
+        let reason = "it has no primary key, so a foreign key cannot reference it";
+        return Err(Error::definition(&parent.def.id, reason));
     }
     let (written, key) = (column_ids(child, &new.columns)?, &parent.def.primary_key);
     let mut referenced = column_ids(parent, &new.parent_columns)?;
@@ -152,6 +158,10 @@ fn foreign_key(
     let columns = Vec::from_iter(pairs.iter().map(|pair| pair.0));
     Ok(ConstraintRule::ForeignKey(ForeignKey {
         on_delete: action(child, &columns, &new.on_delete)?,
+        on_update: new
+            .on_update
+            .clone()
+            .filter(|_| env.state.engine.require_level(14, "ON UPDATE").is_ok()),
         columns,
         parent: parent.def.number,
     }))

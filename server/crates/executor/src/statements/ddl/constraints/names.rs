@@ -23,7 +23,8 @@ pub(super) struct Names<'a> {
 impl<'a> Names<'a> {
     pub fn new(catalog: &'a Catalog, table: &'a Table) -> Self {
         let def = &*table.def;
-        let mut constraints = BTreeSet::from([def.primary_key_name()]);
+        let mut constraints =
+            BTreeSet::from_iter((!def.has_hidden_key()).then(|| def.primary_key_name()));
         constraints.extend(def.constraints.iter().map(|one| one.name.clone()));
         constraints.extend(unique_constraints(table).map(|index| index.name.clone()));
         Self {

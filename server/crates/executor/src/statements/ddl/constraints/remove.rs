@@ -9,7 +9,7 @@ use kalam_model::{
 };
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::statement::TableRef;
+use kalam_sql::statement::{IfExists, TableRef};
 
 use super::unique_constraints;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, KEY_CHANGE_HINT};
@@ -34,13 +34,36 @@ pub(super) async fn by_name(
         return Ok(true);
     }
     // The primary key comes last, because RENAME TO can give its default name to another constraint too.
-    if !table.def.primary_key.is_empty() && name == table.def.primary_key_name() {
+    check_not_key(&table.def, name).map(|()| false)
+}
+
+/// Drops a constraint from a copy of a table, to check a statement before it runs.
+pub(crate) fn drop_from_copy(
+    table: &mut Table,
+    name: &str,
+    if_exists: IfExists,
+) -> Result<(), Error> {
+    let def = Arc::make_mut(&mut table.def);
+    let count = def.constraints.len() + table.indexes.len();
+    (def.constraints).retain(|one| one.name != name || one.rule == ConstraintRule::PrimaryKey);
+    (table.indexes).retain(|one| one.name != name || one.origin != IndexOrigin::UniqueConstraint);
+    if def.constraints.len() + table.indexes.len() == count {
+        check_not_key(def, name)?;
+        if if_exists == IfExists::Fail {
+            return Err(super::not_found(name));
+        }
+    }
+    Ok(())
+}
+
+fn check_not_key(def: &TableDef, name: &str) -> Result<(), Error> {
+    if !def.declared_key().is_empty() && name == def.primary_key_name() {
         return Err(Error::Unsupported {
             what: "dropping a primary key".to_owned(),
             hint: Some(KEY_CHANGE_HINT.to_owned()),
         });
     }
-    Ok(false)
+    Ok(())
 }
 
 /// Fails if a remaining table references one of the tables that are about to be dropped.

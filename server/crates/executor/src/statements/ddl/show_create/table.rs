@@ -3,15 +3,14 @@
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote::literal;
 use kalam_model::{
-    AccessLevel, Caller, ColumnDef, ConstraintKind, IndexColumn, IndexDef, IndexOrigin, TableDef,
-    TableKind, TableOptions, UpdatableColumns, WriteLevel,
+    AccessLevel, Caller, ColumnDef, ConstraintKind, Identity, IndexColumn, IndexDef, IndexOrigin,
+    Sequence, TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
 use kalam_planner::Error;
 use kalam_planner::system::constraints;
 
 use super::sql_text::{identifier, qualified};
 use crate::statements::ddl::policies::definition::with_qualified_tables;
-use crate::statements::ddl::show_tables::shown_type;
 
 /// The statements of one table, without semicolons.
 pub(super) struct TableStatements {
@@ -23,7 +22,7 @@ pub(super) struct TableStatements {
 pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> TableStatements {
     let def = &*table.def;
     let name = qualified(&def.id);
-    let mut elements = Vec::from_iter(def.columns.iter().map(column));
+    let mut elements = Vec::from_iter(def.visible_columns().iter().map(|one| column(def, one)));
     let (mut foreign_keys, mut unvalidated_checks) = (Vec::new(), Vec::new());
     for constraint in constraints::describe(catalog, caller, table) {
         let named = format!(
@@ -51,6 +50,7 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         with_clause(def)
     )];
     definition.extend(unvalidated_checks);
+    definition.extend(owned_sequences(def));
     definition.extend(comments(def));
     definition.extend(privileges(def));
     let mut indexes = Vec::from_iter(&table.indexes);
@@ -68,13 +68,9 @@ pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
     let table = qualified(&def.id);
     let mut policies = Vec::from_iter(def.each_policy());
     if policies.is_empty() {
-        // Row-level security stays enabled after the last policy is dropped, and no other statement enables it.
-        return Ok(vec![
-            format!(
-                "CREATE POLICY enable_row_level_security ON {table} FOR INSERT WITH CHECK (false)"
-            ),
-            format!("DROP POLICY enable_row_level_security ON {table}"),
-        ]);
+        return Ok(vec![format!(
+            "ALTER TABLE {table} ENABLE ROW LEVEL SECURITY"
+        )]);
     }
     policies.sort_by(|a, b| a.name.cmp(&b.name));
     let mut statements = Vec::new();
@@ -99,15 +95,45 @@ pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
     Ok(statements)
 }
 
-fn column(column: &ColumnDef) -> String {
-    let mut sql = format!("{} {}", identifier(&column.name), shown_type(column));
+fn column(def: &TableDef, column: &ColumnDef) -> String {
+    let mut sql = format!("{} {:#}", identifier(&column.name), column.column_type());
     if !column.nullable {
         sql += " NOT NULL";
     }
-    if let Some(default) = &column.default {
+    if let Some(Sequence {
+        name,
+        start,
+        identity: Some(identity),
+    }) = def.options.sequences.get(&column.id)
+    {
+        let kind = match identity {
+            Identity::Always => "ALWAYS",
+            Identity::ByDefault => "BY DEFAULT",
+        };
+        sql += &format!(
+            " GENERATED {kind} AS IDENTITY (SEQUENCE NAME {} START WITH {start})",
+            identifier(name)
+        );
+    } else if let Some(default) = &column.default {
         sql += &format!(" DEFAULT {default}");
     }
     sql
+}
+
+fn owned_sequences(def: &TableDef) -> impl Iterator<Item = String> {
+    def.columns.iter().filter_map(|column| {
+        let sequence = def
+            .options
+            .sequences
+            .get(&column.id)
+            .filter(|one| one.identity.is_none())?;
+        let [namespace, name, column] =
+            [def.id.namespace.as_str(), &sequence.name, &column.name].map(identifier);
+        Some(format!(
+            "CREATE SEQUENCE {namespace}.{name} OWNED BY {}.{column}",
+            qualified(&def.id)
+        ))
+    })
 }
 
 /// Returns the options that differ from their defaults.
@@ -170,7 +196,10 @@ fn comments(def: &TableDef) -> Vec<String> {
 fn privileges(def: &TableDef) -> Vec<String> {
     let (table, privileges) = (qualified(&def.id), &def.options.updatable_columns);
     let (UpdatableColumns::AllExcept(ids) | UpdatableColumns::Only(ids)) = privileges;
-    let columns = def.columns.iter().filter(|column| ids.contains(&column.id));
+    let columns = def
+        .visible_columns()
+        .iter()
+        .filter(|column| ids.contains(&column.id));
     let columns = Vec::from_iter(columns.map(|column| identifier(&column.name))).join(", ");
     let revoke_all = format!("REVOKE UPDATE ON {table} FROM user");
     match (privileges, columns.is_empty()) {
@@ -219,11 +248,14 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
         [] => String::new(),
         names => format!(" INCLUDE ({})", names.join(", ")),
     };
+    let rest = match kalam_sql::declared_index(index, def) {
+        Some(declared) => format!(" {}", declared.to_sql(identifier, &include)),
+        None => format!("{method} ({}){include}{options}", columns.join(", ")),
+    };
     format!(
-        "CREATE {}INDEX {} ON {}{method} ({}){include}{options}",
+        "CREATE {}INDEX {} ON {}{rest}",
         if index.is_unique { "UNIQUE " } else { "" },
         identifier(&index.name),
         qualified(&def.id),
-        columns.join(", ")
     )
 }

@@ -97,7 +97,11 @@ fn original_columns(table: &Table, binding: &TableBinding, usage: &ColumnUsage) 
             bound.push((column.name.as_str(), name.as_str()));
         }
     }
-    let names = table.def.columns.iter().map(|column| column.name.as_str());
+    let names = table
+        .def
+        .visible_columns()
+        .iter()
+        .map(|column| column.name.as_str());
     let current = Vec::from_iter(names.map(|name| (name, name)));
     let is_affected = if usage.is_implicit {
         bound != current

@@ -1,0 +1,103 @@
+//! An ALTER TABLE with several changes.
+//!
+//! The changes are first made to a copy of the table, which finds most errors before anything is committed. That copy is
+//! committed as one schema version, unless a change concerns a constraint or has to check or fill rows. The changes then run
+//! one at a time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kalam_engine::Error::Conflict;
+use kalam_engine::Table;
+use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_sql::parse::constraint::ConstraintChange;
+use kalam_sql::statement::{AlterTable, TableRef};
+
+use super::{ATTEMPTS_MAX, Outcome, PlannedChange, backfill, next_version, not_null, plan_change};
+use crate::statements::ddl::{constraints, definition_change, tables};
+
+pub(super) async fn alter(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    changes: &[AlterTable],
+) -> Result<Outcome, Error> {
+    for _ in 0..ATTEMPTS_MAX {
+        let table = tables::target_table(env, reference)?;
+        let altered = match dry_run(env, &table, changes).await {
+            Ok(None) => return one_at_a_time(env, reference, changes).await,
+            Ok(Some(copy)) if copy.def == table.def => {
+                return Ok(Outcome::Unchanged("The table is unchanged".to_owned()));
+            }
+            Ok(Some(copy)) => definition_change::alter_table(env, next_version(env, &copy)).await,
+            Err(error) => Err(error),
+        };
+        match altered {
+            Err(Error::Engine(Conflict)) => {}
+            altered => return altered.map(Outcome::Altered),
+        }
+    }
+    Err(Error::Conflict)
+}
+
+/// Returns the changed copy, which keeps the table's schema version. Returns `None` if the changes take several commands.
+async fn dry_run(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    changes: &[AlterTable],
+) -> Result<Option<Table>, Error> {
+    let (mut copy, mut is_atomic) = (table.clone(), true);
+    // The new columns in which the existing rows get a value.
+    let mut filled = BTreeSet::new();
+    for change in changes {
+        if let AlterTable::Constraint(change) = change {
+            if let ConstraintChange::Drop { name, if_exists } = change {
+                constraints::drop_from_copy(&mut copy, name, *if_exists)?;
+            }
+            is_atomic = false;
+            continue;
+        }
+        let PlannedChange::Changed { mut def, check } = plan_change(env, &copy, change)? else {
+            continue;
+        };
+        if let (AlterTable::AddColumn { column, .. }, Some(added)) =
+            (change, def.column(copy.def.next_column))
+        {
+            is_atomic &= column.constraints.is_empty() && !backfill::is_needed(added)?;
+            filled.extend(added.default.is_some().then_some(added.id));
+        }
+        if let Some(check) = check {
+            if !filled.contains(&check.column)
+                && not_null::finds_null(env, &def, check.column).await?
+            {
+                return Err(check.violation);
+            }
+            is_atomic = false;
+        }
+        def.schema_version = table.def.schema_version;
+        copy.def = Arc::from(def);
+    }
+    Ok(is_atomic.then_some(copy))
+}
+
+/// Runs the changes as separate statements would. A column is dropped last unless its name is needed again, so that a failure
+/// of another change does not lose its values.
+async fn one_at_a_time(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    changes: &[AlterTable],
+) -> Result<Outcome, Error> {
+    let is_added = |name: &str| {
+        (changes.iter())
+            .any(|one| matches!(one, AlterTable::AddColumn { column, .. } if column.name == name))
+    };
+    let mut ordered = Vec::from_iter(changes);
+    ordered.sort_by_cached_key(
+        |one| matches!(one, AlterTable::DropColumn { name, .. } if !is_added(name)),
+    );
+    for change in ordered {
+        let table = tables::target_table(env, reference)?;
+        Box::pin(super::alter(env, reference, &table, change)).await?;
+    }
+    tables::target_table(env, reference).map(Outcome::Altered)
+}
