@@ -69,7 +69,8 @@ pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Resu
     ));
     let mut keys = String::new();
     for (table, columns) in writable {
-        let name = property(&format!("{namespace}.{table}"));
+        // The client writes this key into SQL, where a name that is not a word needs the same quotes as a property.
+        let name = property(&format!("{namespace}.{}", property(table)));
         let row = interface_name(table);
         let key = columns.iter().filter(|column| column.is_key);
         let is_omittable = |column: &Column| column.nullable || column.has_default;
@@ -174,7 +175,52 @@ fn write_type<'a>(
 }
 
 /// Returns the type that a query returns for a column, and the types that a write accepts.
-fn types(column: &Column, options: &TypeScript) -> Result<(&'static str, &'static str), Error> {
+fn types(column: &Column, options: &TypeScript) -> Result<(String, String), Error> {
+    if let Some(element) = column.kind.strip_suffix("[]") {
+        let kind = element.to_owned();
+        // The SDK does not convert the elements.
+        let unconverted = TypeScript {
+            timestamps: Timestamps::Number,
+            bigint: BigInts::String,
+            ..options.clone()
+        };
+        let (read, written) = types(
+            &Column {
+                kind,
+                ..column.clone()
+            },
+            &unconverted,
+        )?;
+        let read = if element == "BYTES" {
+            "number[]"
+        } else {
+            &read
+        };
+        return Ok((
+            format!("({read} | null)[]"),
+            format!("readonly ({written} | null)[]"),
+        ));
+    }
+    if let Some(labels) = enum_labels(&column.kind) {
+        let union = match &labels[..] {
+            [] => "never".to_owned(),
+            _ => Vec::from_iter(labels.iter().map(|label| string_literal(label))).join(" | "),
+        };
+        return Ok((union.clone(), union));
+    }
+    scalar_types(column, options).map(|(read, written)| (read.to_owned(), written.to_owned()))
+}
+
+/// Parses `ENUM("a","b")`, whose labels are JSON strings.
+fn enum_labels(kind: &str) -> Option<Vec<String>> {
+    let list = kind.strip_prefix("ENUM(")?.strip_suffix(')')?;
+    serde_json::from_str(&format!("[{list}]")).ok()
+}
+
+fn scalar_types(
+    column: &Column,
+    options: &TypeScript,
+) -> Result<(&'static str, &'static str), Error> {
     let kind = column.kind.split('(').next().unwrap_or_default();
     let bigint = match options.bigint {
         BigInts::Bigint => "bigint",
@@ -192,7 +238,10 @@ fn types(column: &Column, options: &TypeScript) -> Result<(&'static str, &'stati
         "TIME" => ("number", "number | string"),
         "DECIMAL" | "NUMERIC" => ("string", "number | string"),
         "TEXT" | "VARCHAR" | "UUID" => ("string", "string"),
-        "JSON" => ("string", "string | object"),
+        "JSON" | "JSONB" => ("string", "string | object"),
+        "VECTOR" => ("string", "number[] | Float32Array | string"),
+        // The signature of a routine has only the qualified name of an enum.
+        _ if column.kind.contains('.') => ("string", "string"),
         "TIMESTAMP" | "DATETIME" => (timestamp, "Date | number | string"),
         "FILE" => (FILE_TYPE, "object"),
         "BYTES" => ("Uint8Array", "Uint8Array"),

@@ -34,15 +34,15 @@ pub fn has_wildcard(pattern: &str) -> bool {
 
 /// Returns whether one part of a pattern matches the whole of `name`.
 pub fn matches(pattern: &str, name: &str) -> bool {
-    let name = name.as_bytes();
-    // Element `n` is true if the pattern so far matches the first `n` bytes. Names are ASCII.
+    let name = Vec::from_iter(name.chars());
+    // Element `n` is true if the pattern so far matches the first `n` characters.
     let mut ends = Vec::from_iter((0..=name.len()).map(|end| end == 0));
-    for symbol in pattern.bytes() {
-        let mut next = vec![symbol == b'*' && ends[0]];
-        for (index, byte) in name.iter().enumerate() {
+    for symbol in pattern.chars() {
+        let mut next = vec![symbol == '*' && ends[0]];
+        for (index, character) in name.iter().enumerate() {
             next.push(match symbol {
-                b'*' => ends[index + 1] || next[index],
-                _ => ends[index] && (symbol == b'?' || symbol == *byte),
+                '*' => ends[index + 1] || next[index],
+                _ => ends[index] && (symbol == '?' || symbol == *character),
             });
         }
         ends = next;

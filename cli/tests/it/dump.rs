@@ -39,6 +39,41 @@ fn the_chat_example_survives_a_round_trip() {
 }
 
 #[test]
+fn quoted_names_survive_a_dump_and_an_import() {
+    let (source, table) = (Server::start(), r#""Q1's sales""#);
+    let setup = format!(
+        r#"CREATE TABLE {table} ("Order #" SERIAL PRIMARY KEY, "a.b" INT UNIQUE REFERENCES {table}, "€/kg" INT CHECK ("€/kg" > 0));
+        CREATE INDEX ON {table} ("€/kg"); CREATE VIEW v AS SELECT * FROM {table}; INSERT INTO {table} VALUES (1, 1, 3)"#
+    );
+    source.out(&["-c", &setup]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+    let path = source.path("rows.parquet").display().to_string();
+    source.out(&["export", table, "--to", &path]);
+    target.out(&["import", "--into", table, &path]);
+    let select = ["-F", "csv", "-c", "SELECT * FROM v"];
+    assert_eq!(target.out(&select), source.out(&select));
+}
+
+#[test]
+fn arrays_survive_a_dump_and_an_import() {
+    let source = Server::start();
+    source.out(&["-c", r#"CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(9)[] DEFAULT '{}', n BIGINT[], at TIMESTAMP[], b BYTEA[], j JSONB[]);
+        INSERT INTO t VALUES (1, '{"a,b",NULL}', '{9007199254740993}', '{2026-01-31}', ARRAY[X'00ff'], '{"null",NULL,[1.0]}');
+        INSERT INTO t (id) VALUES (2)"#]);
+    let (dump, target) = copy_schema(&source);
+    assert!(dump.contains("s VARCHAR(9)[] DEFAULT '{}'"), "{dump}");
+    for file in ["rows.parquet", "rows.csv", "rows.ndjson"] {
+        let path = source.path(file).display().to_string();
+        source.out(&["export", "t", "--to", &path]);
+        target.out(&["-c", "DELETE FROM t WHERE id > 0"]);
+        target.out(&["import", "--into", "t", &path]);
+        let select = ["-F", "csv", "-c", "SELECT * FROM t ORDER BY id"];
+        assert_eq!(target.out(&select), source.out(&select));
+    }
+}
+
+#[test]
 fn an_awkward_schema_keeps_its_meaning() {
     let source = Server::start();
     source.out(&["-f", &repository_path("cli/tests/samples/schema.sql")]);
@@ -69,6 +104,25 @@ fn an_awkward_schema_keeps_its_meaning() {
         one.contains("a_top") && !one.contains("CREATE NAMESPACE shop"),
         "{one}"
     );
+}
+
+#[test]
+fn extensions_and_mapped_indexes_keep_their_definitions() {
+    let source = Server::start();
+    source.out(&["-c", "CREATE EXTENSION vector; CREATE TABLE t (id INT PRIMARY KEY, a TEXT, j JSONB, e VECTOR(2), v VECTOR);
+        CREATE UNIQUE INDEX ON t (lower(a)) WHERE a <> 'it''s'; CREATE INDEX ON t USING gin ((j -> 'k'));
+        CREATE INDEX ON t USING hnsw (e vector_l2_ops) WITH (m = 8); ALTER TABLE t RENAME COLUMN a TO b"]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+    for part in [
+        "CREATE EXTENSION IF NOT EXISTS vector",
+        "v VECTOR",
+        "(lower(b)) WHERE (b <> 'it''s')",
+        "USING gin (((j -> 'k')))",
+        "USING hnsw (e vector_l2_ops) WITH (m='8')",
+    ] {
+        assert!(dump.contains(part), "{part} in\n{dump}");
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ public class JdbcTest {
     public static void main(String[] args) {
         Test[] tests = {
             JdbcTest::types, JdbcTest::batches, JdbcTest::fetchSize, JdbcTest::savepoints,
-            JdbcTest::generatedKeys, JdbcTest::queryTimeout, JdbcTest::metadata,
+            JdbcTest::generatedKeys, JdbcTest::queryTimeout, JdbcTest::metadata, JdbcTest::arraysAndTimeZone,
         };
         int failures = 0;
         for (Test test : tests) {
@@ -69,6 +69,21 @@ public class JdbcTest {
             check(true, row.next());
             check(value, value instanceof byte[] ? row.getBytes(1) : row.getObject(1, value.getClass()));
         }
+    }
+
+    static void arraysAndTimeZone(Connection db) throws SQLException {
+        execute(db, "CREATE TABLE tagged (id INT PRIMARY KEY, tags TEXT[])");
+        var insert = db.prepareStatement("INSERT INTO tagged VALUES (?, ?) RETURNING tags");
+        String[] tags = {"a b", null};
+        for (int id = 0; id < EXECUTIONS; id++) {
+            ResultSet row = bind(insert, id, db.createArrayOf("varchar", tags)).executeQuery();
+            check(true, row.next());
+            check(tags, row.getArray(1).getArray());
+            check(null, insert.getWarnings());
+        }
+        var today = db.prepareStatement("SELECT current_date");
+        today.execute();
+        check(true, today.getWarnings().getMessage().contains("Asia/Kolkata"));
     }
 
     static void batches(Connection db) throws SQLException {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
+use kalam_link_core::quote;
 use serde::{Deserialize, Serialize};
 
 /// The maximum length of an identifier in bytes, the same as in PostgreSQL.
@@ -21,6 +22,10 @@ pub enum NameError {
         "invalid name `{0}`: must contain only letters, digits and underscores, and must not start with a digit"
     )]
     Malformed(String),
+    #[error("a name must not be empty")]
+    Empty,
+    #[error("invalid name `{0}`: must not contain {1:?}")]
+    Character(String, char),
     #[error("name `{0}` is longer than 63 bytes")]
     TooLong(String),
     #[error("name `{0}` is reserved: column and namespace names must not start with an underscore")]
@@ -46,9 +51,28 @@ pub fn check_identifier(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Checks the name of a new column or namespace: it must pass [`check_identifier`] and not start with an underscore.
+/// Checks a name that may need quotes, such as that of a column or an index. It never needs escapes in SQL or JSON.
+pub fn check_name(name: &str) -> Result<(), NameError> {
+    check_characters(name, |c| matches!(c, '"' | '\\'))
+}
+
+/// Checks the name of a table, which is also a part of paths, and which clients split from its namespace at a dot.
+pub fn check_table_name(name: &str) -> Result<(), NameError> {
+    check_characters(name, |c| matches!(c, '"' | '\\' | '.' | '/'))
+}
+
+fn check_characters(name: &str, is_forbidden: impl Fn(char) -> bool) -> Result<(), NameError> {
+    match name.chars().find(|c| c.is_control() || is_forbidden(*c)) {
+        Some(character) => Err(NameError::Character(name.to_owned(), character)),
+        None if name.is_empty() => Err(NameError::Empty),
+        None if name.len() > IDENTIFIER_BYTES_MAX => Err(NameError::TooLong(name.to_owned())),
+        None => Ok(()),
+    }
+}
+
+/// Checks the name of a new column or namespace: it must pass [`check_name`] and not start with an underscore.
 pub fn check_new_identifier(name: &str) -> Result<(), NameError> {
-    check_identifier(name)?;
+    check_name(name)?;
     if name.starts_with('_') {
         return Err(NameError::Underscore(name.to_owned()));
     }
@@ -68,6 +92,7 @@ impl Namespace {
 
     /// Checks a name for CREATE NAMESPACE. It must not be reserved or start with an underscore.
     pub fn new_for_user(name: &str) -> Result<Self, NameError> {
+        check_identifier(name)?;
         check_new_identifier(name)?;
         if RESERVED_NAMESPACES
             .iter()
@@ -111,11 +136,19 @@ pub struct TableId {
 
 impl TableId {
     pub fn new(namespace: Namespace, name: &str) -> Result<Self, NameError> {
-        check_identifier(name)?;
+        check_table_name(name)?;
         Ok(Self {
             namespace,
             name: Arc::from(name),
         })
+    }
+
+    /// Returns the qualified name, with quotes where they are needed.
+    #[must_use]
+    pub fn to_sql(&self) -> String {
+        let [namespace, name] =
+            [self.namespace.as_str(), &self.name].map(quote::postgres_identifier);
+        format!("{namespace}.{name}")
     }
 }
 

@@ -43,6 +43,7 @@ pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub const SYNTAX_ERROR: &str = "42601";
 pub const AMBIGUOUS_COLUMN: &str = "42702";
 pub const UNDEFINED_COLUMN: &str = "42703";
+pub const UNDEFINED_FUNCTION: &str = "42883";
 pub const UNDEFINED_OBJECT: &str = "42704";
 pub const DUPLICATE_OBJECT: &str = "42710";
 pub const GROUPING_ERROR: &str = "42803";
@@ -79,6 +80,7 @@ fn of_marker(marker: &str) -> Option<&'static str> {
         "FOREIGN_KEY" => FOREIGN_KEY_VIOLATION,
         "CHECK" => CHECK_VIOLATION,
         "NOT_NULL" => NOT_NULL_VIOLATION,
+        "LOCK_TIMEOUT" => LOCK_NOT_AVAILABLE,
         "TRANSACTION_ABORTED" => IN_FAILED_SQL_TRANSACTION,
         "READ_ONLY_TRANSACTION" => READ_ONLY_SQL_TRANSACTION,
         _ => return None,

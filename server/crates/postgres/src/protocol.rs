@@ -10,6 +10,7 @@ pub(crate) mod parameters;
 pub(crate) mod rewrite;
 pub(crate) mod rows;
 pub(crate) mod settings;
+pub(crate) mod time_zone;
 pub(crate) mod types;
 pub(crate) mod values;
 

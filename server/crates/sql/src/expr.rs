@@ -3,13 +3,15 @@
 //! They are used for VALUES, DEFAULT, SET, RETURNING and plain queries. An expression that is not fully supported here
 //! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
+use std::sync::Arc;
+
 use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
 use kalam_functions::coerce::coerce;
-use kalam_functions::decimal_arithmetic;
 use kalam_functions::scan_budget::ScanBudget;
+use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::topic::ExpressionRules;
-use kalam_model::{ColumnDef, TableDef, Timestamp};
+use kalam_model::{ColumnDef, EnumType, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::error::Error;
@@ -17,6 +19,7 @@ use crate::eval::Context;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
+pub(crate) mod arrays;
 pub(crate) mod bind_parameters;
 mod calls;
 mod casts;
@@ -25,6 +28,7 @@ pub(crate) mod columns;
 pub(crate) mod compile;
 pub(crate) mod concat;
 pub(crate) mod conditions;
+pub(crate) mod enums;
 pub(crate) mod inputs;
 mod interval;
 mod json_operands;
@@ -42,8 +46,10 @@ pub(crate) use kalam_functions::result_types::Ty;
 /// The columns that an expression may reference.
 #[derive(Clone, Copy, Debug)]
 pub enum ColumnScope<'a> {
-    /// No columns, as in VALUES and DEFAULT.
+    /// No columns.
     None,
+    /// No columns, but casts to the enum types of these, as in VALUES and DEFAULT.
+    TypesOf(&'a [ColumnDef]),
     /// The columns of one table, and `_seq`. They may be qualified by the alias, or by the table name if there is no
     /// alias.
     Table {
@@ -59,9 +65,13 @@ pub enum ColumnScope<'a> {
     },
 }
 
-/// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value.
+/// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value. The second
+/// list has the types of those that are enums.
 #[derive(Debug)]
-pub struct ResolvedOperands(pub Vec<(ast::Expr, TypedNode)>);
+pub struct ResolvedOperands(
+    pub Vec<(ast::Expr, TypedNode)>,
+    pub Vec<(ast::Expr, Arc<EnumType>)>,
+);
 
 /// The row that an expression is evaluated against.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,6 +139,8 @@ pub struct Expr {
     exact: Option<Decimal>,
     /// Whether the result is JSON, even if its type is TEXT.
     pub holds_json: bool,
+    /// The enum type of the result, or of its elements.
+    pub enum_type: Option<Arc<EnumType>>,
 }
 
 /// A summary of the features that occur anywhere in an expression.
@@ -138,6 +150,8 @@ pub(crate) struct Usage {
     pub user: bool,
     /// Whether a table name stands for its whole row.
     pub whole_row: bool,
+    /// Whether the result is the text of an interval.
+    pub returns_interval: bool,
     /// Whether an [extended function](crate::extended_functions) is used.
     pub extended: bool,
     /// Whether the meaning depends on the [`ExpressionRules`].
@@ -238,7 +252,7 @@ impl Expr {
         match exact {
             Some(number) => coerce(Value::Decimal(number), column),
             None => {
-                let value = self.eval(rows, context)?;
+                let value = array::for_column(self.eval(rows, context)?, self.root.ty, column)?;
                 // A base64 parameter inside COALESCE or CASE cannot take its type from the column, so it arrives as
                 // text.
                 let base64 = match (&value, column.data_type) {
@@ -309,6 +323,17 @@ impl Expr {
     /// Returns the name of a function in the expression whose result may differ between servers.
     pub(crate) const fn unportable_function(&self) -> Option<&'static str> {
         self.uses.unportable
+    }
+
+    #[must_use]
+    pub const fn returns_interval(&self) -> bool {
+        self.uses.returns_interval
+    }
+
+    /// Returns the element type, if the result is an array.
+    #[must_use]
+    pub const fn element_type(&self) -> Option<DataType> {
+        self.root.ty.element()
     }
 
     /// Returns the result type, or `None` if the result is NULL or its type depends on a parameter.

@@ -6,7 +6,7 @@
 
 mod deparsed;
 mod expr;
-mod rewrite;
+pub(crate) mod rewrite;
 
 use std::ops::ControlFlow;
 
@@ -683,6 +683,9 @@ fn check_table_name(name: &ObjectName) -> Result<(), Error> {
         return Err(Error::invalid(format!(
             "`{name}` has too many parts: expected namespace.table"
         )));
+    }
+    if let [ObjectNamePart::Identifier(namespace), _] = name.0.as_slice() {
+        object_name::check_identifier(&namespace.value)?;
     }
     name.0.iter().try_for_each(|part| match part {
         ObjectNamePart::Identifier(ident) if ident.quote_style == Some('\'') => {

@@ -3,9 +3,9 @@
 
 use kalam_link_core::UserId;
 use kalam_link_core::quote;
-use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Namespace, check_identifier};
-use sqlparser::ast::{Expr, Ident, Query};
+use kalam_model::object_name::{IDENTIFIER_BYTES_MAX, check_name, check_new_identifier};
+use kalam_model::{NameError, Namespace, check_identifier};
+use sqlparser::ast::{DataType, Expr, Ident, Query};
 use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -23,9 +23,11 @@ pub(crate) struct TokenReader<'a> {
     /// The line and column after the last token.
     end: (u64, u64),
     shown: Quotable,
-    /// Whether FOR UPDATE or FOR SHARE was removed from the statement.
-    pub has_locking_clause: bool,
+    /// The FOR UPDATE or FOR SHARE that was removed from the statement.
+    pub locking_clause: Option<sqlparser::ast::LockType>,
     pub alias: AliasResolver,
+    /// The notices for the result of the statement.
+    pub notices: Vec<String>,
 }
 
 /// The parts of a statement that an error message may quote.
@@ -68,8 +70,9 @@ impl<'a> TokenReader<'a> {
             dialect,
             end,
             shown: Quotable::Words,
-            has_locking_clause: false,
+            locking_clause: None,
             alias: AliasResolver::new(PublicSchema::Literal),
+            notices: Vec::new(),
         }
     }
 
@@ -238,6 +241,13 @@ impl<'a> TokenReader<'a> {
         Ok(query)
     }
 
+    pub fn data_type(&mut self) -> Result<DataType, Error> {
+        let result = self.parser.parse_data_type();
+        let mut written = self.map_parser_error(result)?;
+        self.alias.data_type(&mut written);
+        Ok(written)
+    }
+
     /// Allows the next query to be followed by an OPTIONS clause.
     pub fn options_follow(&self) {
         self.dialect.options_follow();
@@ -321,12 +331,27 @@ impl<'a> TokenReader<'a> {
         match self.token() {
             Token::Word(word) => {
                 let name = fold(&word.to_ident(sqlparser::tokenizer::Span::empty()));
-                check_identifier(&name)?;
+                check_name(&name)?;
                 self.parser.advance_token();
                 Ok(name)
             }
             _ => Err(self.expected(what)),
         }
+    }
+
+    /// Works like [`name`](Self::name), but truncates a long name as PostgreSQL does. Names in queries are not truncated,
+    /// so this suits only the objects that no query refers to.
+    pub fn truncated_name(&mut self, what: &str) -> Result<String, Error> {
+        let long = match self.name(what) {
+            Err(Error::Name(NameError::TooLong(long))) => long,
+            other => return other,
+        };
+        self.parser.advance_token();
+        let name = &long[..long.floor_char_boundary(IDENTIFIER_BYTES_MAX)];
+        self.notices.push(format!(
+            "identifier \"{long}\" will be truncated to \"{name}\""
+        ));
+        Ok(name.to_owned())
     }
 
     /// Parses the name of a new column, which must not be reserved.
@@ -340,17 +365,27 @@ impl<'a> TokenReader<'a> {
     pub fn namespace(&mut self, what: &str) -> Result<String, Error> {
         let span = self.parser.peek_token_ref().span;
         let name = self.name(what)?;
+        check_identifier(&name)?;
         Ok(self.alias.namespace(name, span))
     }
 
     /// Parses `[namespace.]name`.
     pub fn table(&mut self, what: &str) -> Result<TableRef, Error> {
+        self.qualified(what, Self::name)
+    }
+
+    /// Parses an optional namespace, and then calls `name`.
+    pub fn qualified(
+        &mut self,
+        what: &str,
+        name: fn(&mut Self, &str) -> Result<String, Error>,
+    ) -> Result<TableRef, Error> {
         let mut namespace = None;
         if self.parser.peek_nth_token_ref(1).token == Token::Period {
             namespace = Some(self.namespace(what)?);
             self.parser.advance_token();
         }
-        let name = self.name(what)?;
+        let name = name(self, what)?;
         Ok(TableRef { namespace, name })
     }
 
@@ -364,7 +399,14 @@ impl<'a> TokenReader<'a> {
             .transpose()
     }
 
-    /// Parses the name of a new table, view or topic, whose namespace must not be reserved.
+    /// Parses the name of a new view, topic, connector or routine, which must be a plain word.
+    pub fn new_object(&mut self, what: &str) -> Result<TableRef, Error> {
+        let object = self.new_table(what)?;
+        check_identifier(&object.name)?;
+        Ok(object)
+    }
+
+    /// Parses the name of a new table, whose namespace must not be reserved.
     pub fn new_table(&mut self, what: &str) -> Result<TableRef, Error> {
         let table = self.table(what)?;
         if let Some(namespace) = &table.namespace {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
-use kalam_model::DataType;
 use postgres_protocol::IsNull;
 use postgres_protocol::message::backend::{ErrorFields, Message};
 use postgres_protocol::message::frontend;
@@ -39,7 +38,7 @@ pub struct PgClient {
     stream: TcpStream,
     input: BytesMut,
     /// The columns that were last described.
-    columns: Vec<(String, DataType)>,
+    columns: Vec<(String, u32)>,
     is_binary: bool,
 }
 
@@ -189,9 +188,14 @@ impl PgClient {
     }
 
     /// Runs COPY FROM STDIN with messages of `chunk` bytes.
-    pub async fn copy_in(&mut self, sql: &str, data: &str, chunk: usize) -> Value {
+    pub async fn copy_in(
+        &mut self,
+        sql: &str,
+        data: &(impl AsRef<[u8]> + ?Sized),
+        chunk: usize,
+    ) -> Value {
         self.start(sql).await;
-        for part in data.as_bytes().chunks(chunk) {
+        for part in data.as_ref().chunks(chunk) {
             frontend::CopyData::new(part)
                 .unwrap()
                 .write(&mut self.output);
@@ -218,12 +222,7 @@ impl PgClient {
                 Message::RowDescription(description) => {
                     self.columns = description
                         .fields()
-                        .map(|field| {
-                            Ok((
-                                field.name().to_owned(),
-                                pg_values::data_type(field.type_oid()),
-                            ))
-                        })
+                        .map(|field| Ok((field.name().to_owned(), field.type_oid())))
                         .collect()
                         .unwrap()
                 }
@@ -288,7 +287,7 @@ impl PgClient {
         let schema = Vec::from_iter(
             self.columns
                 .iter()
-                .map(|(name, data_type)| json!({"name": name, "data_type": data_type})),
+                .map(|(name, oid)| json!({"name": name, "data_type": pg_values::data_type(*oid)})),
         );
         let count = tag
             .rsplit(' ')

@@ -1,13 +1,19 @@
 //! Converts between PostgreSQL's values and the JSON values of the HTTP API, independently of the server's code.
 
+use std::iter::Peekable;
+use std::str::Chars;
+
 use bytes::Buf;
 use chrono::{NaiveDate, NaiveDateTime, NaiveTime};
 use kalam_link_core::cell::{append_cell, value_from_cell};
 use kalam_model::{DataType, Decimal, Value};
+use kalam_sql::functions::{Interval, iso_interval};
 use serde_json::Value as Json;
 use tokio_postgres::types::{Kind, Type};
 
 const EPOCH_DAYS: i32 = 10_957;
+const VECTOR_OID: u32 = 16_000;
+const VECTOR_ARRAY_OID: u32 = 15_999;
 
 pub fn data_type(oid: u32) -> DataType {
     let Some(known) = Type::from_oid(oid) else {
@@ -30,20 +36,26 @@ pub fn data_type(oid: u32) -> DataType {
         Type::TIME => DataType::Time,
         Type::BYTEA => DataType::Bytes,
         Type::UUID => DataType::Uuid,
-        Type::JSON => DataType::Json,
+        Type::JSON | Type::JSONB => DataType::Json,
+        _ if element_oid(oid).is_some() => DataType::Json,
         _ => DataType::Text,
     }
 }
 
-pub fn from_text(bytes: &[u8], data_type: DataType) -> Json {
+pub fn from_text(bytes: &[u8], oid: u32) -> Json {
     let text = str::from_utf8(bytes).unwrap();
+    if let Some(element) = element_oid(oid) {
+        return array_from_text(&mut text.chars().peekable(), element)
+            .to_string()
+            .into();
+    }
     let timestamp = |format| {
         NaiveDateTime::parse_from_str(&format!("+{text}"), format)
             .expect(text)
             .and_utc()
             .timestamp_micros()
     };
-    cell(match data_type {
+    cell(match data_type(oid) {
         DataType::Boolean => Value::Boolean(text == "t"),
         DataType::SmallInt | DataType::Int => Value::Int(text.parse().unwrap()),
         DataType::Float => Value::Float(text.parse().unwrap()),
@@ -71,12 +83,25 @@ pub fn from_text(bytes: &[u8], data_type: DataType) -> Json {
                 .map(|float| float.parse().unwrap())
                 .collect(),
         ),
+        _ if oid == Type::INTERVAL.oid() => {
+            let parts = Interval::parse(text).expect(text);
+            interval(parts.micros, parts.days, parts.months)
+        }
         _ => Value::Text(text.to_owned()),
     })
 }
 
-pub fn from_binary(mut bytes: &[u8], data_type: DataType) -> Json {
-    cell(match data_type {
+pub fn from_binary(mut bytes: &[u8], oid: u32) -> Json {
+    if let Some(element) = element_oid(oid) {
+        let [dimensions, _, stated] = [(); 3].map(|()| bytes.get_u32());
+        assert_eq!(stated, element);
+        let mut lengths = Vec::from_iter((0..dimensions).map(|_| bytes.get_u64() >> 32));
+        lengths.resize(lengths.len().max(1), 0);
+        return array_from_binary(&mut bytes, &lengths, element)
+            .to_string()
+            .into();
+    }
+    cell(match data_type(oid) {
         DataType::Boolean => Value::Boolean(bytes == [1]),
         DataType::SmallInt => Value::SmallInt(bytes.get_i16()),
         DataType::Int => Value::Int(bytes.get_i32()),
@@ -97,8 +122,66 @@ pub fn from_binary(mut bytes: &[u8], data_type: DataType) -> Json {
                 .map(|mut float| float.get_f32())
                 .collect(),
         ),
-        _ => return from_text(bytes, data_type),
+        _ if oid == Type::INTERVAL.oid() => {
+            interval(bytes.get_i64(), bytes.get_i32(), bytes.get_i32())
+        }
+        _ if oid == Type::JSONB.oid() => return from_text(&bytes[1..], oid),
+        _ => return from_text(bytes, oid),
     })
+}
+
+fn element_oid(oid: u32) -> Option<u32> {
+    let known = Type::from_oid(oid).filter(|known| known.name().starts_with('_'));
+    match known.as_ref().map(Type::kind) {
+        Some(Kind::Array(element)) => Some(element.oid()),
+        _ => (oid == VECTOR_ARRAY_OID).then_some(VECTOR_OID),
+    }
+}
+
+/// Reads an array or one of its elements.
+fn array_from_text(input: &mut Peekable<Chars<'_>>, element: u32) -> Json {
+    let mut text = String::new();
+    if input.next_if_eq(&'{').is_some() {
+        let mut items = Vec::new();
+        while input.peek().unwrap() != &'}' {
+            input.next_if_eq(&',');
+            items.push(array_from_text(input, element));
+        }
+        input.next();
+        return items.into();
+    } else if input.next_if_eq(&'"').is_some() {
+        while input.next_if_eq(&'"').is_none() {
+            input.next_if_eq(&'\\');
+            text.push(input.next().unwrap());
+        }
+    } else {
+        text.extend(std::iter::from_fn(|| {
+            input.next_if(|next| !",}".contains(*next))
+        }));
+        if text == "NULL" {
+            return Json::Null;
+        }
+    }
+    from_text(text.as_bytes(), element)
+}
+
+fn array_from_binary(bytes: &mut &[u8], lengths: &[u64], element: u32) -> Json {
+    match lengths {
+        [length, inner @ ..] => (0..*length)
+            .map(|_| array_from_binary(bytes, inner, element))
+            .collect(),
+        [] => usize::try_from(bytes.get_i32()).map_or(Json::Null, |length| {
+            from_binary(&bytes.copy_to_bytes(length), element)
+        }),
+    }
+}
+
+fn interval(micros: i64, days: i32, months: i32) -> Value {
+    Value::Text(iso_interval(
+        months.into(),
+        days.into(),
+        i128::from(micros) * 1_000,
+    ))
 }
 
 fn numeric(mut bytes: &[u8]) -> Decimal {

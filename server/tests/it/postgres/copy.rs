@@ -76,7 +76,7 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     for sql in [
         "COPY t FROM 'file'",
         "COPY t TO PROGRAM 'true'",
-        "COPY t TO STDOUT BINARY",
+        "COPY t TO STDOUT BINARY HEADER",
         "COPY t FROM STDIN WHERE id > 1",
     ] {
         assert_eq!(client.code(sql).await, "0A000", "{sql}");

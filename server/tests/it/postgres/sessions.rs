@@ -96,7 +96,7 @@ async fn settings_choose_the_schema_and_the_table_type() {
     );
     for (sql, code) in [
         ("SET TIME ZONE 'UTC'", ""),
-        ("SET TIME ZONE 'Asia/Tokyo'", "22023"),
+        ("SET TIME ZONE 'Asia/Nowhere'", "22023"),
         ("SET work_mem = 1", "42704"),
         ("SET server_version = 1", "55P02"),
     ] {

@@ -39,6 +39,8 @@ pub struct Connection {
     input: BytesMut,
 }
 
+const INTERVAL_STYLE: (&str, &str) = ("intervalstyle", "iso_8601");
+
 impl Connection {
     pub async fn to_postgres(server: &mut PostgresServer) -> Self {
         server.connect(ROOT).await;
@@ -47,7 +49,7 @@ impl Connection {
             ("user", ROOT),
             ("database", "postgres"),
             ("timezone", "UTC"),
-            ("intervalstyle", "iso_8601"),
+            INTERVAL_STYLE,
         ];
         let mut output = BytesMut::new();
         frontend::startup_message(parameters, &mut output).unwrap();
@@ -57,7 +59,7 @@ impl Connection {
     pub async fn to_kalamdb(node: &TestNode) -> Self {
         let stream = TcpStream::connect(node.postgres_address()).await.unwrap();
         let mut output = BytesMut::new();
-        frontend::startup_message([("user", ROOT)], &mut output).unwrap();
+        frontend::startup_message([("user", ROOT), INTERVAL_STYLE], &mut output).unwrap();
         frontend::password_message(node.token(ROOT).await.as_bytes(), &mut output).unwrap();
         Self::start(Either::Right(stream), &output).await
     }

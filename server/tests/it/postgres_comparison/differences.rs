@@ -137,8 +137,6 @@ impl TryFrom<String> for Pattern {
 enum Equivalence {
     /// The same JSON value.
     Json,
-    /// An array and a JSON array with the same elements.
-    Array,
     /// Numbers whose distance is at most this fraction of the first number.
     Relative(f64),
     /// Numbers with at most this distance.
@@ -154,7 +152,6 @@ impl Equivalence {
         let distance = (number(left) - number(right)).abs();
         match self {
             Self::Json => json(left).is_some() && json(left) == json(right),
-            Self::Array => json(right).is_some_and(|right| array_text(&right) == left),
             Self::Relative(fraction) => {
                 distance == 0.0 || distance / number(left).abs() <= *fraction
             }
@@ -163,23 +160,5 @@ impl Equivalence {
                 noise.replace_all(left, "$1") == noise.replace_all(right, "$1")
             }
         }
-    }
-}
-
-/// Formats a JSON array as PostgreSQL formats an array.
-fn array_text(value: &Value) -> String {
-    match value {
-        Value::Array(items) => format!(
-            "{{{}}}",
-            Vec::from_iter(items.iter().map(array_text)).join(",")
-        ),
-        Value::Null => "NULL".to_owned(),
-        Value::String(text)
-            if text.is_empty() || text.contains([' ', '\n', ',', '"', '\\', '{', '}']) =>
-        {
-            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-        }
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
     }
 }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::{gauge, rejected, rows, set_up};
 use crate::harness::{TestNode, TestResponse, eventually};
+use crate::ws::test_client::Client;
 
 /// Runs an export, and returns the path of its download.
 async fn export(node: &TestNode, user: &str, sql: &str) -> String {
@@ -397,4 +398,42 @@ async fn every_node_lists_and_serves_the_exports_of_the_others() {
             .contains("did not respond")
     );
     tokio::join!(first.stop(), second.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tables_with_quoted_names_are_restored_exported_and_purged() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    for table in [r#""é ?""#, r#""é *""#] {
+        let sql = format!(
+            r#"CREATE TABLE {table} ("a.b c" INT PRIMARY KEY); EXECUTE AS USER 'ann' (INSERT INTO {table} VALUES (1));
+            STORAGE FLUSH TABLE {table}"#
+        );
+        node.sql_ok("root", &sql).await;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().display();
+    node.sql_ok("root", &format!("BACKUP DATABASE TO '{backup}'"))
+        .await;
+    node.sql_ok("ann", r#"DELETE FROM "é ?""#).await;
+    let mut client = Client::open(&node, "ann").await;
+    client
+        .subscribe("s", r#"SELECT * FROM default."é ?" WHERE "a.b c" > 0"#)
+        .await;
+    node.sql_ok("root", &format!("RESTORE USER 'ann' FROM '{backup}'"))
+        .await;
+    assert_eq!(
+        client.next_typed("s", "change").await["rows"][0]["a.b c"],
+        1
+    );
+
+    let path = export(&node, "ann", "EXPORT USER DATA").await;
+    assert_eq!(
+        json!(contents(&download(&node, "ann", &path).await)),
+        json!({"default/é%20%2A/part-00000.parquet": ["a.b c=1"], "default/é%20%3F/part-00000.parquet": ["a.b c=1"]})
+    );
+    node.sql_ok("root", "DROP USER 'ann' PURGE").await;
+    let segments = "SELECT 1 FROM system.manifest";
+    assert_eq!(rows(&node, "root", segments).await, json!([]));
+    node.stop().await;
 }

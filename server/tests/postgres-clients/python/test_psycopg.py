@@ -9,6 +9,7 @@ from uuid import UUID
 import psycopg
 import pytest
 from psycopg import errors
+from psycopg.types.enum import EnumInfo, register_enum
 from psycopg.types.json import Jsonb
 
 VALUES = [
@@ -105,8 +106,27 @@ def test_a_timedelta_parameter_is_an_interval(db, p, delta):
     start = datetime(2026, 1, 31)
     db.execute("INSERT INTO t VALUES (1, %s)", [start])
     assert column(db, f"SELECT v + {p} FROM t", delta) == [start + delta]
-    # Unlike in PostgreSQL, an interval in a result is an ISO 8601 string.
-    assert column(db, f"SELECT {p} - v FROM t", start + timedelta(minutes=90)) == ["PT1H30M"]
+    assert column(db, f"SELECT {p} - v FROM t", start + delta) == [delta]
+
+
+@each_format
+def test_a_parameter_can_declare_an_enum_type(db, p):
+    db.execute("DROP TYPE IF EXISTS mood; CREATE TYPE mood AS ENUM ('sad', 'happy')")
+    create(db, "mood")
+    info = EnumInfo.fetch(db, "mood")
+    register_enum(info, db)
+    assert column(db, f"SELECT count(*) FROM t WHERE v = {p}", info.enum.happy) == [0]
+    db.execute(f"INSERT INTO t VALUES (1, {p})", [info.enum.happy])
+    assert column(db, "SELECT v FROM t") == ["happy"]
+
+
+@each_format
+def test_a_list_parameter_is_an_array(db, p):
+    for value in [[1, None], [date(2026, 1, 31)], [b"\x00"]]:
+        assert column(db, f"SELECT {p}", value) == [value]
+    create(db, "TEXT")
+    db.execute(f"INSERT INTO t VALUES (1, {p})", [[1, 2]])
+    assert column(db, "SELECT v FROM t") == ["{1,2}"]
 
 
 def test_executemany_and_a_pipeline_are_atomic(db):

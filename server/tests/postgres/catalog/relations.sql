@@ -54,3 +54,10 @@ SELECT * FROM information_schema.routines WHERE routine_name IN ('touch', 'cheap
 SELECT t.*, proname, pg_get_triggerdef(t.oid) FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid WHERE NOT tgisinternal;
 
 SELECT * FROM information_schema.triggers;
+
+-- Npgsql and ADBC recognise a type by its receive function.
+SELECT typname, typinput, typoutput, typreceive::text, typsend, proname, rngsubtype, rngmultitypid
+FROM pg_type t JOIN pg_proc p ON p.oid = typreceive LEFT JOIN pg_range ON rngtypid = t.oid
+WHERE typsend != 0 AND typname IN ('bool', 'bytea', '_int4', 'int4range', 'interval', 'jsonb', 'nummultirange', 'varchar');
+
+SELECT 'touch'::regproc, 'public.touch'::regproc = oid, 0::regproc FROM pg_proc WHERE proname = 'touch';

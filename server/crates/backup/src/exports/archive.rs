@@ -234,9 +234,14 @@ fn scan_owned(
 
 fn directory_of(table: &Table) -> String {
     let id = &table.def.id;
-    [id.namespace.as_str(), &id.name]
-        .map(portable_name)
-        .join("/")
+    // Without the escapes, `portable_name` could return the same name for two tables.
+    let name = String::from_iter(id.name.chars().map(|character| match character {
+        '<' | '>' | ':' | '|' | '?' | '*' | '%' | '-' | ' ' => {
+            format!("%{:02X}", u32::from(character))
+        }
+        _ => character.to_string(),
+    }));
+    [id.namespace.as_str(), &name].map(portable_name).join("/")
 }
 
 /// Returns the options of the zip entries. Parquet files are already compressed.

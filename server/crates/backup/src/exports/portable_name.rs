@@ -8,7 +8,7 @@ pub(super) fn portable_name(name: &str) -> String {
     let mut name = name.replace(['<', '>', ':', '"', '|', '?', '*'], "_");
     let stem_bytes = name.find('.').unwrap_or(name.len());
     if is_device(name[..stem_bytes].trim_end()) {
-        // An identifier has no hyphen, so the result is not the name of another table.
+        // An escaped table name has no hyphen, so the result is not the name of another table.
         name.insert(stem_bytes, '-');
         if name.len() > NAME_BYTES_MAX {
             name.pop();

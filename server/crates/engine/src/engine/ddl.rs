@@ -116,6 +116,9 @@ impl Engine {
             RoutineDef::LEVEL,
             "a routine, a trigger or this form of policy",
         )?;
+        for table in &change.tables {
+            self.check_level_of(table)?;
+        }
         match self
             .meta(MetaCommand::ChangeDefinitions(Box::new(change)))
             .await?
@@ -142,6 +145,9 @@ impl Engine {
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
+        if kalam_sql::table_needs_level_14(table) {
+            self.require_level(14, "this table definition")?;
+        }
         if kalam_sql::table_needs_revised_rules(table) {
             self.require_level(9, "this expression in a table definition")?;
         }
@@ -162,6 +168,9 @@ impl Engine {
         views: Vec<(ViewDef, ViewDef)>,
     ) -> Result<Arc<Table>, Error> {
         self.require_level(3, "RENAME TO")?;
+        if def.needs_format_17() {
+            self.require_level(14, "this table name")?;
+        }
         match self
             .meta(MetaCommand::RenameTable { table: def, views })
             .await?

@@ -119,7 +119,7 @@ impl Shape {
         }
     }
 
-    /// Returns the statement. Names consist of letters, digits and underscores, so they need no escaping.
+    /// Returns the statement. Names contain no double quotes, so they need no escaping.
     fn sql(&self, table: &TableDef) -> String {
         let target = format!(r#""{}"."{}""#, table.id.namespace, table.id.name);
         let name = |index: &usize| format!(r#""{}""#, table.columns[*index].name);

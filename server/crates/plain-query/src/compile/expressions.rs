@@ -8,7 +8,6 @@ use kalam_sql::expr_tree::{
     Arithmetic, Node, OnFailure, ResolvedOperands, Ty, TypedNode, cast_to, conjuncts,
     enum_position, negate,
 };
-use kalam_sql::functions::operators::INTERVAL_TEXT;
 use kalam_sql::{ColumnScope, compile, walk};
 use sqlparser::ast::{self, Visitor};
 
@@ -139,7 +138,7 @@ impl Compiler<'_, '_> {
             id,
             data_type,
             holds_json,
-            is_interval: matches!(&root.node, Node::Shared(call) if *call.function == INTERVAL_TEXT),
+            is_interval: self.current.block.exprs[id.0].returns_interval(),
             is_computed_number: is_numeric(data_type) && (reads_computed_number || computes_number),
         })
     }

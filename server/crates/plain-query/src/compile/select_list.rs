@@ -211,6 +211,9 @@ impl PendingBlock<'_> {
     fn add_output(&mut self, name: String, value: Operand) -> Option<()> {
         let root = self.block.root(value.id);
         let mut declared = root.ty.element().map(DeclaredType::array_of);
+        if value.is_interval {
+            declared = Some(DeclaredType::Interval);
+        }
         let (data_type, flags) = match root.node {
             Node::Column(position) if let Some(column) = self.names.column_at(position) => {
                 declared.clone_from(&column.field.declared);

@@ -37,7 +37,7 @@ pub(crate) fn in_range(number: Option<i64>, pg_type: &Type) -> Result<Value> {
     let fits = |number: &i64| match *pg_type {
         Type::INT2 => i16::try_from(*number).is_ok(),
         Type::INT4 => i32::try_from(*number).is_ok(),
-        Type::OID | Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE => {
+        Type::OID | Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE | Type::REGPROC => {
             u32::try_from(*number).is_ok()
         }
         _ => true,
@@ -61,19 +61,24 @@ pub(crate) fn output(run: &Execution<'_>, value: &Value, pg_type: &Type) -> Stri
     }
 }
 
-/// Returns the oid of the visible object that a `regclass`, `regtype` or `regnamespace` names.
+/// Returns the oid of the visible object that a `regclass`, `regproc`, `regtype` or `regnamespace` names.
 pub(crate) fn find_object(run: &Execution<'_>, name: &str, pg_type: &Type) -> Option<i64> {
     match *pg_type {
+        Type::REGPROC => run.catalog().find_function(&identifiers::split(name)?),
         Type::REGCLASS => run.catalog().find(&identifiers::split(name)?),
         Type::REGNAMESPACE => run
             .catalog()
             .namespace_oid(&identifiers::split(name)?.join(".")),
-        _ => types::by_name(name).map(|found| found.oid().into()),
+        Type::REGPROCEDURE => run.catalog().find_signature(name),
+        _ => types::by_name(name)
+            .or_else(|| run.catalog().find_enum(name))
+            .map(|found| found.oid().into()),
     }
 }
 
 pub(crate) fn missing_object(name: &str, pg_type: &Type) -> Error {
     let (code, kind) = match *pg_type {
+        Type::REGPROCEDURE | Type::REGPROC => (sqlstate::UNDEFINED_FUNCTION, "function"),
         Type::REGCLASS => (sqlstate::UNDEFINED_TABLE, "relation"),
         Type::REGNAMESPACE => (sqlstate::INVALID_SCHEMA_NAME, "schema"),
         _ => (sqlstate::UNDEFINED_OBJECT, "type"),
@@ -83,9 +88,13 @@ pub(crate) fn missing_object(name: &str, pg_type: &Type) -> Error {
 
 fn object_name(run: &Execution<'_>, oid: i64, pg_type: &Type) -> Option<String> {
     match *pg_type {
-        Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE if oid == 0 => Some("-".to_owned()),
+        Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE | Type::REGPROC if oid == 0 => {
+            Some("-".to_owned())
+        }
+        Type::REGPROC => run.catalog().function_name(oid),
         Type::REGCLASS => run.catalog().shortest_name(oid),
-        Type::REGTYPE => types::by_oid(oid).as_ref().map(types::name),
+        Type::REGTYPE => run.catalog().format_type(oid, -1),
+        Type::REGPROCEDURE => run.catalog().signature(oid),
         Type::REGNAMESPACE => run
             .catalog()
             .namespaces
@@ -119,14 +128,17 @@ fn input(run: &mut Execution<'_>, text: &str, to: &Type) -> Result<Value> {
         return in_range(Some(number), to);
     }
     match *to {
-        Type::REGCLASS | Type::REGTYPE | Type::REGNAMESPACE => find_object(run, text, to)
+        Type::REGCLASS
+        | Type::REGPROCEDURE
+        | Type::REGTYPE
+        | Type::REGNAMESPACE
+        | Type::REGPROC => find_object(run, text, to)
             .map(Value::Int)
             .ok_or_else(|| missing_object(text, to)),
         Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => Err(invalid()),
         Type::BOOL => parse_bool(text).map(Value::Bool).ok_or_else(invalid),
         Type::NAME => Ok(text[..text.floor_char_boundary(IDENTIFIER_BYTES_MAX)].into()),
         Type::CHAR => Ok(String::from_iter(text.chars().next()).into()),
-        Type::REGPROC => Ok(text.trim_start_matches("pg_catalog.").into()),
         _ if types::is_string(to) => Ok(text.into()),
         _ => Err(unsupported(format_args!("this value of type {to}"))),
     }
@@ -135,15 +147,10 @@ fn input(run: &mut Execution<'_>, text: &str, to: &Type) -> Result<Value> {
 fn array_output(run: &Execution<'_>, array: &Value, pg_type: &Type) -> String {
     let element = types::element(pg_type).unwrap_or(&Type::INT4);
     let items = Vec::from_iter(array.items().iter().map(|item| {
-        let text = output(run, item, element);
-        let is_special = |c: char| c.is_ascii_whitespace() || "{},\"\\".contains(c);
         if item.is_null() {
             "NULL".to_owned()
-        } else if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special)
-        {
-            array::quote_element(&text)
         } else {
-            text
+            array::quote_element(&output(run, item, element))
         }
     }));
     match *pg_type {

@@ -1,16 +1,22 @@
 //! The objects of a [`Schema`] in PostgreSQL's data model. `build` creates them, and `rows` shows them as tables.
 
 mod build;
+mod column_types;
 pub(crate) mod definitions;
+mod extensions;
 pub(crate) mod routines;
 pub(crate) mod rows;
 pub(crate) mod system_relations;
+mod type_functions;
 mod type_rows;
 
 use std::collections::{BTreeMap, HashMap};
 
 use kalam_link_core::quote::postgres_identifier;
-use kalam_model::{Caller, ColumnDef, ForeignKey, IndexMethod, RoutineDef, TableDef, TriggerDef};
+use kalam_model::{
+    Caller, ColumnDef, DeclaredIndex, ForeignKey, Identity, IndexMethod, RoutineDef, TableDef,
+    TriggerDef,
+};
 
 use crate::catalog::{Schema, Table, View};
 use crate::protocol::Type;
@@ -34,6 +40,8 @@ pub(crate) struct Catalog<'a> {
     pub routines: BTreeMap<Oid, &'a RoutineDef>,
     triggers: BTreeMap<Oid, (&'a TableDef, &'a TriggerDef)>,
     constraints: BTreeMap<Oid, Constraint<'a>>,
+    /// The enum types and their array types.
+    enums: BTreeMap<Oid, Type>,
     schema: &'a Schema,
     namespace_oids: HashMap<&'a str, Oid>,
     relation_oids: HashMap<(Oid, String), Oid>,
@@ -58,7 +66,7 @@ pub(crate) enum RelationKind<'a> {
     View(&'a View),
     Index(Index),
     /// The counter of a serial column. Clients recognise such a column by its sequence.
-    Sequence,
+    Sequence(&'a TableDef, &'a ColumnDef),
     System(&'static SystemRelation),
 }
 
@@ -66,6 +74,7 @@ pub(crate) enum RelationKind<'a> {
 pub(crate) struct Attribute<'a> {
     pub name: &'a str,
     pub sequence: Option<Oid>,
+    identity: Option<Identity>,
     pg_type: Type,
     modifier: i32,
     /// The definition, if the attribute is a column of a table.
@@ -75,11 +84,12 @@ pub(crate) struct Attribute<'a> {
 /// An entry of `pg_index`.
 pub(crate) struct Index {
     table: Oid,
-    /// The attribute numbers in the table: those of the key columns, then those of the included columns.
+    /// The attribute numbers in the table: those of the key columns, then those of the included columns. An expression has 0.
     columns: Vec<i64>,
     /// The sort direction of each key column.
     descending: Vec<bool>,
     method: IndexMethod,
+    declared: Option<Box<DeclaredIndex>>,
     is_primary: bool,
     is_unique: bool,
     is_valid: bool,
@@ -167,6 +177,10 @@ impl Catalog<'_> {
 }
 
 impl<'a> Relation<'a> {
+    pub(crate) fn has_name_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.namespace == other.namespace
+    }
+
     pub(crate) fn qualified_name(&self) -> String {
         format!(
             "{}.{}",

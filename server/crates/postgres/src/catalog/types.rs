@@ -38,7 +38,7 @@ static SQL_NAMES: [(&str, Type); 19] = [
 ];
 
 /// The types whose values are integers. An expression that combines two of them has the later type.
-static NUMBERS: [Type; 11] = [
+static NUMBERS: [Type; 13] = [
     Type::INT2,
     Type::INT4,
     Type::INT8,
@@ -46,6 +46,8 @@ static NUMBERS: [Type; 11] = [
     Type::FLOAT4,
     Type::FLOAT8,
     Type::XID,
+    Type::REGPROCEDURE,
+    Type::REGPROC,
     Type::REGCLASS,
     Type::REGTYPE,
     Type::REGNAMESPACE,
@@ -56,7 +58,6 @@ pub(crate) fn is_number(pg_type: &Type) -> bool {
     NUMBERS.contains(pg_type)
 }
 
-/// A `regproc` is only a name here, because `pg_proc` lacks the built-in functions.
 pub(crate) fn is_string(pg_type: &Type) -> bool {
     matches!(
         *pg_type,
@@ -66,7 +67,6 @@ pub(crate) fn is_string(pg_type: &Type) -> bool {
             | Type::NAME
             | Type::CHAR
             | Type::PG_NODE_TREE
-            | Type::REGPROC
             | Type::UNKNOWN
     )
 }
@@ -160,6 +160,9 @@ pub(crate) fn format(pg_type: &Type, modifier: i64) -> String {
     let size = modifier.saturating_sub(HEADER_BYTES.into());
     match *pg_type {
         Type::NUMERIC if size >= 0 => format!("{name}({},{})", size >> 16, size & 0xffff),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ if modifier >= 0 => {
+            name.replacen(' ', &format!("({modifier}) "), 1)
+        }
         Type::VARCHAR | Type::BPCHAR if size > 0 => format!("{name}({size})"),
         _ if *pg_type == *VECTOR && modifier > 0 => format!("{name}({modifier})"),
         _ => name.to_owned(),

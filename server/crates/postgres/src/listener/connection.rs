@@ -116,6 +116,7 @@ impl Connection {
             let Ok(message) = self.client.receive().await else {
                 return;
             };
+            let oversized = self.client.oversized.take();
             let ends_request = match message {
                 Message::Sync(_) => true,
                 Message::Query(_) if !self.is_skipping => true,
@@ -123,7 +124,11 @@ impl Connection {
                 _ if self.is_skipping => continue,
                 _ => false,
             };
-            if let Err(error) = self.handle(message).await {
+            let handled = match oversized {
+                Some(error) => Err(*error),
+                None => self.handle(message).await,
+            };
+            if let Err(error) = handled {
                 if self.client.fatal.is_some() {
                     return;
                 }
@@ -213,10 +218,15 @@ impl Connection {
     /// Reports the changed settings and the transaction's status, and sends the output.
     async fn ready(&mut self) -> Result<(), Error> {
         self.is_skipping = false;
+        let mut has_new_zone = false;
         for (name, value) in self.settings.to_report(self.reported.as_ref()) {
+            has_new_zone |= name == "TimeZone";
             self.client
                 .output()
                 .send(&ParameterStatus::new(name.to_owned(), value.to_owned()));
+        }
+        if has_new_zone {
+            self.warn_about_time_zone();
         }
         self.reported = Some(self.settings.clone());
         self.client

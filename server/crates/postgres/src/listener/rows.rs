@@ -9,7 +9,7 @@ use kalam_link_core::BytesEncoding;
 
 use super::client::Client;
 use super::{internal_error, query_error};
-use crate::protocol::rows::{TextRow, next_row};
+use crate::protocol::rows::{ResultStyle, TextRow, next_row};
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Output};
 
@@ -21,6 +21,7 @@ pub(super) struct Rows {
     /// The number of rows that a statement without columns has changed.
     pub affected: u64,
     source: Source,
+    style: ResultStyle,
     /// The number of unsent rows in memory, and the position of the first one.
     remaining: u64,
     offset: usize,
@@ -53,20 +54,23 @@ impl Rows {
         fields: EncodedColumns,
         rows: EncodedRows,
         count: u64,
+        style: ResultStyle,
     ) -> Self {
         Self {
             columns,
             affected: 0,
             source: Source::Json(fields, rows),
+            style,
             remaining: count,
             offset: "[".len(),
         }
     }
 
-    pub fn stream(columns: Arc<[Column]>, stream: RowStream) -> Self {
+    pub fn stream(columns: Arc<[Column]>, stream: RowStream, style: ResultStyle) -> Self {
         Self {
             columns,
             source: Source::Stream(stream, String::new()),
+            style,
             ..Self::default()
         }
     }
@@ -92,7 +96,7 @@ impl Rows {
         &mut self,
         client: &mut Client,
         limit: u64,
-        write: impl Fn(&mut Output, &TextRow<'_>) -> Result<(), Error>,
+        mut write: impl FnMut(&mut Output, &TextRow<'_>) -> Result<(), Error>,
     ) -> Result<u64, Error> {
         let mut sent = 0;
         while sent < limit {
@@ -104,9 +108,11 @@ impl Rows {
                     }
                     continue;
                 }
-                Source::Stream(stream, lines) => next_row(lines, &mut self.offset, &stream.fields)?,
+                Source::Stream(stream, lines) => {
+                    next_row(lines, &mut self.offset, &stream.fields, self.style)?
+                }
                 Source::Json(fields, rows) if self.remaining > 0 => {
-                    next_row(rows.get(), &mut self.offset, fields)?
+                    next_row(rows.get(), &mut self.offset, fields, self.style)?
                 }
                 Source::Text { rows, .. } if self.remaining > 0 => rows
                     .next()

@@ -4,9 +4,8 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use kalam_engine::Catalog;
 use kalam_executor::RequestReservation;
-use kalam_link_core::Field;
 use kalam_link_core::statements::split;
-use kalam_model::Role;
+use kalam_model::{Field, Role};
 use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -16,8 +15,9 @@ use super::query_error;
 use crate::catalog::CatalogQuery;
 use crate::protocol::command::{Action, Command};
 use crate::protocol::parameters::Parameter;
+use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::Column;
-use crate::protocol::{ColumnNames, Error, Oid, rewrite};
+use crate::protocol::{ColumnNames, Error, Oid, rewrite, time_zone};
 
 /// The longest text that is cached.
 const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
@@ -37,6 +37,7 @@ pub(super) struct Statement {
     names: ColumnNames,
     /// The fields of the first result with their columns, which later results usually repeat.
     first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
+    has_zone_dependent_syntax: OnceLock<bool>,
     /// The memory that is reserved while any connection has prepared the statement.
     memory: Mutex<Weak<RequestReservation>>,
 }
@@ -93,6 +94,7 @@ impl Statement {
             parameters: Vec::new(),
             names: ColumnNames::default(),
             first_result: OnceLock::new(),
+            has_zone_dependent_syntax: OnceLock::new(),
             memory: Mutex::default(),
         })
     }
@@ -107,9 +109,27 @@ impl Statement {
         error.located(parsed, original, self.start)
     }
 
+    /// Returns whether PostgreSQL might apply the session's time zone to the statement or to its parameter values.
+    pub fn may_use_time_zone(&self, values: &[Option<String>]) -> bool {
+        let scan = || time_zone::may_affect(self.original.as_ref().unwrap_or(&self.sql));
+        *self.has_zone_dependent_syntax.get_or_init(scan)
+            || self
+                .parameters
+                .iter()
+                .zip(values)
+                .any(|(parameter, value)| {
+                    value
+                        .as_ref()
+                        .is_some_and(|text| parameter.uses_time_zone(text))
+                })
+    }
+
     /// Converts the fields of one of the statement's results.
-    pub fn columns(&self, fields: &[Field]) -> Arc<[Column]> {
-        let convert = || self.names.columns(&self.sql, fields).into();
+    pub fn columns(&self, fields: &[Field], style: ResultStyle) -> Arc<[Column]> {
+        let convert = || self.names.columns(&self.sql, fields, style).into();
+        if style == ResultStyle::Http {
+            return convert();
+        }
         let (first_fields, columns) = self
             .first_result
             .get_or_init(|| (fields.to_vec(), convert()));

@@ -3,12 +3,12 @@
 
 use std::sync::OnceLock;
 
-use kalam_link_core::Field;
-use kalam_model::check_identifier;
+use kalam_model::{Field, check_identifier};
 use kalam_sql::ast::{Expr, SelectItem, SetExpr};
 use kalam_sql::statement::Statement;
 use kalam_sql::{cast_type, fold};
 
+use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::{self, Column};
 
 /// The name of each item of a statement's select list, or `None` for a wildcard. The statement is only parsed if the
@@ -18,10 +18,10 @@ pub(crate) struct ColumnNames(OnceLock<Vec<Option<String>>>);
 
 impl ColumnNames {
     /// Converts the result columns of `sql`.
-    pub(crate) fn columns(&self, sql: &str, fields: &[Field]) -> Vec<Column> {
+    pub(crate) fn columns(&self, sql: &str, fields: &[Field], style: ResultStyle) -> Vec<Column> {
         let column = |field: &Field| Column {
             name: field.name.clone(),
-            pg_type: types::pg_type(field.data_type),
+            pg_type: types::column_type(field.data_type, style.declared_type(field)),
             modifier: types::modifier(field.data_type),
         };
         let mut columns = Vec::from_iter(fields.iter().map(column));

@@ -1,13 +1,16 @@
 //! Reads and writes the text and CSV formats of COPY. CSV libraries do not distinguish NULL from a quoted empty string.
 
+mod binary_format;
+
 use bytes::{Buf, BufMut, BytesMut};
 use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
 
-use crate::protocol::Output;
 use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::rows::TextRow;
 use crate::protocol::values::bytea::byte_of;
 use crate::protocol::values::utf8;
+use crate::protocol::{Output, Type};
+pub(crate) use binary_format::BinaryWriter;
 
 /// The line that ends the data.
 const END_MARKER: &str = "\\.";
@@ -24,7 +27,7 @@ const ESCAPES: [(u8, u8); 6] = [
 /// A parser for COPY data, which can be split into messages at any byte.
 pub(crate) struct CopyReader {
     format: CopyFormat,
-    columns: usize,
+    columns: Vec<Type>,
     row_bytes_max: usize,
     /// The data from the start of the current row.
     pending: BytesMut,
@@ -33,6 +36,7 @@ pub(crate) struct CopyReader {
     delimiters: Vec<usize>,
     is_quoted: bool,
     has_all_data: bool,
+    has_binary_header: bool,
     has_end_marker: bool,
     /// Whether the first row ends with a carriage return alone.
     has_cr_endings: bool,
@@ -42,7 +46,7 @@ pub(crate) struct CopyReader {
 }
 
 impl CopyReader {
-    pub(crate) fn new(format: CopyFormat, columns: usize, row_bytes_max: usize) -> Self {
+    pub(crate) fn new(format: CopyFormat, columns: Vec<Type>, row_bytes_max: usize) -> Self {
         Self {
             format,
             columns,
@@ -52,6 +56,7 @@ impl CopyReader {
             delimiters: Vec::new(),
             is_quoted: false,
             has_all_data: false,
+            has_binary_header: false,
             has_end_marker: false,
             has_cr_endings: false,
             rows: 0,
@@ -77,6 +82,9 @@ impl CopyReader {
     pub(crate) fn next_row(&mut self) -> Result<Option<Vec<Option<String>>>, Error> {
         loop {
             self.line = self.rows + 1;
+            if self.format.is_binary {
+                return self.next_binary_row();
+            }
             if !self.scan_row()? {
                 return Ok(None);
             }
@@ -101,12 +109,12 @@ impl CopyReader {
             self.has_end_marker |= row == END_MARKER;
             if self.has_end_marker
                 || (self.rows == 1 && self.format.has_header)
-                || (row.is_empty() && self.columns > 1)
+                || (row.is_empty() && self.columns.len() > 1)
             {
                 continue;
             }
-            if delimiters.len() + 1 != self.columns {
-                let problem = if delimiters.len() < self.columns {
+            if delimiters.len() + 1 != self.columns.len() {
+                let problem = if delimiters.len() < self.columns.len() {
                     "missing data for a column"
                 } else {
                     "extra data after the last expected column"
@@ -148,17 +156,21 @@ impl CopyReader {
                     }
                     return Ok(true);
                 }
-                _ if byte == self.format.delimiter && self.delimiters.len() < self.columns => {
+                _ if byte == self.format.delimiter
+                    && self.delimiters.len() < self.columns.len() =>
+                {
                     self.delimiters.push(self.scanned)
                 }
                 _ => {}
             }
             self.scanned += 1;
         }
-        Err(Error::new(
-            sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            format!("a row is larger than {} bytes", self.row_bytes_max),
-        ))
+        Err(self.row_too_large())
+    }
+
+    fn row_too_large(&self) -> Error {
+        let message = format!("a row is larger than {} bytes", self.row_bytes_max);
+        Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
     }
 
     fn value(&self, mut raw: &[u8]) -> Result<Option<String>, Error> {

@@ -15,6 +15,9 @@ use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::types::{self, is_string};
 use crate::protocol::values::{Formats, array, binary, bytea, parse_bool, time_input, utf8};
 
+/// PostgreSQL's `FirstNormalObjectId`. Lower oids belong to built-in objects.
+const USER_OID_MIN: Oid = 16_384;
+
 /// A parameter of a prepared statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Parameter {
@@ -29,6 +32,13 @@ pub(crate) struct Parameter {
 pub(crate) fn declared_types(oids: &[Oid]) -> Result<Vec<Option<Type>>, Error> {
     oids.iter()
         .map(|oid| match types::from_oid(*oid) {
+            // The only types that users create are enums, whose labels are text in both formats.
+            None if *oid >= USER_OID_MIN => Ok(Some(Type::new(
+                "enum".to_owned(),
+                *oid,
+                Kind::Enum(Vec::new()),
+                String::new(),
+            ))),
             None if *oid != 0 => Err(Error::new(
                 sqlstate::UNDEFINED_OBJECT,
                 format!("type with OID {oid} does not exist"),
@@ -42,10 +52,13 @@ impl Parameter {
     pub(crate) fn new(declared: Option<Type>, expected: Option<ParameterType>) -> Self {
         let expected = expected.map(|expected| match expected {
             ParameterType::Scalar(data_type) => types::pg_type(data_type),
-            ParameterType::Array(element) => types::array_type(element),
+            ParameterType::Array(element) => types::array_type(types::pg_type(element)),
             ParameterType::Interval => Type::INTERVAL,
+            ParameterType::Jsonb => Type::JSONB,
+            ParameterType::JsonbArray => Type::JSONB_ARRAY,
         });
         let pg_type = declared.or_else(|| expected.clone()).unwrap_or(Type::TEXT);
+        let expected = expected.map(|one| if one == Type::JSONB { Type::JSON } else { one });
         let read_as = match &expected {
             Some(expected) if is_string(&pg_type) || *expected == Type::TEXT => expected.clone(),
             _ if pg_type == Type::JSONB => Type::JSON,
@@ -75,17 +88,21 @@ impl Parameter {
 
     /// Returns an arbitrary value, with which the statement can be described.
     pub(crate) fn sample(&self) -> Json {
-        let of = |pg_type: &Type| {
-            DataType::PLAIN
-                .into_iter()
-                .find(|plain| types::pg_type(*plain) == *pg_type)
-                .unwrap_or(DataType::Text)
-        };
+        let of = |pg_type: &Type| plain_type(pg_type).unwrap_or(DataType::Text);
         match self.read_as.kind() {
             Kind::Array(element) => ParameterType::Array(of(element)).sample(),
             _ if self.read_as == Type::INTERVAL => ParameterType::Interval.sample(),
             _ if self.read_as == *types::VECTOR => Json::Null,
             _ => ParameterType::Scalar(of(&self.read_as)).sample(),
+        }
+    }
+
+    /// Returns whether PostgreSQL would apply the session's time zone to a value in the text format.
+    pub(crate) fn uses_time_zone(&self, text: &str) -> bool {
+        match (&self.read_as, &self.expected) {
+            (&Type::TIMESTAMPTZ, &Some(Type::TIMESTAMP | Type::DATE | Type::TIME)) => true,
+            (&Type::TIMESTAMPTZ, _) => time_input::lacks_zone(text),
+            (_, expected) => *expected == Some(Type::TIMESTAMPTZ),
         }
     }
 
@@ -106,11 +123,14 @@ impl Parameter {
                 value.is_string()
                     || matches!(self.expected, Some(Type::INT2 | Type::INT4 | Type::INT8))
             }
-            _ => false,
+            _ => plain_element(&self.read_as).is_some() && self.expected.is_none(),
         }
     }
 
     fn cast(&self, placeholder: &str, value: &Json) -> String {
+        if let Some(element) = plain_element(&self.read_as) {
+            return format!("CAST({placeholder} AS {element}[])");
+        }
         match self.read_as {
             Type::BYTEA => format!("decode({placeholder}::TEXT, 'base64')"),
             Type::NUMERIC => {
@@ -126,6 +146,21 @@ impl Parameter {
             Type::FLOAT4 | Type::FLOAT8 => format!("CAST({placeholder} AS DOUBLE)"),
             _ => format!("CAST({placeholder}::TEXT AS {})", self.read_as.name()),
         }
+    }
+}
+
+fn plain_type(pg_type: &Type) -> Option<DataType> {
+    DataType::PLAIN
+        .into_iter()
+        .find(|plain| types::pg_type(*plain) == *pg_type)
+}
+
+/// Returns the element type of an array type, if a cast can name it without a size.
+fn plain_element(pg_type: &Type) -> Option<DataType> {
+    match pg_type.kind() {
+        Kind::Array(element) if is_string(element) => Some(DataType::Text),
+        Kind::Array(element) => plain_type(element),
+        _ => None,
     }
 }
 

@@ -5,18 +5,34 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::{BufMut, BytesMut};
-use kalam_link_core::Field;
-use kalam_model::DataType;
-use postgres_types::Type;
+use kalam_model::{ColumnType, DataType, DeclaredType, Field};
+use kalam_sql::functions::Interval;
+use postgres_types::{Kind, Type};
 use serde_json::value::RawValue;
 
 use crate::protocol::Output;
 use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::types::{self, Column};
-use crate::protocol::values::{Formats, binary, bytea, time};
+use crate::protocol::values::{Formats, array, binary, bytea, interval, time};
 
 /// The values of a row in the text format. `None` is NULL.
 pub(crate) type TextRow<'a> = Vec<Option<Cow<'a, str>>>;
+
+/// The form of the values that have a declared type, which the connection's settings select.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ResultStyle {
+    #[default]
+    Postgres,
+    IsoIntervals,
+    /// The types of the HTTP API: an array is JSON, and an interval is text.
+    Http,
+}
+
+impl ResultStyle {
+    pub(crate) fn declared_type(self, field: &Field) -> Option<&DeclaredType> {
+        field.declared.as_ref().filter(|_| self != Self::Http)
+    }
+}
 
 /// Reads the JSON array at `offset`, which follows a comma, a line break or the start of a list, and advances the offset.
 /// BYTES must be in base64.
@@ -24,6 +40,7 @@ pub(crate) fn next_row<'a>(
     json: &'a str,
     offset: &mut usize,
     fields: &[Field],
+    style: ResultStyle,
 ) -> Result<TextRow<'a>, Error> {
     let malformed = || {
         Error::new(
@@ -38,9 +55,13 @@ pub(crate) fn next_row<'a>(
         rest = &rest[cell.len()..];
         row.push(match cell {
             "null" => None,
-            _ => Some(
-                to_text(cell, is_escaped, field.data_type).ok_or_else(|| out_of_range(field))?,
-            ),
+            _ => {
+                let mut text = to_text(cell, is_escaped, field.data_type);
+                if let Some(declared) = style.declared_type(field) {
+                    text = text.and_then(|text| declared_text(text, declared, style));
+                }
+                Some(text.ok_or_else(|| out_of_range(field))?)
+            }
         });
     }
     *offset = json.len() - skip(rest, b']').ok_or_else(malformed)?.len();
@@ -82,7 +103,13 @@ fn first_value(json: &str) -> Option<(&str, bool)> {
 fn out_of_range(field: &Field) -> Error {
     let name = &field.name;
     let message = format!("a value of column '{name}' is out of range for the PostgreSQL protocol");
-    Error::new(sqlstate::DATA_EXCEPTION, message)
+    let error = Error::new(sqlstate::DATA_EXCEPTION, message);
+    match field.declared {
+        Some(DeclaredType::Array(_)) => error.with_hint(
+            "the arrays inside an array must have equal lengths and cannot be NULL: use to_json",
+        ),
+        _ => error,
+    }
 }
 
 fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, str>> {
@@ -97,14 +124,75 @@ fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, 
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
             time::format(text.parse().ok()?, &types::pg_type(data_type))?.into()
         }
+        DataType::Bytes if cell.starts_with('[') => {
+            bytea::format(&serde_json::from_str::<Vec<u8>>(cell).ok()?).into()
+        }
         DataType::Bytes => bytea::format(&BASE64.decode(&*text).ok()?).into(),
-        DataType::Embedding(_) => text
-            .replace('"', "")
-            .replace(".0,", ",")
-            .replace(".0]", "]")
-            .into(),
+        DataType::Embedding(_) => vector_text(&text).into(),
         _ => text,
     })
+}
+
+fn vector_text(json: &str) -> String {
+    json.replace('"', "")
+        .replace(".0,", ",")
+        .replace(".0]", "]")
+}
+
+/// Converts the text of a stored value to that of its declared type.
+fn declared_text<'a>(
+    text: Cow<'a, str>,
+    declared: &DeclaredType,
+    style: ResultStyle,
+) -> Option<Cow<'a, str>> {
+    Some(match declared {
+        DeclaredType::Array(element) => {
+            let mut out = String::new();
+            let lengths = push_array(&text, element, style, &mut out)?;
+            if lengths.contains(&0) {
+                "{}".into()
+            } else {
+                out.into()
+            }
+        }
+        DeclaredType::Interval if style == ResultStyle::Postgres => {
+            interval::format(Interval::parse(&text)?).into()
+        }
+        DeclaredType::Vector => vector_text(&text).into(),
+        _ => text,
+    })
+}
+
+/// Appends a JSON array in the text format. Returns the lengths of its dimensions, or `None` if it is not rectangular.
+fn push_array(
+    json: &str,
+    element: &ColumnType,
+    style: ResultStyle,
+    out: &mut String,
+) -> Option<Vec<usize>> {
+    let cells: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    let mut lengths = Vec::new();
+    out.push('{');
+    for (index, cell) in cells.iter().map(|cell| cell.get()).enumerate() {
+        out.extend((index > 0).then_some(','));
+        let text = || to_text(cell, cell.contains('\\'), element.data_type);
+        match &element.declared {
+            Some(DeclaredType::Array(inner)) => {
+                let own = push_array(&text()?, inner, style, out)?;
+                lengths = (index == 0 || own == lengths).then_some(own)?;
+            }
+            _ if cell == "null" => out.push_str("NULL"),
+            Some(declared) => out.push_str(&array::quote_element(&declared_text(
+                text()?,
+                declared,
+                style,
+            )?)),
+            None => out.push_str(&array::quote_element(&text()?)),
+        }
+    }
+    out.push('}');
+    lengths.push(cells.len());
+    Some(lengths)
 }
 
 /// Fails unless the values of `actual` can be sent as the columns that the client expects. The types of a result depend
@@ -116,11 +204,17 @@ pub(crate) fn check_compatible(actual: &[Column], described: &[Column]) -> Resul
         _ => None,
     };
     let fits = |(actual, described): (&Column, &Column)| {
-        let (from, to) = (&actual.pg_type, &described.pg_type);
+        let (from, to) = match (actual.pg_type.kind(), described.pg_type.kind()) {
+            (Kind::Array(from), Kind::Array(to)) => (from, to),
+            _ => (&actual.pg_type, &described.pg_type),
+        };
         // A NULL parameter has the type TEXT.
         from == to
             || *from == Type::TEXT
             || *to == Type::TEXT
+            || [from, to]
+                .iter()
+                .all(|one| matches!(**one, Type::JSON | Type::JSONB))
             || (rank(from).is_some() && rank(from) <= rank(to))
     };
     if actual.len() != described.len() || !actual.iter().zip(described).all(fits) {
@@ -154,7 +248,8 @@ impl Output {
     }
 }
 
-fn put_binary(text: &str, column: &Column, out: &mut BytesMut) -> Result<(), Error> {
+/// Appends the length and the binary format of a value.
+pub(super) fn put_binary(text: &str, column: &Column, out: &mut BytesMut) -> Result<(), Error> {
     out.put_u32(0);
     let start = out.len();
     binary::from_text(text, &column.pg_type, out).ok_or_else(|| {

@@ -10,16 +10,19 @@ use kalam_sql::parse::transaction::{AccessMode, IsolationLevel, TransactionModes
 
 use crate::protocol::Severity;
 use crate::protocol::error::Error;
-use definitions::{DEFINITIONS, LEVELS, find, normalize, on_or_off, parse_duration};
+use crate::protocol::rows::ResultStyle;
+use crate::protocol::time_zone::UTC;
+use definitions::{DEFINITIONS, LEVELS, TUNING, find, normalize, on_or_off, parse_duration};
 
 /// The settings that the server reports at startup and after a change.
-const REPORTED: [&str; 10] = [
+const REPORTED: [&str; 11] = [
     "application_name",
     "client_encoding",
     "DateStyle",
     "default_transaction_read_only",
     "in_hot_standby",
     "integer_datetimes",
+    "IntervalStyle",
     "server_encoding",
     "server_version",
     "standard_conforming_strings",
@@ -54,6 +57,12 @@ pub(crate) fn exists(name: &str) -> bool {
     find(name).is_ok()
 }
 
+pub(crate) fn has_no_effect(name: &str) -> bool {
+    TUNING
+        .iter()
+        .any(|(known, ..)| known.eq_ignore_ascii_case(name))
+}
+
 impl Settings {
     /// Reads the settings of a startup message, including `-c name=value` in `options`.
     pub(crate) fn at_startup(mut parameters: BTreeMap<String, String>) -> Result<Self, Error> {
@@ -72,12 +81,14 @@ impl Settings {
             parameters.insert(name.replace('-', "_"), value.replace('\0', " "));
         }
         let mut settings = Self::default();
-        // JDBC always sends its machine's time zone, and then follows the reported one.
-        for (name, value) in parameters
-            .iter()
-            .filter(|(name, _)| !name.eq_ignore_ascii_case("TimeZone"))
-        {
-            settings.set(name, Some(value), Scope::Session)?;
+        for (name, value) in &parameters {
+            match settings.set(name, Some(value), Scope::Session) {
+                // JDBC sends its machine's time zone, which can have a name that only Java knows.
+                Err(_) if name.eq_ignore_ascii_case("TimeZone") => {
+                    Arc::make_mut(&mut settings.session).insert("TimeZone", format!("{value:.60}"));
+                }
+                outcome => outcome?,
+            }
         }
         settings.commit();
         settings.initial = Arc::clone(&settings.session);
@@ -92,6 +103,7 @@ impl Settings {
             match name {
                 "transaction_isolation" => level_name(self.isolation()),
                 "transaction_read_only" => on_or_off(self.is_read_only()),
+                "TimeZone" => UTC,
                 _ => self.value(name).unwrap_or(default),
             },
         ))
@@ -100,6 +112,7 @@ impl Settings {
     pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         DEFINITIONS
             .iter()
+            .chain(TUNING)
             .filter_map(|(name, ..)| self.get(name).ok())
     }
 
@@ -131,6 +144,7 @@ impl Settings {
     pub(crate) fn reset_all(&mut self) -> Result<(), Error> {
         let mut names = DEFINITIONS
             .iter()
+            .chain(TUNING)
             .map(|(name, ..)| *name)
             .filter(|name| *name != "role");
         names.try_for_each(|name| self.set(name, None, Scope::Session))
@@ -179,7 +193,33 @@ impl Settings {
         let changed = REPORTED
             .into_iter()
             .filter(|name| known.is_none_or(|known| known.value(name) != self.value(name)));
-        changed.filter_map(|name| self.get(name).ok()).collect()
+        let report = |name: &'static str| match self.current.get(name) {
+            // PgBouncer must see the time zone that it has set, to reset it for the next client.
+            Some(value) if Some(value) != self.initial.get(name) => Some((name, value.as_str())),
+            _ => self.get(name).ok(),
+        };
+        changed.filter_map(report).collect()
+    }
+
+    /// Returns the time zone that the client has asked for, unless it is UTC.
+    pub(crate) fn requested_zone(&self) -> Option<&str> {
+        self.value("TimeZone").filter(|zone| *zone != UTC)
+    }
+
+    pub(crate) fn result_style(&self) -> ResultStyle {
+        match (
+            self.value("kalam.result_types"),
+            self.value("IntervalStyle"),
+        ) {
+            (Some("http"), _) => ResultStyle::Http,
+            (_, Some("iso_8601")) => ResultStyle::IsoIntervals,
+            _ => ResultStyle::Postgres,
+        }
+    }
+
+    /// Returns whether the client prefers an error to a result that policies have filtered.
+    pub(crate) fn forbids_row_security(&self) -> bool {
+        self.value("row_security") == Some("off")
     }
 
     /// Returns the level of the current transaction. A new default applies from the next transaction.
@@ -235,8 +275,17 @@ impl Settings {
             .filter(|timeout| !timeout.is_zero())
     }
 
-    pub(crate) fn creates_shared_tables(&self) -> bool {
-        self.value("kalam.table_type") == Some("shared")
+    /// Returns the default table type, if the client or its account has chosen one.
+    pub(crate) fn table_type(&self) -> Option<&str> {
+        self.value("kalam.table_type")
+    }
+
+    /// Applies the account's table type to a new connection. The startup message takes precedence.
+    pub(crate) fn inherit_table_type(&mut self, name: &str) {
+        let entry = Arc::make_mut(&mut self.initial).entry("kalam.table_type");
+        entry.or_insert_with(|| name.to_owned());
+        self.session = Arc::clone(&self.initial);
+        self.commit();
     }
 
     /// Returns whether the client wants notices of this severity.

@@ -13,7 +13,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 
 use crate::protocol::command::Command;
-use crate::protocol::copy::CopyReader;
+use crate::protocol::copy::{BinaryWriter, CopyReader};
 use crate::protocol::frontend::{Phase, decode};
 use crate::protocol::values::{array, binary, time};
 use crate::protocol::{Error, Output, Type, parameters, rewrite, types};
@@ -81,6 +81,7 @@ fn copy_format() -> impl Strategy<Value = CopyFormat> {
     select(vec![None, Some(b'"'), Some(b'\\')]).prop_map(|escape| CopyFormat {
         delimiter: b',',
         null: if escape.is_some() { "" } else { "\\N" }.to_owned(),
+        is_binary: false,
         has_header: false,
         csv: escape.map(|escape| CsvQuoting {
             quote: b'"',
@@ -94,7 +95,10 @@ fn read_copy(
     chunk: usize,
     format: &CopyFormat,
 ) -> Result<Vec<Vec<Option<String>>>, Error> {
-    let (mut reader, mut rows) = (CopyReader::new(format.clone(), 2, 1_000), Vec::new());
+    let (mut reader, mut rows) = (
+        CopyReader::new(format.clone(), vec![Type::TEXT; 2], 1_000),
+        Vec::new(),
+    );
     for part in data.chunks(chunk).map(Some).chain([None]) {
         match part {
             Some(part) => reader.push(part),
@@ -180,13 +184,17 @@ proptest! {
     fn copy_data_round_trips_however_it_is_split(
         rows in vec(vec(proptest::option::of("[Nx1é.,\"\\\\\r\n\t]{0,4}"), 2), 1..4),
         format in copy_format(),
+        is_binary in any::<bool>(),
         changes in damage(),
         chunk in 1..9_usize,
     ) {
-        let mut data = Vec::new();
+        let (mut data, format) = (Vec::new(), CopyFormat { is_binary, ..format });
+        let (mut binary, columns) = (BinaryWriter::new(), ["a", "b"].map(|name| types::Column::new(name, Type::TEXT)));
         for row in &rows {
             let mut output = Output::default();
-            output.copy_row(&row.iter().map(|value| value.as_deref().map(Cow::from)).collect(), &format).unwrap();
+            let row = row.iter().map(|value| value.as_deref().map(Cow::from)).collect();
+            let written = if is_binary { binary.row(&mut output, &row, &columns) } else { output.copy_row(&row, &format) };
+            written.unwrap();
             data.extend(&output.0[5..]);
         }
         prop_assert_eq!(read_copy(&data, chunk, &format), Ok(rows));

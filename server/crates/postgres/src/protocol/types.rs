@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use kalam_model::DataType;
+use kalam_model::{DataType, DeclaredType};
 use postgres_types::{Kind, Oid, Type};
 
 /// pgvector's type. It is not built in, so clients look up its oid by name.
@@ -76,8 +76,24 @@ pub(crate) fn pg_type(data_type: DataType) -> Type {
     }
 }
 
-/// Returns the type of an array parameter.
-pub(crate) fn array_type(element: DataType) -> Type {
+/// Returns the type of a column or a result. An enum is sent as text, which every driver can read without a catalog query.
+pub(crate) fn column_type(data_type: DataType, declared: Option<&DeclaredType>) -> Type {
+    match declared {
+        Some(DeclaredType::Array(element)) => {
+            array_type(column_type(element.data_type, element.declared.as_ref()))
+        }
+        Some(DeclaredType::Jsonb) => Type::JSONB,
+        Some(DeclaredType::Vector) => VECTOR.clone(),
+        Some(DeclaredType::Interval) => Type::INTERVAL,
+        _ => pg_type(data_type),
+    }
+}
+
+/// Returns the type of an array, which is the same for any number of dimensions.
+pub(crate) fn array_type(element: Type) -> Type {
+    if matches!(element.kind(), Kind::Array(_)) {
+        return element;
+    }
     let arrays = [
         Type::BOOL_ARRAY,
         Type::INT2_ARRAY,
@@ -93,8 +109,11 @@ pub(crate) fn array_type(element: DataType) -> Type {
         Type::JSON_ARRAY,
         Type::BYTEA_ARRAY,
         Type::UUID_ARRAY,
+        Type::JSONB_ARRAY,
+        Type::INTERVAL_ARRAY,
+        VECTOR_ARRAY.clone(),
     ];
-    let kind = Kind::Array(pg_type(element));
+    let kind = Kind::Array(element);
     arrays
         .into_iter()
         .find(|array| *array.kind() == kind)
@@ -105,7 +124,7 @@ pub(crate) fn is_string(pg_type: &Type) -> bool {
     matches!(
         *pg_type,
         Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::UNKNOWN
-    )
+    ) || matches!(pg_type.kind(), Kind::Enum(_))
 }
 
 /// Returns the type modifier, as `pg_attribute.atttypmod` shows it.

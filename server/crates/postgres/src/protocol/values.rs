@@ -2,6 +2,7 @@
 
 pub(crate) mod array;
 pub(crate) mod binary;
+pub(crate) mod interval;
 mod numeric;
 pub(crate) mod time;
 pub(crate) mod time_input;

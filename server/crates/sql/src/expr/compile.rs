@@ -15,6 +15,7 @@ use super::{ColumnScope, Expr, Node, OnFailure, Ty, TypedNode, Usage};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::functions::operators::INTERVAL_TEXT;
+use crate::scalar_functions::Function;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
@@ -47,6 +48,10 @@ pub(crate) fn compile_with(
     };
     Ok(Expr {
         holds_json: compiler.holds_json(&root, ast),
+        enum_type: match root.ty {
+            Ty::Array(DataType::Text) => compiler.element_enum(ast),
+            _ => compiler.enum_of(ast),
+        },
         root,
         uses: compiler.uses,
         exact,
@@ -117,11 +122,20 @@ impl Compiler<'_> {
     }
 
     fn root(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let root = match self.operand(ast)? {
+        if let ast::Expr::Array(list) = ast
+            && !matches!(
+                self.scope,
+                ColumnScope::Table { .. } | ColumnScope::Resolved(_)
+            )
+        {
+            return self.assigned_array(&list.elem, ast);
+        }
+        let root = match self.any_operand(ast)? {
             // The planner returns a choice between UUIDs as TEXT.
             root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
             root if !root.is_interval() => root,
             root if matches!(ast, ast::Expr::Function(_)) => {
+                self.uses.returns_interval = true;
                 self.shared(&INTERVAL_TEXT, vec![root], ast)?
             }
             // The planner returns the difference of two timestamps in hours, not in days.
@@ -148,6 +162,14 @@ impl Compiler<'_> {
 
     /// Compiles an expression that may be an interval, which the caller must pass to a shared function.
     pub(super) fn operand(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        match self.any_operand(ast) {
+            Ok(operand) if operand.ty.element().is_some() => Err(needs_planner(ast)),
+            other => other,
+        }
+    }
+
+    /// Compiles an expression that may also be an array.
+    pub(super) fn any_operand(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         if self.depth == DEPTH_MAX {
             return Err(Error::NeedsPlanner(
                 "an expression nested this deeply".to_owned(),
@@ -166,7 +188,7 @@ impl Compiler<'_> {
             Ty::Known(DataType::Decimal { .. }) => {
                 self.uses.declared_decimals += usize::from(declares)
             }
-            Ty::Known(_) | Ty::Null => self.uses.declared_decimals = declared_before,
+            Ty::Known(_) | Ty::Array(_) | Ty::Null => self.uses.declared_decimals = declared_before,
             Ty::Unknown => {}
         }
         Ok(fold(compiled))
@@ -186,8 +208,11 @@ impl Compiler<'_> {
         {
             return Ok(value.clone());
         }
+        if let Some(compiled) = self.array_expr(ast) {
+            return compiled;
+        }
         match ast {
-            E::Nested(inner) => self.operand(inner),
+            E::Nested(inner) => self.any_operand(inner),
             E::Value(value) => self.value(&value.value, ast),
             E::TypedString(typed) => self.cast(
                 &ast::CastKind::Cast,
@@ -325,12 +350,21 @@ fn is_never_null(condition: &TypedNode) -> bool {
 
 /// Returns whether a node can be folded, because its value is determined by children that are all constants.
 pub(super) fn is_foldable(typed: &TypedNode) -> bool {
-    // CASE must evaluate its branches lazily, built-in calls are either cheap or volatile, and shared calls
+    // CASE must evaluate its branches lazily, other built-in calls are either cheap or volatile, and shared calls
     // are folded within a smaller budget when they are built.
-    if matches!(
+    let is_on_arrays = matches!(
         typed.node,
-        Node::Case { .. } | Node::Call { .. } | Node::Shared(_)
-    ) {
+        Node::Call {
+            function: Function::Array(..),
+            ..
+        }
+    );
+    if !is_on_arrays
+        && matches!(
+            typed.node,
+            Node::Case { .. } | Node::Call { .. } | Node::Shared(_)
+        )
+    {
         return false;
     }
     let parts = typed.children();

@@ -118,7 +118,10 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ConnectorS
     let (name, action) = match verb {
         "CREATE" => {
             let if_exists = input.if_not_exists();
-            (input.new_table(what)?, create(input, direction, if_exists)?)
+            (
+                input.new_object(what)?,
+                create(input, direction, if_exists)?,
+            )
         }
         "ALTER" => (input.table(what)?, ConnectorAction::Alter(alter(input)?)),
         _ => {

@@ -23,6 +23,8 @@ pub struct CopyStatement {
 /// The layout of COPY data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyFormat {
+    /// In the binary format, the other fields do not apply.
+    pub is_binary: bool,
     pub delimiter: u8,
     pub null: String,
     pub has_header: bool,
@@ -144,11 +146,12 @@ fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
             b',',
             "",
         ),
+        Some("binary") if options.len() == 1 => (None, b'\t', ""),
         None | Some("text") if word("quote").or(word("escape")).is_none() => (None, b'\t', "\\N"),
         _ => {
             return Err(unsupported(
                 "format",
-                "use csv, or text without QUOTE and ESCAPE",
+                "use csv, text without QUOTE and ESCAPE, or binary without other options",
             ));
         }
     };
@@ -177,6 +180,7 @@ fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
         ));
     }
     Ok(CopyFormat {
+        is_binary: word("format").as_deref() == Some("binary"),
         delimiter,
         null: null.to_owned(),
         has_header,

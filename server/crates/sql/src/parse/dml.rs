@@ -7,7 +7,8 @@ mod sources;
 
 use std::collections::BTreeSet;
 
-use kalam_model::check_identifier;
+use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
+use kalam_model::object_name::check_name;
 use sqlparser::ast::{
     self, ConflictTarget, Expr, ObjectName, ObjectNamePart, OnConflictAction, OnInsert, SetExpr,
 };
@@ -54,7 +55,7 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         if let Some(call) = super::call::of_query(&query) {
             return Ok(call);
         }
-        input.has_locking_clause = super::transaction::take_locking_clauses(&mut query)?;
+        input.locking_clause = super::transaction::take_locking_clauses(&mut query)?;
     }
     if has_cte_writes(&query)
         && let Some(with) = query.with.take()
@@ -131,7 +132,7 @@ fn convert_insert(mut with: Option<With>, mut insert: ast::Insert) -> Result<Sta
 
 fn insert_alias(alias: ast::TableAliasWithoutColumns) -> Result<String, Error> {
     let name = fold(&alias.alias);
-    check_identifier(&name)?;
+    check_name(&name)?;
     if name == "excluded" {
         return Err(Error::invalid(
             "the alias `excluded` is reserved for the row that ON CONFLICT excludes",
@@ -265,7 +266,10 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
             }
         }
         Some(ConflictTarget::OnConstraint(name)) => match identifiers(&name)?.as_slice() {
-            [name] => constraint = Some(crate::fold(name)),
+            [name] => {
+                let name = constraint.insert(crate::fold(name));
+                name.truncate(name.floor_char_boundary(IDENTIFIER_BYTES_MAX));
+            }
             _ => {
                 return Err(Error::invalid(
                     "the name of a constraint cannot be qualified",
@@ -302,8 +306,8 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
 fn convert_returning(
     returning: Option<Vec<ast::SelectItem>>,
 ) -> Result<Vec<ast::SelectItem>, Error> {
-    let items = returning.unwrap_or_default();
-    check_returning(&items)?;
+    let mut items = returning.unwrap_or_default();
+    check_returning(&mut items)?;
     Ok(items)
 }
 
@@ -490,7 +494,7 @@ fn identifiers(name: &ObjectName) -> Result<Vec<ast::Ident>, Error> {
         .iter()
         .map(|part| match part {
             ObjectNamePart::Identifier(ident) if ident.quote_style != Some('\'') => {
-                check_identifier(&ident.value)?;
+                check_name(&ident.value)?;
                 Ok(ident.clone())
             }
             _ => Err(Error::invalid("expected a name")),
@@ -522,7 +526,7 @@ fn simple_column(parts: &[ast::Ident]) -> Result<String, Error> {
     check_column(parts)?;
     match parts {
         [column] => {
-            check_identifier(&column.value)?;
+            check_name(&column.value)?;
             Ok(fold(column))
         }
         _ => Err(Error::invalid(

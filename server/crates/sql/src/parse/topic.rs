@@ -184,7 +184,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<TopicState
 fn create(input: &mut TokenReader<'_>) -> Result<TopicStatement, Error> {
     Ok(TopicStatement::Create {
         if_exists: input.if_not_exists(),
-        topic: input.new_table("the name of a topic")?,
+        topic: input.new_object("the name of a topic")?,
         partitions: clause(input, "PARTITIONS", 1..=TopicDef::PARTITIONS_MAX)?.unwrap_or(1),
         retention_hours: clause(input, "RETENTION_HOURS", 1..=HOURS_MAX)?
             .unwrap_or(TopicDef::RETENTION_HOURS_DEFAULT),

@@ -279,7 +279,7 @@ fn other_statements_are_not_subscriptions() {
         "SELECT * FROM t WHERE",
         "SELECT * FROM t WHERE a = 1 b",
         "SELECT FROM t",
-        "SELECT * FROM \"no such name\"",
+        "SELECT * FROM \"no/such name\"",
     ] {
         check_rejected(text, "");
     }

@@ -1,6 +1,6 @@
 //! Shows routines and triggers as rows and as definitions. Only administrators see their code, which can name hidden objects.
 
-use kalam_link_core::quote::postgres_identifier;
+use kalam_link_core::quote::{literal, postgres_identifier};
 use kalam_model::routine::{Language, ResultRow, ReturnType, RoutineKind, Security, ValueType};
 use kalam_model::{RoutineDef, TableId, TriggerDef, TriggerEvent, TriggerTiming};
 
@@ -9,7 +9,7 @@ use super::definitions::Style;
 use super::rows::{RowWriter, add_row};
 use super::{Catalog, DATABASE, OWNER_OID, Oid};
 use crate::catalog::value::Value;
-use crate::catalog::{Result, types};
+use crate::catalog::{Result, identifiers, types};
 use crate::protocol::Type;
 use crate::protocol::types::pg_type;
 
@@ -23,13 +23,15 @@ pub(super) fn procedures(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) 
             def.arguments.len(),
             matches!(def.returns, ReturnType::Set(_)),
         );
-        let mut all = Vec::from_iter(
-            def.arguments
-                .iter()
-                .map(|one| (one.name.as_deref().unwrap_or_default(), one.value_type, "i")),
-        );
+        let mut all = Vec::from_iter(def.arguments.iter().map(|one| {
+            (
+                one.name.as_deref().unwrap_or_default(),
+                &one.value_type,
+                "i",
+            )
+        }));
         if let ReturnType::Set(ResultRow::Columns(columns)) = &def.returns {
-            all.extend(columns.iter().map(|(name, of)| (name.as_str(), *of, "t")));
+            all.extend(columns.iter().map(|(name, of)| (name.as_str(), of, "t")));
         }
         let type_oids = || all.iter().map(|one| Oid::from(type_of(one.1).oid()));
         let grants = def.grantees.iter().map(|role| format!("{role}=X/dba"));
@@ -54,7 +56,7 @@ pub(super) fn procedures(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) 
             proacl: (!def.grantees.is_empty()).then(|| Value::array(grants)),
         };
     }
-    Ok(())
+    super::type_functions::procedures(writer)
 }
 
 pub(super) fn triggers(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
@@ -114,7 +116,7 @@ pub(crate) fn arguments(def: &RoutineDef) -> impl Iterator<Item = (String, Optio
     };
     def.arguments.iter().map(move |one| {
         (
-            mode.to_owned() + &declaration(one.name.as_deref(), one.value_type),
+            mode.to_owned() + &declaration(one.name.as_deref(), &one.value_type),
             one.default.as_deref(),
         )
     })
@@ -123,6 +125,75 @@ pub(crate) fn arguments(def: &RoutineDef) -> impl Iterator<Item = (String, Optio
 impl Catalog<'_> {
     pub(crate) fn is_in_current_namespace(&self, id: &TableId) -> bool {
         id.namespace == self.schema.current_namespace
+    }
+
+    /// Returns the routine that a `regprocedure` names.
+    pub(crate) fn find_signature(&self, text: &str) -> Option<Oid> {
+        let (name, list) = text.trim().strip_suffix(')')?.rsplit_once('(')?;
+        let oid = self.find_function(&identifiers::split(name)?)?;
+        let declared = self
+            .routines
+            .get(&oid)?
+            .arguments
+            .iter()
+            .map(|one| Some(type_of(&one.value_type)));
+        declared
+            .eq(list.trim().split_terminator(',').map(types::by_name))
+            .then_some(oid)
+    }
+
+    pub(crate) fn signature(&self, oid: Oid) -> Option<String> {
+        let declared = self
+            .routines
+            .get(&oid)?
+            .arguments
+            .iter()
+            .map(|one| types::name(&type_of(&one.value_type)));
+        Some(format!(
+            "{}({})",
+            self.function_name(oid)?,
+            Vec::from_iter(declared).join(",")
+        ))
+    }
+
+    /// Returns the CREATE statement of a routine.
+    pub(crate) fn routine_definition(&self, oid: Oid) -> Option<String> {
+        let def = self.for_admin(self.routines.get(&oid)?)?;
+        let [namespace, name] = [
+            self.schema.shown_name(def.id.namespace.as_str()),
+            &def.id.name,
+        ]
+        .map(postgres_identifier);
+        let list = Vec::from_iter(arguments(def).map(|(text, default)| match default {
+            Some(sql) => format!("{text} DEFAULT {sql}"),
+            None => text,
+        }));
+        let mut lines = vec![format!(
+            "CREATE OR REPLACE {} {namespace}.{name}({})",
+            def.kind,
+            list.join(", ")
+        )];
+        lines.extend(
+            self.result_definition(oid)
+                .map(|of| format!("RETURNS {of}")),
+        );
+        lines.push(format!("LANGUAGE {}", def.language));
+        lines.extend(def.is_strict.then(|| "STRICT".to_owned()));
+        lines.extend((def.security == Security::Definer).then(|| "SECURITY DEFINER".to_owned()));
+        let path = def
+            .search_path
+            .as_ref()
+            .map(|one| self.schema.shown_name(one.as_str()));
+        lines.extend(path.map(|path| format!("SET search_path TO {}", literal(path))));
+        let mut tag = format!("${}", def.kind).to_lowercase();
+        while def.body.contains(&tag) {
+            tag.push('x');
+        }
+        Some(format!(
+            "{}\nAS {tag}${}{tag}$\n",
+            lines.join("\n "),
+            def.body
+        ))
     }
 
     /// Returns the RETURNS clause of a function. A hidden table is shown as `record`.
@@ -137,9 +208,7 @@ impl Catalog<'_> {
         let name = table.unwrap_or_else(|| types::name(&result_type(def)));
         Some(match &def.returns {
             ReturnType::Set(ResultRow::Columns(columns)) => {
-                let columns = columns
-                    .iter()
-                    .map(|(name, of)| declaration(Some(name), *of));
+                let columns = columns.iter().map(|(name, of)| declaration(Some(name), of));
                 format!("TABLE({})", Vec::from_iter(columns).join(", "))
             }
             ReturnType::Set(_) => format!("SETOF {name}"),
@@ -195,7 +264,7 @@ impl Catalog<'_> {
     }
 }
 
-fn declaration(name: Option<&str>, value_type: ValueType) -> String {
+fn declaration(name: Option<&str>, value_type: &ValueType) -> String {
     let name = name.map(|name| postgres_identifier(name) + " ");
     name.unwrap_or_default() + &types::name(&type_of(value_type))
 }
@@ -205,15 +274,16 @@ fn result_type(def: &RoutineDef) -> Type {
         ReturnType::Void => Type::VOID,
         ReturnType::Trigger => Type::TRIGGER,
         ReturnType::One(ResultRow::Scalar(of)) | ReturnType::Set(ResultRow::Scalar(of)) => {
-            type_of(*of)
+            type_of(of)
         }
         ReturnType::One(_) | ReturnType::Set(_) => Type::RECORD,
     }
 }
 
-fn type_of(value_type: ValueType) -> Type {
+fn type_of(value_type: &ValueType) -> Type {
     match value_type {
-        ValueType::Fixed(data_type) => pg_type(data_type),
+        ValueType::Fixed(data_type) => pg_type(*data_type),
+        ValueType::Enum(_) => Type::TEXT,
         ValueType::Numeric => Type::NUMERIC,
     }
 }

@@ -1,7 +1,7 @@
-//! Builds `pg_type`: PostgreSQL's built-in types, and `vector`.
+//! Builds `pg_type`: PostgreSQL's built-in types, `vector` and the enums.
 
 use super::rows::{RowWriter, add_row};
-use super::{Catalog, OWNER_OID, Oid, PG_CATALOG_OID};
+use super::{Catalog, OWNER_OID, Oid, type_functions};
 use crate::catalog::{Result, types};
 use crate::protocol::{Kind, Type};
 
@@ -17,7 +17,10 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(crate) fn of(pg_type: &Type) -> Self {
-        let length = crate::protocol::types::length(pg_type);
+        let length = match pg_type.kind() {
+            Kind::Enum(_) => 4,
+            _ => crate::protocol::types::length(pg_type),
+        };
         Self {
             length,
             is_by_value: (1..=8).contains(&length),
@@ -41,24 +44,32 @@ impl Layout {
     }
 }
 
-pub(super) fn fill(_: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
-    for pg_type in types::ALL.iter() {
+pub(super) fn fill(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for pg_type in types::ALL.iter().chain(catalog.enums.values()) {
         let (layout, (typtype, category)) = (Layout::of(pg_type), classify(pg_type));
-        // JDBC recognises an array type by its input function.
-        let prefix = if pg_type.name().starts_with('_') {
-            "array_"
-        } else {
-            pg_type.name()
-        };
+        let prefix = type_functions::prefix(pg_type);
+        let function = |end: &str| type_functions::oid(&format!("{prefix}{end}"));
         add_row! { writer;
-            oid: pg_type.oid(), typname: pg_type.name(), typnamespace: PG_CATALOG_OID, typowner: OWNER_OID,
+            oid: pg_type.oid(), typname: pg_type.name(), typnamespace: catalog.type_namespace(pg_type), typowner: OWNER_OID,
             typtype: typtype, typcategory: category, typisdefined: true, typdelim: ",", typtypmod: -1,
             typlen: layout.length, typbyval: layout.is_by_value, typalign: layout.alignment,
             typstorage: layout.storage, typcollation: layout.collation,
             typelem: types::element(pg_type).map_or(0, Type::oid),
-            typarray: types::array_of(pg_type).map_or(0, |array| array.oid()),
-            typinput: format!("{prefix}in"), typoutput: format!("{prefix}out"),
+            typarray: catalog.array_of(pg_type).map_or(0, |array| array.oid()),
+            typinput: function("in"), typoutput: function("out"), typreceive: function("recv"), typsend: function("send"),
         };
+    }
+    Ok(())
+}
+
+pub(super) fn ranges(_: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
+    for range in types::ALL.iter() {
+        if let Kind::Range(subtype) = range.kind() {
+            let multirange = types::by_name(&range.name().replace("range", "multirange"));
+            add_row! { writer;
+                rngtypid: range.oid(), rngsubtype: subtype.oid(), rngmultitypid: multirange.map(|one| one.oid()),
+            };
+        }
     }
     Ok(())
 }
@@ -69,6 +80,7 @@ fn classify(pg_type: &Type) -> (&'static str, &'static str) {
         (Kind::Pseudo, _) | (_, Type::UNKNOWN) => ("p", "P"),
         (Kind::Range(_), _) => ("r", "R"),
         (Kind::Multirange(_), _) => ("m", "R"),
+        (Kind::Enum(_), _) => ("e", "E"),
         (Kind::Array(_), _) => ("b", "A"),
         (_, Type::BOOL) => ("b", "B"),
         (_, Type::DATE | Type::TIME | Type::TIMETZ | Type::TIMESTAMP | Type::TIMESTAMPTZ) => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use kalam_executor::{InputRows, RequestReservation};
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{DataType, Field, Value};
+use kalam_link_core::{DataType, Value};
+use kalam_model::Field;
 use kalam_sql::parse::copy::CopyStatement;
 
 use super::Connection;
@@ -13,11 +14,11 @@ use super::run_statement::{Fetch, Position};
 use crate::listener::query_error;
 use crate::listener::statement::Statement;
 use crate::protocol::command::Effect;
-use crate::protocol::copy::CopyReader;
+use crate::protocol::copy::{BinaryWriter, CopyReader};
 use crate::protocol::error::sqlstate;
 use crate::protocol::frontend::Message;
 use crate::protocol::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
-use crate::protocol::{Error, parameters, types};
+use crate::protocol::{Error, Type, parameters, types};
 
 /// The number of rows after which an import lets other tasks run.
 const ROWS_PER_YIELD: usize = 1_024;
@@ -26,6 +27,7 @@ const ROWS_PER_YIELD: usize = 1_024;
 struct Import<'a> {
     table: &'a str,
     fields: Vec<Field>,
+    types: Vec<Type>,
     rows: InputRows,
     /// The line of each row.
     lines: Vec<u64>,
@@ -54,9 +56,11 @@ impl Connection {
             Box::pin(self.run(&query, &[], Position::BeforeOthers, Fetch::InParts)).await?;
         let count = i16::try_from(rows.columns.len())
             .map_err(|_| Error::unsupported("COPY with this many columns"))?;
-        self.client
-            .output()
-            .send(&CopyOutResponse::new(0, count, vec![0; rows.columns.len()]));
+        self.client.output().send(&CopyOutResponse::new(
+            copy.format.is_binary.into(),
+            count,
+            vec![copy.format.is_binary.into(); rows.columns.len()],
+        ));
         if copy.format.has_header {
             let names = rows
                 .columns
@@ -66,11 +70,21 @@ impl Connection {
                 .output()
                 .copy_row(&names.collect(), &copy.format)?;
         }
+        let columns = Arc::clone(&rows.columns);
+        let mut binary = copy.format.is_binary.then(BinaryWriter::new);
         let sent = rows
-            .send(&mut self.client, u64::MAX, |output, row| {
-                output.copy_row(row, &copy.format)
-            })
+            .send(
+                &mut self.client,
+                u64::MAX,
+                |output, row| match &mut binary {
+                    Some(binary) => binary.row(output, row, &columns),
+                    None => output.copy_row(row, &copy.format),
+                },
+            )
             .await?;
+        if let Some(binary) = binary {
+            binary.finish(self.client.output())?;
+        }
         self.client.output().send(&CopyDone::new());
         Ok(sent)
     }
@@ -88,11 +102,17 @@ impl Connection {
         let fields = self.client.run(describing.map_err(query_error)).await?;
         let count = i16::try_from(fields.len())
             .map_err(|_| Error::unsupported("COPY with this many columns"))?;
-        self.client
-            .output()
-            .send(&CopyInResponse::new(0, count, vec![0; fields.len()]));
+        self.client.output().send(&CopyInResponse::new(
+            copy.format.is_binary.into(),
+            count,
+            vec![copy.format.is_binary.into(); fields.len()],
+        ));
         self.client.flush().await?;
+        let style = self.settings.result_style();
+        let type_of =
+            |field: &Field| types::column_type(field.data_type, style.declared_type(field));
         let mut import = Import {
+            types: fields.iter().map(type_of).collect(),
             table,
             rows: InputRows::new(fields.iter().map(|field| field.name.clone()).collect()),
             fields,
@@ -100,6 +120,9 @@ impl Connection {
             memory: RequestReservation::default(),
         };
         self.receive_rows(&mut import, copy).await?;
+        if !copy.format.is_binary && import.types.contains(&Type::TIMESTAMPTZ) {
+            self.warn_about_time_zone();
+        }
         let Import { rows, lines, .. } = import;
         let mut request = SqlRequest {
             namespace_id: query.namespace_id,
@@ -124,7 +147,7 @@ impl Connection {
         copy: &CopyStatement,
     ) -> Result<(), Error> {
         let bytes_max = self.context.limits.command_bytes_max;
-        let mut reader = CopyReader::new(copy.format.clone(), import.fields.len(), bytes_max);
+        let mut reader = CopyReader::new(copy.format.clone(), import.types.clone(), bytes_max);
         let mut is_done = false;
         while !is_done {
             match self.client.receive_copy_data().await? {
@@ -167,11 +190,12 @@ impl Import<'_> {
         let Some(row) = reader.next_row()? else {
             return Ok(false);
         };
-        for (text, field) in row.into_iter().zip(&self.fields) {
-            self.rows.push(value_of(text, field).map_err(|mut error| {
-                error.message = format!("column '{}': {}", field.name, error.message);
-                error
-            })?);
+        for ((text, field), pg_type) in row.into_iter().zip(&self.fields).zip(&self.types) {
+            self.rows
+                .push(value_of(text, field, pg_type).map_err(|mut error| {
+                    error.message = format!("column '{}': {}", field.name, error.message);
+                    error
+                })?);
         }
         self.lines.push(reader.line);
         if self.rows.size().written_bytes_min() > bytes_max {
@@ -184,11 +208,11 @@ impl Import<'_> {
 }
 
 /// Converts a value in the same way as a parameter of the column's type.
-fn value_of(text: Option<String>, field: &Field) -> Result<Value, Error> {
+fn value_of(text: Option<String>, field: &Field, pg_type: &Type) -> Result<Value, Error> {
     match (text, field.data_type) {
         (Some(text), DataType::Text) => Ok(Value::Text(text)),
         (text, data_type) => {
-            let json = parameters::to_json(text.as_deref(), &types::pg_type(data_type))?;
+            let json = parameters::to_json(text.as_deref(), pg_type)?;
             Ok(kalam_sql::typed_param(&json, data_type)?)
         }
     }

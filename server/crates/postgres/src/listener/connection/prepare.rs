@@ -118,7 +118,8 @@ impl Connection {
                 let executor = &self.context.runner.executor;
                 let describing = executor.result_columns(&caller, &request);
                 let locate = |error| statement.locate(query_error(error), &request.sql);
-                Ok(statement.columns(&self.client.run(describing.map_err(locate)).await?))
+                let fields = self.client.run(describing.map_err(locate)).await?;
+                Ok(statement.columns(&fields, self.settings.result_style()))
             }
             (None, _) => Ok(Arc::default()),
         }

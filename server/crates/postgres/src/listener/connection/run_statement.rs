@@ -18,7 +18,9 @@ use crate::listener::rows::Rows;
 use crate::listener::statement::Statement;
 use crate::protocol::command::{Action, Effect};
 use crate::protocol::error::sqlstate;
-use crate::protocol::{Error, Severity};
+use crate::protocol::{Error, Severity, rewrite};
+
+const USER_TABLE_NOTICE: &str = "this is a USER table, in which each account sees only its own rows: to choose the type of new tables, run ALTER USER … SET kalam.table_type = 'shared' or 'user', and reconnect";
 
 /// The place of a statement in its implicit transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,6 +80,10 @@ impl Connection {
         position: Position,
         fetch: Fetch,
     ) -> Result<Rows, Error> {
+        if statement.command.is_dml() {
+            self.check_settings(statement, values)?;
+        }
+        let style = self.settings.result_style();
         let params = statement
             .parameters
             .iter()
@@ -96,10 +102,21 @@ impl Connection {
         }
         if (effect, unit, fetch) == (Effect::Read, Unit::Alone, Fetch::InParts) {
             let stream = Box::pin(self.stream(&request)).await?;
-            return Ok(Rows::stream(statement.columns(&stream.fields), stream));
+            return Ok(Rows::stream(
+                statement.columns(&stream.fields, style),
+                stream,
+                style,
+            ));
         }
+        let lacks_table_type = effect == Effect::Definition
+            && self.settings.table_type().is_none()
+            && rewrite::shared_by_default(&statement.sql) != statement.sql;
+        let tables_before = lacks_table_type.then(|| self.table_count());
         let result = self.call(&request, unit).await;
         let result = result.map_err(|error| statement.locate(error, &request.sql))?;
+        if tables_before.is_some_and(|count| count < self.table_count()) {
+            self.notify(Severity::Notice, sqlstate::SUCCESS, USER_TABLE_NOTICE);
+        }
         self.transaction.has_run_query |= statement.command.is_dml();
         self.transaction.has_definitions |= effect == Effect::Definition;
         // The command tag replaces the usual message of a write or of DDL.
@@ -119,13 +136,18 @@ impl Connection {
         }
         Ok(match result.rows {
             Some(rows) => Rows::json(
-                statement.columns(&result.schema),
+                statement.columns(&result.schema, style),
                 result.schema,
                 rows,
                 result.row_count,
+                style,
             ),
             None => Rows::affected(result.row_count),
         })
+    }
+
+    fn table_count(&self) -> usize {
+        self.context.engine.catalog().tables().count()
     }
 
     /// Checks the syntax, and protects the schema `public`, which the catalog shows as an existing schema.
@@ -210,8 +232,9 @@ impl Connection {
             settings: self.settings.clone(),
             locks: self.locks.clone(),
             pid: self.client.cancel_key.pid,
+            queued: Some(Vec::new()),
         };
-        let (rows, settings) = self
+        let (rows, request) = self
             .client
             .run(
                 self.context
@@ -219,7 +242,18 @@ impl Connection {
                     .run(&self.context, request, &statement.parameters),
             )
             .await?;
-        self.settings = settings;
+        for sql in request.queued.unwrap_or_default() {
+            let definition = Statement::new(&sql, None)?;
+            self.run_in_executor(
+                &definition,
+                Effect::Definition,
+                &[],
+                Position::Last,
+                Fetch::All,
+            )
+            .await?;
+        }
+        self.settings = request.settings;
         if self.settings.role() != role.as_deref() {
             self.effective_caller(&[]).await?;
         }

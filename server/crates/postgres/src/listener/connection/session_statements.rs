@@ -1,16 +1,18 @@
 //! Runs SET, SHOW, RESET, DISCARD, DEALLOCATE and USE.
 
 use kalam_link_core::quote;
+use kalam_model::Role;
 use kalam_sql::parse::session::SessionStatement;
 
 use super::Connection;
 use super::run_statement::Position;
 use crate::listener::query_error;
 use crate::listener::rows::Rows;
+use crate::listener::statement::Statement;
 use crate::protocol::error::sqlstate;
-use crate::protocol::settings::Scope;
+use crate::protocol::settings::{Scope, has_no_effect};
 use crate::protocol::types::Column;
-use crate::protocol::{Error, Type};
+use crate::protocol::{Error, Severity, Type};
 
 impl Connection {
     pub(super) async fn run_session_statement(
@@ -39,6 +41,10 @@ impl Connection {
                         Scope::Session
                     },
                 )?;
+                if has_no_effect(name) {
+                    let message = format!("parameter \"{name}\" has no effect in KalamDB");
+                    self.notify(Severity::Notice, sqlstate::SUCCESS, &message);
+                }
                 // If this fails, the rollback restores the previous role.
                 if name.eq_ignore_ascii_case("role") {
                     self.effective_caller(&[]).await?;
@@ -56,6 +62,34 @@ impl Connection {
             S::NothingToReset => {}
         }
         Ok(Rows::default())
+    }
+
+    /// Applies `TimeZone` and `row_security` to a query or write.
+    pub(super) fn check_settings(
+        &mut self,
+        statement: &Statement,
+        values: &[Option<String>],
+    ) -> Result<(), Error> {
+        if self.settings.requested_zone().is_some() && statement.may_use_time_zone(values) {
+            self.warn_about_time_zone();
+        }
+        if self.settings.forbids_row_security()
+            && (self.caller.role == Role::User || self.role().is_some())
+        {
+            let message = "row_security is off, but row-level security can apply to this role";
+            return Err(Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+                .with_hint("run RESET row_security"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_about_time_zone(&mut self) {
+        if let Some(zone) = self.settings.requested_zone() {
+            let message = format!(
+                "dates and times are computed in UTC, not in \"{zone}\": set the time zone to UTC, and use AT TIME ZONE"
+            );
+            self.notify(Severity::Warning, sqlstate::WARNING, &message);
+        }
     }
 
     pub(super) fn use_namespace(&mut self, name: &str) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kalam_sql::parse::transaction::IsolationLevel;
 
 use crate::protocol::error::{Error, sqlstate};
+use crate::protocol::time_zone;
 use crate::protocol::values::parse_bool;
 
 /// The size limit of a value.
@@ -19,7 +20,11 @@ pub(super) enum Accepts {
     OneOf(&'static [&'static str]),
     Boolean,
     Duration,
+    /// A number between two bounds, inclusive.
+    Number(u32, u32),
+    Memory,
     Text,
+    TimeZone,
 }
 
 /// The name, the default and the accepted values of a setting.
@@ -31,9 +36,10 @@ pub(super) const LEVELS: [(IsolationLevel, &str); 3] = [
     (IsolationLevel::Serializable, "serializable"),
 ];
 
-pub(super) const DEFINITIONS: [Definition; 26] = [
+pub(super) const DEFINITIONS: &[Definition] = &[
     ("application_name", "", Accepts::Text),
     ("bytea_output", "hex", Accepts::Synonyms(&["hex"])),
+    ("check_function_bodies", "on", Accepts::Boolean),
     // SQL_ASCII asks for no conversion. psql sends it in the C locale, and asyncpg adds the quotes.
     (
         "client_encoding",
@@ -49,6 +55,16 @@ pub(super) const DEFINITIONS: [Definition; 26] = [
         "DateStyle",
         "ISO, MDY",
         Accepts::Synonyms(&["iso", "iso,mdy"]),
+    ),
+    (
+        "default_table_access_method",
+        "heap",
+        Accepts::Synonyms(&["heap"]),
+    ),
+    (
+        "default_tablespace",
+        "",
+        Accepts::Synonyms(&["", "pg_default"]),
     ),
     (
         "default_transaction_isolation",
@@ -70,7 +86,17 @@ pub(super) const DEFINITIONS: [Definition; 26] = [
     ),
     ("in_hot_standby", "off", Accepts::Nothing),
     ("integer_datetimes", "on", Accepts::Nothing),
+    (
+        "IntervalStyle",
+        "postgres",
+        Accepts::OneOf(&["postgres", "iso_8601"]),
+    ),
     ("jit", "off", Accepts::Synonyms(&["off"])),
+    (
+        "kalam.result_types",
+        "postgres",
+        Accepts::OneOf(&["postgres", "http"]),
+    ),
     (
         "kalam.table_type",
         "user",
@@ -80,6 +106,7 @@ pub(super) const DEFINITIONS: [Definition; 26] = [
     ("max_identifier_length", "63", Accepts::Nothing),
     ("max_index_keys", "32", Accepts::Nothing),
     ("role", "none", Accepts::Text),
+    ("row_security", "on", Accepts::Boolean),
     ("search_path", "public", Accepts::Text),
     ("server_encoding", "UTF8", Accepts::Nothing),
     ("server_version", "15.0", Accepts::Nothing),
@@ -90,18 +117,54 @@ pub(super) const DEFINITIONS: [Definition; 26] = [
         Accepts::Synonyms(&["on", "true"]),
     ),
     ("statement_timeout", "0", Accepts::Duration),
-    (
-        "TimeZone",
-        "UTC",
-        Accepts::Synonyms(&["utc", "etc/utc", "gmt", "0", "+00:00", "local"]),
-    ),
+    ("TimeZone", "UTC", Accepts::TimeZone),
     ("transaction_isolation", "read committed", Accepts::Nothing),
     ("transaction_read_only", "off", Accepts::Nothing),
+    ("transaction_timeout", "0", Accepts::Synonyms(&["0"])),
+    ("xmloption", "content", Accepts::Synonyms(&["content"])),
+];
+
+/// The settings that tune PostgreSQL's planner and pgvector's indexes. They are checked and stored, but have no effect.
+pub(super) const TUNING: &[Definition] = &[
+    ("enable_bitmapscan", "on", Accepts::Boolean),
+    ("enable_indexscan", "on", Accepts::Boolean),
+    ("enable_seqscan", "on", Accepts::Boolean),
+    ("hnsw.ef_search", "40", Accepts::Number(1, 1_000)),
+    (
+        "hnsw.iterative_scan",
+        "off",
+        Accepts::OneOf(&["off", "relaxed_order", "strict_order"]),
+    ),
+    (
+        "hnsw.max_scan_tuples",
+        "20000",
+        Accepts::Number(1, u32::MAX / 2),
+    ),
+    ("hnsw.scan_mem_multiplier", "1", Accepts::Number(1, 1_000)),
+    (
+        "ivfflat.iterative_scan",
+        "off",
+        Accepts::OneOf(&["off", "relaxed_order"]),
+    ),
+    ("ivfflat.max_probes", "32768", Accepts::Number(1, 32_768)),
+    ("ivfflat.probes", "1", Accepts::Number(1, 32_768)),
+    ("maintenance_work_mem", "64MB", Accepts::Memory),
+    (
+        "max_parallel_maintenance_workers",
+        "2",
+        Accepts::Number(0, 1_024),
+    ),
+    (
+        "max_parallel_workers_per_gather",
+        "2",
+        Accepts::Number(0, 1_024),
+    ),
 ];
 
 pub(super) fn find(name: &str) -> Result<&'static Definition, Error> {
     let found = DEFINITIONS
         .iter()
+        .chain(TUNING)
         .find(|(known, ..)| known.eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
         Error::new(
@@ -128,7 +191,7 @@ pub(super) fn normalize(
             names
                 .contains(&&*lower.replace(' ', ""))
                 .then(|| default.to_owned()),
-            default.to_owned(),
+            format!("'{default}'"),
         ),
         Accepts::OneOf(names) => (
             names.contains(&&*lower).then_some(lower),
@@ -142,11 +205,28 @@ pub(super) fn normalize(
             parse_duration(value).map(format_duration),
             "milliseconds, or a duration such as '5s'".to_owned(),
         ),
+        Accepts::Number(min, max) => (
+            value
+                .parse()
+                .ok()
+                .filter(|number| (f64::from(min)..=f64::from(max)).contains(number))
+                .map(|number: f64| number.to_string()),
+            format!("a number from {min} to {max}"),
+        ),
+        Accepts::Memory => (
+            is_memory_size(value).then(|| value.to_owned()),
+            "a size such as '64MB'".to_owned(),
+        ),
         Accepts::Text => (
-            (value.len() <= VALUE_BYTES_MAX && !value.contains('\0')).then(|| value.to_owned()),
+            (!value.contains('\0')).then(|| value.to_owned()),
             format!("at most {VALUE_BYTES_MAX} bytes of text"),
         ),
+        Accepts::TimeZone => (
+            time_zone::normalize(value).map(str::to_owned),
+            default.to_owned(),
+        ),
     };
+    let normalized = normalized.filter(|value| value.len() <= VALUE_BYTES_MAX);
     normalized.ok_or_else(|| {
         Error::new(
             sqlstate::INVALID_PARAMETER_VALUE,
@@ -154,6 +234,17 @@ pub(super) fn normalize(
         )
         .with_hint(format!("use {expected}"))
     })
+}
+
+fn is_memory_size(text: &str) -> bool {
+    let number = ["kB", "MB", "GB", "TB"]
+        .into_iter()
+        .find_map(|unit| text.strip_suffix(unit));
+    number
+        .unwrap_or(text)
+        .trim()
+        .parse::<f64>()
+        .is_ok_and(|number| number > 0.0)
 }
 
 pub(super) const fn on_or_off(is_on: bool) -> &'static str {

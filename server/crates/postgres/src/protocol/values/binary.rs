@@ -4,6 +4,7 @@
 use bytes::{Buf, BufMut, BytesMut};
 use fallible_iterator::FallibleIterator;
 use kalam_link_core::cell::{UuidText, parse_uuid};
+use kalam_sql::functions::Interval;
 use postgres_protocol::{IsNull, types as wire};
 use postgres_types::{Kind, Type};
 
@@ -90,13 +91,23 @@ pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Optio
         Type::TIMESTAMP | Type::TIMESTAMPTZ => {
             out.put_i64(time::parse_timestamp(text)? - EPOCH_DAYS * DAY_MICROS)
         }
+        Type::INTERVAL => {
+            let interval = Interval::parse(text)?;
+            out.put_i64(interval.micros);
+            out.put_i32(interval.days);
+            out.put_i32(interval.months);
+        }
+        Type::JSONB => {
+            out.put_u8(JSONB_VERSION);
+            out.put_slice(text.as_bytes());
+        }
         Type::JSON | Type::VOID | Type::PG_NODE_TREE => out.put_slice(text.as_bytes()),
         _ if is_string(pg_type) => out.put_slice(text.as_bytes()),
         _ if *pg_type == *VECTOR => {
             let mut floats = text.strip_prefix('[')?.strip_suffix(']')?.split(',');
             out.put_u16(u16::try_from(floats.clone().count()).ok()?);
             out.put_u16(0);
-            floats.try_for_each(|float| from_text(float, &Type::FLOAT4, out))?;
+            floats.try_for_each(|float| from_text(float.trim_ascii(), &Type::FLOAT4, out))?;
         }
         _ => array_from_text(text, pg_type, out)?,
     }
@@ -108,7 +119,11 @@ fn array_to_text(bytes: &[u8], pg_type: &Type) -> Option<String> {
         return None;
     };
     let array = wire::array_from_sql(bytes).ok()?;
-    if array.element_type() != element_type.oid() || array.dimensions().count().ok()? > 1 {
+    // The catalog shows a VARCHAR(n)[] column with that type, but its results are text[].
+    let is_expected = array.element_type() == element_type.oid()
+        || (is_string(element_type)
+            && Type::from_oid(array.element_type()).is_some_and(|sent| is_string(&sent)));
+    if !is_expected || array.dimensions().count().ok()? > 1 {
         return None;
     }
     // The count in the header is not trusted for an allocation.
@@ -129,19 +144,20 @@ fn array_from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Option<()>
     let Kind::Array(element_type) = pg_type.kind() else {
         return None;
     };
-    let (elements, lower_bound) = match *pg_type {
+    let ((mut lengths, elements), lower_bound) = match *pg_type {
         Type::INT2_VECTOR | Type::OID_VECTOR => (
-            text.split_whitespace()
-                .map(|number| Some(number.to_owned()))
-                .collect(),
+            array::flatten(&format!("{{{}}}", text.replace(' ', ",")))?,
             0,
         ),
-        _ => (array::parse(text).ok()?, 1),
+        _ => (array::flatten(text)?, 1),
     };
-    let len = i32::try_from(elements.len()).ok()?;
-    let dimension = (len > 0).then_some(wire::ArrayDimension { len, lower_bound });
+    if elements.is_empty() {
+        lengths.clear();
+    }
     wire::array_to_sql(
-        dimension,
+        lengths
+            .into_iter()
+            .map(|len| wire::ArrayDimension { len, lower_bound }),
         element_type.oid(),
         elements,
         |element: Option<String>, out| match element {

@@ -46,6 +46,12 @@ pub(crate) fn normalize(text: &str, pg_type: &Type) -> Option<String> {
     format(number, pg_type)
 }
 
+/// Returns whether the text is a date or a timestamp without a time zone.
+pub(crate) fn lacks_zone(text: &str) -> bool {
+    date(text.trim_ascii())
+        .is_some_and(|(_, rest)| time_of_day(rest).map_or(rest, |(_, zone)| zone).is_empty())
+}
+
 /// Returns the microseconds since 1970 of a leading date, and the rest of the text.
 fn date(text: &str) -> Option<(i64, &str)> {
     DATE_FORMATS.iter().find_map(|format| {

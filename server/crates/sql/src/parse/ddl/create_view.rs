@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parse::dml::check_distinct;
-use crate::parse::{check_query_round_trip, checked_query};
+use crate::parse::{check_query_round_trip, checked_query, session};
 use crate::query_allowlist::check_stored;
 use crate::statement::{CreateView, Statement};
 use crate::token_reader::TokenReader;
@@ -17,13 +17,14 @@ pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<
             "use CREATE OR REPLACE VIEW",
         ));
     }
-    let view = input.new_table("the name of a view")?;
+    let view = input.new_object("the name of a view")?;
     let mut columns = Vec::new();
     if input.eat_token(&Token::LParen) {
         columns = input.comma_separated(|input| input.new_name("the name of a column"))?;
         input.expect_token(&Token::RParen)?;
     }
     check_distinct(&columns)?;
+    input.after("WITH", security_invoker)?;
     input.expect("AS")?;
     let query = checked_query(input)?;
     check_stored(&query)?;
@@ -34,4 +35,18 @@ pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<
         columns,
         query,
     })))
+}
+
+/// Parses `(security_invoker = true)`, which describes every view.
+fn security_invoker(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    input.expect_token(&Token::LParen)?;
+    if !input.eat("security_invoker")
+        || (input.eat_token(&Token::Eq) && !matches!(&*session::value(input)?, "true" | "on"))
+    {
+        return Err(Error::unsupported_with_hint(
+            "this option of a view",
+            "remove it: a view always runs with the caller's permissions",
+        ));
+    }
+    input.expect_token(&Token::RParen)
 }

@@ -3,7 +3,7 @@
 //! The executor puts these clauses into a generated query, next to the table that the statement changes. They must not
 //! hide that table, or the statement could make up the rows that it claims to replace.
 
-use kalam_model::check_identifier;
+use kalam_model::object_name::check_table_name;
 use sqlparser::ast::{self, Query, SetExpr, TableFactor, TableWithJoins, With};
 
 use crate::error::Error;
@@ -20,7 +20,7 @@ pub(super) fn write_sources(
 ) -> Result<WriteSources, Error> {
     // The planner would take a CTE named "ns.t" for the table `ns.t`.
     for cte in with.iter().flat_map(|with| &with.cte_tables) {
-        check_identifier(&cte.alias.name.value)?;
+        check_table_name(&cte.alias.name.value)?;
     }
     for tables in &from {
         check_joins(tables)?;

@@ -70,7 +70,10 @@ pub(super) fn create(
     kind: RoutineKind,
     replaces: bool,
 ) -> Result<CreateRoutine, Error> {
-    let (name, arguments) = (input.new_table("the name of a routine")?, arguments(input)?);
+    let (name, arguments) = (
+        input.new_object("the name of a routine")?,
+        arguments(input)?,
+    );
     let returns = match kind {
         RoutineKind::Function => returns(input)?,
         RoutineKind::Procedure => WrittenReturn::Type(ReturnType::Void),
