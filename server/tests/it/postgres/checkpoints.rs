@@ -2,10 +2,9 @@
 
 use serde_json::Value;
 
-use super::start;
-use crate::harness::PgClient;
+use crate::harness::{PgClient, TestNode};
 
-/// 20 threads have 10 checkpoints each, and the thread `long` has 1,000. A checkpoint has two blobs and one write.
+/// 20 threads have 10 checkpoints each, and the thread `long` has 100. A checkpoint has two blobs and one write.
 const SETUP: &str = "
     CREATE TABLE checkpoints (thread TEXT, id INT, checkpoint JSONB, PRIMARY KEY (thread, id));
     CREATE TABLE blobs (thread TEXT, channel TEXT, version TEXT, blob BYTEA, PRIMARY KEY (thread, channel, version));
@@ -13,8 +12,8 @@ const SETUP: &str = "
     CREATE INDEX ON checkpoints (thread);
     CREATE INDEX ON blobs (thread);
     CREATE INDEX ON writes (thread);
-    INSERT INTO checkpoints SELECT CASE WHEN n > 1000 THEN concat('t_', n % 20) ELSE 'long' END, n,
-        jsonb_build_object('versions', jsonb_build_object('a', n, 'b', n)) FROM generate_series(1, 1200) n;
+    INSERT INTO checkpoints SELECT CASE WHEN n > 100 THEN concat('t_', n % 20) ELSE 'long' END, n,
+        jsonb_build_object('versions', jsonb_build_object('a', n, 'b', n)) FROM generate_series(1, 300) n;
     INSERT INTO blobs SELECT thread, key, value, X'00ff' FROM checkpoints, jsonb_each_text(checkpoint -> 'versions');
     INSERT INTO writes SELECT thread, id, 0, NULL FROM checkpoints";
 
@@ -52,9 +51,9 @@ async fn check_reads(client: &mut PgClient) {
         .await;
     }
     let all = history("long");
-    assert_plan(client, &format!("EXPLAIN ANALYZE {all}"), "LongRun", 4_000).await;
+    assert_plan(client, &format!("EXPLAIN ANALYZE {all}"), "LongRun", 400).await;
     let listed = rows(client, &all).await;
-    assert_eq!(listed.len(), 1_000);
+    assert_eq!(listed.len(), 100);
     assert_eq!(listed[..2], rows(client, &format!("{all} LIMIT 2")).await);
     // The store searches a namespace and its descendants in this way.
     let subtree =
@@ -64,7 +63,9 @@ async fn check_reads(client: &mut PgClient) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_latest_checkpoint_reads_only_its_own_rows_in_both_tiers() {
-    let (node, mut root) = start(SETUP).await;
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "50")]).await;
+    let mut root = PgClient::open(&node, "root").await;
+    root.ok(SETUP).await;
     check_reads(&mut root).await;
     for table in ["checkpoints", "blobs", "writes"] {
         root.ok(&format!("STORAGE FLUSH TABLE {table}")).await;
