@@ -1,7 +1,7 @@
 //! Assignment coercion: converts a value to the type of a column without loss, or fails.
 //!
 //! Values are never truncated, wrapped or rounded. The exceptions are a DOUBLE assigned to a FLOAT and a decimal
-//! assigned to either float type, which become the nearest representable value.
+//! assigned to either float type, which become the nearest representable value. TIMESTAMP(p) rounds too.
 //!
 //! Each column type accepts these values in addition to its own:
 //!
@@ -23,10 +23,12 @@
 
 use kalam_link_core::cell::{parse_uuid, value_from_cell};
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::ColumnDef;
+use kalam_model::{ColumnDef, DeclaredType};
 
+use crate::array;
 use crate::cast::{decimal_of_float, invalid};
 use crate::error::{EPOCH_HINT, Error};
+use crate::library::enums::find_label;
 
 pub mod assignment_cast;
 pub mod time;
@@ -38,9 +40,44 @@ const DOUBLE_EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Converts `value` to the type of `column`. Does not check NOT NULL.
 pub fn coerce(value: Value, column: &ColumnDef) -> Result<Value, Error> {
-    to_type(value, column.data_type)
-        .and_then(|value| check_length(value, column))
-        .map_err(|error| in_column(error, column))
+    match &column.declared {
+        Some(declared) if !value.is_null() => to_declared(value, declared, column),
+        _ => to_type(value, column.data_type).and_then(|value| check_length(value, column)),
+    }
+    .map_err(|error| in_column(error, column))
+}
+
+/// Checks a value against the declared type of its column, and returns its stored form.
+fn to_declared(value: Value, declared: &DeclaredType, column: &ColumnDef) -> Result<Value, Error> {
+    match declared {
+        DeclaredType::Enum(of) => match &value {
+            Value::Text(text) => find_label(of, text).map(|_| value),
+            other => Err(type_mismatch(other, DataType::Text)),
+        },
+        DeclaredType::Precision(digits) => {
+            round_timestamp(to_type(value, column.data_type)?, *digits)
+        }
+        DeclaredType::Vector => to_unsized_vector(value),
+        DeclaredType::Array(element) => Ok(array::encode(&array::parse(
+            &value,
+            &element.column(&column.name),
+        )?)),
+        _ => check_length(to_type(value, column.data_type)?, column),
+    }
+}
+
+/// Rounds to a number of fractional digits. As in PostgreSQL, a tie is rounded away from the start of the year 2000.
+fn round_timestamp(mut value: Value, digits: u8) -> Result<Value, Error> {
+    const YEAR_2000_MICROS: i64 = 10_957 * DAY_MICROS;
+    if let Value::Timestamp(micros) | Value::DateTime(micros) = &mut value {
+        let unit = 10_i64.pow(6 - u32::from(digits));
+        let half = (unit - i64::from(*micros < YEAR_2000_MICROS)) / 2;
+        let rounded = micros
+            .checked_add(half)
+            .and_then(|sum| sum.div_euclid(unit).checked_mul(unit));
+        *micros = rounded.ok_or(Error::out_of_range(DataType::Timestamp))?;
+    }
+    Ok(value)
 }
 
 pub fn in_column(error: Error, column: &ColumnDef) -> Error {
@@ -320,6 +357,32 @@ pub fn check_json(text: &str) -> Result<(), Error> {
     serde_json::from_str::<&serde_json::value::RawValue>(text)
         .map(|_| ())
         .map_err(|_| invalid(text, DataType::Json))
+}
+
+/// Converts a vector of any dimension to a JSON array of its FLOAT values.
+fn to_unsized_vector(value: Value) -> Result<Value, Error> {
+    let floats = match value {
+        Value::Embedding(floats) => floats,
+        Value::Text(text) | Value::Json(text) => {
+            let length = text
+                .split(',')
+                .count()
+                .min(DataType::EMBEDDING_MAX as usize);
+            embedding_from_json(&text, length as u32)?
+        }
+        _ => {
+            return Err(Error::argument(
+                "a VECTOR must be a list of numbers, such as '[1, 0.5]'",
+            ));
+        }
+    };
+    Error::check_count(floats.len(), DataType::EMBEDDING_MAX as usize, "dimensions")?;
+    let text = format!(
+        "[{}]",
+        Vec::from_iter(floats.iter().map(f32::to_string)).join(",")
+    );
+    // This rejects NaN and infinity.
+    check_json(&text).map(|()| Value::Json(text))
 }
 
 pub fn embedding_from_json(text: &str, length: u32) -> Result<Vec<f32>, Error> {

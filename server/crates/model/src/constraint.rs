@@ -54,6 +54,9 @@ pub struct ForeignKey {
     /// In a command that creates a table, the table's placeholder number stands for the table itself.
     pub parent: TableNumber,
     pub on_delete: OnDelete,
+    /// The ON UPDATE action, unless it is NO ACTION. It never runs, because keys are immutable, but migration tools compare it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_update: Option<OnDelete>,
 }
 
 /// The referential action that deleting a parent row has on its child rows.

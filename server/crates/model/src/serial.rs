@@ -6,6 +6,7 @@
 use kalam_link_core::DataType;
 use serde::{Deserialize, Serialize};
 
+use crate::constraint::default_name;
 use crate::table::{ColumnDef, ColumnId, TableDef};
 
 /// The SQL text of a serial column's default.
@@ -19,6 +20,21 @@ pub struct SerialCounter {
     pub restart_version: u32,
     /// The lowest number that has not been reserved.
     pub next: u64,
+}
+
+/// The sequence that a column owns. It describes the column's counter to PostgreSQL's tools.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    pub name: String,
+    pub start: u64,
+    pub identity: Option<Identity>,
+}
+
+/// The form of `GENERATED … AS IDENTITY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Identity {
+    Always,
+    ByDefault,
 }
 
 impl ColumnDef {
@@ -43,13 +59,28 @@ impl ColumnDef {
 }
 
 impl TableDef {
+    /// Returns the sequence of a column, or the one that SERIAL implies.
+    #[must_use]
+    pub fn sequence(&self, column: &ColumnDef) -> Sequence {
+        let stored = self.options.sequences.get(&column.id).cloned();
+        stored.unwrap_or_else(|| Sequence {
+            name: default_name(&self.id.name, std::slice::from_ref(&column.name), "seq"),
+            start: 1,
+            identity: None,
+        })
+    }
+
     /// Returns the position at which a column's counter was last started or restarted.
     #[must_use]
     pub fn serial_start(&self, column: ColumnId) -> SerialCounter {
         let restart = self.options.serial_restarts.get(&column).copied();
         restart.unwrap_or(SerialCounter {
             restart_version: 0,
-            next: 1,
+            next: self
+                .options
+                .sequences
+                .get(&column)
+                .map_or(1, |one| one.start),
         })
     }
 

@@ -11,6 +11,8 @@ pub mod constraint;
 pub mod copy;
 pub(crate) mod ddl;
 pub(crate) mod dml;
+pub mod enum_type;
+pub mod extension;
 pub mod index;
 pub(crate) mod option_list;
 pub mod policy;
@@ -69,8 +71,11 @@ pub struct Parsed {
     pub parameters: usize,
     /// Whether the statement is a query with FOR UPDATE or FOR SHARE. Its syntax tree no longer has the clause.
     pub has_locking_clause: bool,
+    pub has_for_update: bool,
     /// The statement's text with the real name in place of the alias `public`, if it uses the alias.
     pub resolved_text: Option<Arc<str>>,
+    /// The notices about the text of a DDL statement.
+    pub notices: Vec<String>,
 }
 
 impl Parsed {
@@ -157,8 +162,10 @@ fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Pars
         statement,
         range: 0..text.len(),
         parameters: if is_definition { 0 } else { tokens.parameters },
-        has_locking_clause: input.has_locking_clause,
+        has_locking_clause: input.locking_clause.is_some(),
+        has_for_update: input.locking_clause == Some(sqlparser::ast::LockType::Update),
         resolved_text: input.alias.resolved_text(text).map(Arc::from),
+        notices: input.notices,
     })
 }
 
@@ -276,7 +283,7 @@ fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if let Some(call) = call::of_query(&query) {
         return Ok(call);
     }
-    input.has_locking_clause = transaction::take_locking_clauses(&mut query)?;
+    input.locking_clause = transaction::take_locking_clauses(&mut query)?;
     check_query(&mut query)?;
     Ok(Statement::Select(query))
 }
@@ -429,10 +436,16 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
     if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::create_namespace(input)
+    } else if input.eat("EXTENSION") {
+        extension::create(input).map(Statement::Extension)
     } else if input.eat("USER") {
         user::create_user(input)
+    } else if input.eat("TYPE") {
+        enum_type::create(input)
     } else if input.eat("VIEW") {
         ddl::create_view(input, false)
+    } else if input.eat("SEQUENCE") {
+        ddl::create_sequence(input)
     } else if input.eat("OR REPLACE VIEW") {
         ddl::create_view(input, true)
     } else {
@@ -442,12 +455,18 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("ALTER")?;
-    if input.eat("TABLE") {
+    if ddl::owner_change(input)? {
+        Ok(Statement::NoEffect)
+    } else if input.eat("SEQUENCE") {
+        ddl::alter_sequence(input)
+    } else if input.eat("TABLE") {
         ddl::alter_table(input)
     } else if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::alter_namespace(input)
     } else if input.eat("USER") {
         user::alter_user(input)
+    } else if input.eat("TYPE") {
+        enum_type::alter(input)
     } else {
         Err(ddl::unknown_object(input, "ALTER"))
     }
@@ -460,8 +479,12 @@ fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
     if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::drop_namespace(input)
+    } else if input.eat("EXTENSION") {
+        extension::drop(input).map(Statement::Extension)
     } else if input.eat("USER") {
         user::drop_user(input)
+    } else if input.eat("TYPE") {
+        enum_type::drop(input)
     } else if input.eat("VIEW") {
         ddl::drop_view(input)
     } else {

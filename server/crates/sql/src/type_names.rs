@@ -2,30 +2,110 @@
 
 use kalam_functions::decimal_arithmetic::{DECIMAL_PRECISION_DEFAULT, DECIMAL_SCALE_DEFAULT};
 use kalam_link_core::{DataType, Decimal};
-use sqlparser::ast::{CharacterLength, DataType as Written, ExactNumberInfo, TimezoneInfo};
+use kalam_model::{ColumnType, DeclaredType, EnumType, TypeSynonym};
+use sqlparser::ast::{
+    ArrayElemTypeDef, CharacterLength, DataType as Written, ExactNumberInfo, TimezoneInfo,
+};
 
+use crate::enum_names::written_name;
 use crate::error::Error;
 
-/// A data type, with the maximum length of VARCHAR(n) and CHAR(n).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ColumnType {
-    pub data_type: DataType,
-    pub max_chars: Option<u32>,
-}
+pub(crate) const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
+                    TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
 
-impl From<DataType> for ColumnType {
-    fn from(data_type: DataType) -> Self {
-        Self {
-            data_type,
-            max_chars: None,
-        }
+/// Resolves the type in a column definition.
+pub(crate) fn defined_type(written: &Written) -> Result<ColumnType, Error> {
+    if is_unsized_vector(written) {
+        return Ok(ColumnType::declared(DataType::Json, DeclaredType::Vector));
+    }
+    if is_custom(written, "jsonpath") {
+        return Err(unsupported_type(written, "store the path as TEXT"));
+    }
+    match element_type(written) {
+        Some(element) => array_type(defined_type(element)?),
+        None => declared_scalar(written).map_or_else(|| with_synonym(written), Ok),
     }
 }
 
-const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
-                    TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
+fn with_synonym(written: &Written) -> Result<ColumnType, Error> {
+    let synonym = match written {
+        Written::Varchar(None) | Written::CharacterVarying(None) => TypeSynonym::Varchar,
+        Written::Char(_) | Written::Character(_) => TypeSynonym::Char,
+        _ if is_unconstrained_decimal(written) => TypeSynonym::Numeric,
+        _ => return column_type(written),
+    };
+    Ok(ColumnType {
+        declared: Some(DeclaredType::Synonym(synonym)),
+        ..column_type(written)?
+    })
+}
 
-/// Resolves the type of a column, a cast or a typed literal.
+/// Resolves an enum, whose labels are not known yet, TIMESTAMP(p), or a DECIMAL with too many fractional digits.
+fn declared_scalar(written: &Written) -> Option<ColumnType> {
+    const WIDE_DECIMAL: DataType = DataType::Decimal {
+        precision: Decimal::PRECISION_MAX,
+        scale: 18,
+    };
+    let (data_type, declared) = match *written {
+        Written::Timestamp(Some(digits @ 0..6), zone) => (
+            cast_type(&Written::Timestamp(None, zone)).ok()?,
+            DeclaredType::Precision(digits as u8),
+        ),
+        Written::Datetime(Some(digits @ 0..6)) => {
+            (DataType::DateTime, DeclaredType::Precision(digits as u8))
+        }
+        Written::Decimal(info) | Written::Numeric(info) | Written::Dec(info) => {
+            let ExactNumberInfo::PrecisionAndScale(precision @ 39..=1_000, scale @ 18..=1_000) =
+                info
+            else {
+                return None;
+            };
+            let (precision, scale) = (precision as u16, scale as u16);
+            // Every stored value must also fit the declared type.
+            (precision >= scale + 20)
+                .then_some((WIDE_DECIMAL, DeclaredType::WideDecimal { precision, scale }))?
+        }
+        _ => {
+            let id = written_name(written).filter(|_| column_type(written).is_err())?;
+            let labels = Vec::new();
+            (
+                DataType::Text,
+                DeclaredType::Enum(EnumType { id, labels }.into()),
+            )
+        }
+    };
+    Some(ColumnType::declared(data_type, declared))
+}
+
+/// Returns the type of a column whose values are arrays of `element`.
+pub(crate) fn array_type(element: ColumnType) -> Result<ColumnType, Error> {
+    if matches!(element.data_type, DataType::File | DataType::Embedding(_))
+        || matches!(
+            element.declared,
+            Some(DeclaredType::Array(_) | DeclaredType::Vector)
+        )
+    {
+        return Err(Error::unsupported_with_hint(
+            format!("a column of type {element}[]"),
+            "use JSON or a child table",
+        ));
+    }
+    Ok(ColumnType::declared(
+        DataType::Json,
+        DeclaredType::array_of(element),
+    ))
+}
+
+/// Returns the element type of an array type. As in PostgreSQL, a size has no meaning.
+#[must_use]
+pub fn element_type(written: &Written) -> Option<&Written> {
+    match written {
+        Written::Array(ArrayElemTypeDef::SquareBracket(element, _)) => Some(element),
+        _ => None,
+    }
+}
+
+/// Resolves a scalar type of a column, a cast or a typed literal.
 pub fn column_type(written: &Written) -> Result<ColumnType, Error> {
     let data_type = match written {
         Written::Boolean | Written::Bool => DataType::Boolean,
@@ -57,12 +137,19 @@ pub fn column_type(written: &Written) -> Result<ColumnType, Error> {
         Written::Time(None | Some(6), TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
             DataType::Time
         }
-        Written::JSON | Written::JSONB => DataType::Json,
+        Written::JSON => DataType::Json,
+        Written::JSONB => return Ok(ColumnType::declared(DataType::Json, DeclaredType::Jsonb)),
         Written::Bytes(None) | Written::Binary(None) | Written::Blob(None) | Written::Bytea => {
             DataType::Bytes
         }
         Written::Uuid => DataType::Uuid,
-        Written::Custom(name, arguments) if is_vector_name(&name.to_string()) => {
+        Written::Custom(_, arguments) if arguments.is_empty() && is_custom(written, "jsonpath") => {
+            DataType::Text
+        }
+        Written::Custom(name, arguments)
+            if is_custom(written, "vector")
+                || name.to_string().eq_ignore_ascii_case("EMBEDDING") =>
+        {
             embedding(&name.to_string().to_ascii_uppercase(), arguments)?
         }
         Written::Timestamp(Some(_), _) => {
@@ -90,10 +177,11 @@ pub const fn is_unconstrained_decimal(written: &Written) -> bool {
     )
 }
 
-/// Returns whether the type is pgvector's `vector` without a dimension, which only a cast accepts.
+/// Returns whether the type is pgvector's `vector` without a dimension.
 #[must_use]
 pub fn is_unsized_vector(written: &Written) -> bool {
-    matches!(written, Written::Custom(name, arguments) if arguments.is_empty() && name.to_string().eq_ignore_ascii_case("VECTOR"))
+    matches!(written, Written::Custom(_, arguments) if arguments.is_empty())
+        && is_custom(written, "vector")
 }
 
 fn decimal(info: ExactNumberInfo) -> Result<DataType, Error> {
@@ -138,6 +226,7 @@ fn text(
     Ok(ColumnType {
         data_type: DataType::Text,
         max_chars,
+        declared: None,
     })
 }
 
@@ -145,8 +234,15 @@ fn unsupported_type(written: &Written, hint: &'static str) -> Error {
     Error::unsupported_with_hint(format!("the type {written}"), hint)
 }
 
-fn is_vector_name(name: &str) -> bool {
-    name.eq_ignore_ascii_case("EMBEDDING") || name.eq_ignore_ascii_case("VECTOR")
+/// Returns whether the type has this name. Its schema can be any, because an extension can be created anywhere.
+fn is_custom(written: &Written, expected: &str) -> bool {
+    let Written::Custom(name, _) = written else {
+        return false;
+    };
+    name.0
+        .last()
+        .and_then(|part| part.as_ident())
+        .is_some_and(|last| crate::fold(last) == expected)
 }
 
 fn embedding(name: &str, arguments: &[String]) -> Result<DataType, Error> {

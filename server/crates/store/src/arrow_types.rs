@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use kalam_link_core::DataType;
-use kalam_model::ColumnDef;
+use kalam_model::{ColumnDef, DeclaredType};
 
 /// The key of the field metadata that holds the column type as JSON.
 pub const TYPE_METADATA: &str = "kalam:type";
+
+/// The key of the field metadata that holds the declared type as JSON.
+pub const DECLARED_METADATA: &str = "kalam:declared";
 
 /// The name of the hidden column that every table has.
 pub const SEQ_COLUMN: &str = "_seq";
@@ -49,7 +52,20 @@ pub fn typed_field(name: &str, data_type: DataType, nullable: bool) -> Field {
 /// Builds the field for a column.
 #[must_use]
 pub fn arrow_field(column: &ColumnDef) -> Field {
-    typed_field(&column.name, column.data_type, column.nullable)
+    let field = typed_field(&column.name, column.data_type, column.nullable);
+    with_declared(field, column.declared.as_ref())
+}
+
+/// Records a declared type in the metadata of a field.
+#[must_use]
+pub fn with_declared(mut field: Field, declared: Option<&DeclaredType>) -> Field {
+    if let Some(declared) = declared.filter(|own| own.is_in_results()) {
+        let json = serde_json::to_string(declared).expect("a declared type is plain data");
+        field
+            .metadata_mut()
+            .insert(DECLARED_METADATA.to_owned(), json);
+    }
+    field
 }
 
 /// Builds the field for `_seq`.

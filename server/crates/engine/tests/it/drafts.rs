@@ -23,6 +23,7 @@ fn parent_and_child() -> (Fixture, WriteCommand, Command) {
             columns: vec![ColumnId(1)],
             parent: parent.def.number,
             on_delete: OnDelete::Cascade,
+            on_update: None,
         }),
         state: ConstraintState::Valid,
     });

@@ -1,6 +1,7 @@
 //! Passes an autocommit statement to the module that executes it.
 
 use kalam_engine::cluster::BoxFuture;
+use kalam_link_core::diagnostics::Severity;
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -101,7 +102,13 @@ async fn run_plain(
             }
             match routing::target(env, other)? {
                 Some(target) => Box::pin(forwarding::utility(env, target)).await,
-                None => run_utility_boxed(env, other).await,
+                None => {
+                    let mut result = run_utility_boxed(env, other).await?;
+                    for notice in &prepared.parsed.notices {
+                        result.notify(Severity::Notice, notice.clone());
+                    }
+                    Ok(result)
+                }
             }
         }
     }
@@ -133,6 +140,7 @@ async fn run_utility(
             if_exists,
             cascade,
         } => ddl::namespaces::remove(env, name, *if_exists, *cascade).await,
+        Statement::NoEffect => ddl::no_effect(env),
         Statement::ShowNamespaces => Ok(ddl::namespaces::show(env)),
         Statement::CreateTable(create) => ddl::tables::create(env, create).await,
         Statement::AlterTable { table, change } => ddl::alter_table::run(env, table, change).await,
@@ -150,9 +158,11 @@ async fn run_utility(
         }
         Statement::ShowCreate(statement) => ddl::show_create::run(env, statement).await,
         Statement::ShowStats { table } => ddl::show_tables::stats(env, table).await,
+        Statement::Extension(statement) => Box::pin(ddl::extensions::run(env, statement)).await,
         Statement::Index(statement) => ddl::indexes::run(env, statement).await,
         Statement::Policy(statement) => ddl::policies::run(env, statement).await,
         Statement::Routine(statement) => Box::pin(ddl::routines::run(env, statement)).await,
+        Statement::Type(statement) => Box::pin(ddl::enum_types::run(env, statement)).await,
         Statement::DoWithDdl { body } => {
             Box::pin(routines::run_with_ddl(env, body, run_boxed)).await
         }

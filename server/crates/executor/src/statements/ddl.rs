@@ -8,12 +8,15 @@ mod constraints;
 pub(crate) mod create_table_from;
 mod definition_change;
 pub(crate) mod drop_relations;
+pub(crate) mod enum_types;
+pub(crate) mod extensions;
 pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
 mod rename_table;
 mod rollback;
 pub(crate) mod routines;
+mod sequences;
 pub(crate) mod show_create;
 pub(crate) mod show_tables;
 pub(crate) mod storages;
@@ -23,7 +26,13 @@ pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};
 use kalam_planner::Error;
+use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+
+pub(crate) fn no_effect(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    Ok(env.message("Nothing was changed".to_owned()))
+}
 
 fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Error> {
     if env.caller.may(action) {

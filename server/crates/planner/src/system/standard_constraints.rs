@@ -101,7 +101,7 @@ fn referential_constraints(def: &TableDef, constraint: &ConstraintDescription) -
     };
     let rules = [
         text("NONE"),
-        text("NO ACTION"),
+        text(constraint.on_update.unwrap_or("NO ACTION")),
         optional_text(constraint.on_delete),
     ];
     vec![[qualified(def, &constraint.name), referenced, rules].concat()]

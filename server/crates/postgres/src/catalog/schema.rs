@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{
-    Caller, DataType, IndexDef, Namespace, NamespaceDef, RoutineDef, TableDef, UserId, ViewDef,
+    Caller, Field, IndexDef, Namespace, NamespaceDef, RoutineDef, TableDef, UserId, ViewDef,
 };
 
 /// The objects that one caller may see. Every other object behaves like a missing one.
@@ -30,7 +30,7 @@ pub(crate) struct Table {
 /// A view with the columns of its planned query.
 pub(crate) struct View {
     pub def: Arc<ViewDef>,
-    pub columns: Vec<(String, DataType)>,
+    pub columns: Vec<Field>,
 }
 
 impl Schema {

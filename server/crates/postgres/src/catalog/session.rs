@@ -15,6 +15,8 @@ pub(crate) trait Session {
     fn now(&self) -> Timestamp;
     /// Returns whether the lock was acquired or released.
     fn advisory_lock(&mut self, request: LockRequest) -> Result<bool, Error>;
+    /// Queues DDL, which the connection runs before it returns the result.
+    fn run_after_query(&mut self, sql: String) -> Result<(), Error>;
     /// Fails if the statement was cancelled or has timed out.
     fn check_interrupt(&self) -> Result<(), Error>;
 }

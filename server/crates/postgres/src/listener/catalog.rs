@@ -39,6 +39,8 @@ pub(super) struct CatalogRequest {
     pub settings: Settings,
     pub locks: Option<Arc<HeldLocks>>,
     pub pid: i32,
+    /// The DDL that the query has queued, or `None` if it may not queue any.
+    pub queued: Option<Vec<String>>,
 }
 
 impl CatalogRequest {
@@ -83,16 +85,16 @@ impl CatalogRunner {
         }
     }
 
-    /// Returns the result and the settings, which the query may have changed. Dropping the future stops the thread.
+    /// Returns the result and the request, whose state the query may have changed. Dropping the future stops the thread.
     pub async fn run(
         &self,
         context: &Context,
         request: CatalogRequest,
         parameters: &[Parameter],
-    ) -> Result<(Rows, Settings), Error> {
+    ) -> Result<(Rows, CatalogRequest), Error> {
         let account = request.account();
         let (types, columns) = describe(&request.query, parameters)?;
-        let (rows, settings) = self.run_on_thread(context, request, types).await?;
+        let (rows, request) = self.run_on_thread(context, request, types).await?;
         let bytes = rows
             .iter()
             .flatten()
@@ -100,7 +102,7 @@ impl CatalogRunner {
             .sum();
         let unsent = context.runner.executor.reserve_response(&account, bytes)?;
         context.runner.metrics.statements_done(1);
-        Ok((Rows::text(columns, rows, unsent), settings))
+        Ok((Rows::text(columns, rows, unsent), request))
     }
 
     async fn run_on_thread(
@@ -108,7 +110,7 @@ impl CatalogRunner {
         context: &Context,
         request: CatalogRequest,
         types: Vec<Type>,
-    ) -> Result<(Vec<Vec<Option<String>>>, Settings), Error> {
+    ) -> Result<(Vec<Vec<Option<String>>>, CatalogRequest), Error> {
         let deadline = Instant::now() + Duration::from_millis(context.limits.statement_timeout_ms);
         let account = request.account();
         let permits = tokio::time::timeout_at(deadline, self.wait_for_thread(&account))
@@ -127,7 +129,7 @@ impl CatalogRunner {
         let memory_bytes = (context.limits.query_memory_bytes / THREADS as u64) as usize;
         let running = tokio::task::spawn_blocking(move || {
             let rows = query.run(&schema, &mut session, &types, &values, memory_bytes)?;
-            Ok::<_, Error>((rows, session.request.settings))
+            Ok::<_, Error>((rows, session.request))
         });
         running
             .await
@@ -197,10 +199,7 @@ impl CatalogRunner {
         });
         let views = visible.views.iter().map(|(def, fields)| View {
             def: Arc::clone(def),
-            columns: fields
-                .iter()
-                .map(|field| (field.name.clone(), field.data_type))
-                .collect(),
+            columns: fields.clone(),
         });
         Ok(Schema {
             caller: caller.clone(),
@@ -247,6 +246,7 @@ impl CatalogQueries for Context {
                 settings: Settings::default(),
                 locks: None,
                 pid: 0,
+                queued: None,
             };
             let (rows, _) = self.catalog.run_on_thread(self, request, types).await?;
             Ok(rows == [[Some("t".to_owned())]])
@@ -375,6 +375,18 @@ impl Session for QuerySession {
                 Ok(runtime.block_on(locks.release(|_, scope| scope == Scope::Session)))
             }
         }
+    }
+
+    fn run_after_query(&mut self, sql: String) -> Result<(), Error> {
+        let Some(queued) = &mut self.request.queued else {
+            return Err(Error::unsupported("setval in a DO block"));
+        };
+        queued.push(sql);
+        Ok(kalam_sql::Error::check_count(
+            queued.len(),
+            kalam_sql::STATEMENTS_MAX,
+            "calls of setval in one query",
+        )?)
     }
 
     fn check_interrupt(&self) -> Result<(), Error> {

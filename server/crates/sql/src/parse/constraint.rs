@@ -1,5 +1,6 @@
 //! Parses constraints in CREATE TABLE and ALTER TABLE. The executor resolves their columns and tables.
 
+use kalam_model::OnDelete;
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
@@ -39,6 +40,7 @@ pub struct NewForeignKey {
     /// Empty if the clause names no columns, which means the parent's primary key.
     pub parent_columns: Vec<String>,
     pub on_delete: NewAction,
+    pub on_update: Option<OnDelete>,
 }
 
 /// A referential action.
@@ -106,6 +108,11 @@ pub(crate) fn column_constraint(
         check(input)?
     } else if input.eat("REFERENCES") {
         references(input, columns())?
+    } else if let Some(name) = name.as_ref().filter(|_| input.is("NOT NULL")) {
+        input
+            .notices
+            .push(format!("the name '{name}' of NOT NULL is not stored"));
+        return Ok(None);
     } else if name.is_some() {
         return Err(input.expected("PRIMARY KEY, UNIQUE, CHECK or REFERENCES"));
     } else {
@@ -149,7 +156,7 @@ fn is_table_constraint(input: &TokenReader<'_>) -> bool {
 }
 
 fn constraint_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
-    input.name("the name of a constraint")
+    input.truncated_name("the name of a constraint")
 }
 
 fn null_treatment(input: &mut TokenReader<'_>) -> Result<(), Error> {
@@ -188,17 +195,22 @@ fn references(input: &mut TokenReader<'_>, columns: Vec<String>) -> Result<NewRu
         ));
     }
     input.eat("MATCH SIMPLE");
-    // Every ON UPDATE action holds without any work, because a primary key never changes.
-    let has_update = input.after("ON UPDATE", action)?.is_some();
+    let mut on_update = input.after("ON UPDATE", action)?;
     let on_delete = input.after("ON DELETE", action)?;
-    if !has_update && input.eat("ON UPDATE") {
-        action(input)?;
+    if on_update.is_none() {
+        on_update = input.after("ON UPDATE", action)?;
     }
     Ok(NewRule::ForeignKey(Box::new(NewForeignKey {
         columns,
         parent,
         parent_columns,
         on_delete: on_delete.unwrap_or(NewAction::NoAction),
+        on_update: match on_update {
+            None | Some(NewAction::NoAction) => None,
+            Some(NewAction::Restrict) => Some(OnDelete::Restrict),
+            Some(NewAction::Cascade) => Some(OnDelete::Cascade),
+            Some(NewAction::SetNull(_)) => Some(OnDelete::SetNull(Vec::new())),
+        },
     })))
 }
 

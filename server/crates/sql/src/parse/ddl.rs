@@ -11,6 +11,8 @@ mod create_table_from;
 mod create_view;
 mod drop_relation;
 mod namespace;
+mod owner;
+mod sequence;
 mod unknown_object;
 
 pub use alter_table::TYPE_CHANGE_HINT;
@@ -22,6 +24,8 @@ pub(crate) use create_table::create_table;
 pub(crate) use create_view::create_view;
 pub(crate) use drop_relation::{drop_table, drop_view};
 pub(crate) use namespace::{alter_namespace, create_namespace, drop_namespace};
+pub(crate) use owner::owner_change;
+pub(crate) use sequence::{alter_sequence, create_sequence};
 pub(crate) use unknown_object::unknown_object;
 
 /// The maximum number of columns in a table.

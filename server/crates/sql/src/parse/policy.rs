@@ -224,7 +224,7 @@ fn update_privilege(
     })
 }
 
-fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+pub(super) fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let name = match input.token() {
         Token::Word(word) if !input.is("ON") => fold(&word.to_ident(Span::empty())),
         _ => return Err(input.expected("the name of a policy")),

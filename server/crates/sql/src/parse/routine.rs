@@ -10,6 +10,7 @@ use sqlparser::tokenizer::Token;
 pub use definition::{CreateRoutine, WrittenReturn};
 pub use trigger::CreateTrigger;
 
+use crate::enum_names::written_name;
 use crate::error::Error;
 use crate::statement::{DropBehavior, IfExists, TableRef};
 use crate::token_reader::TokenReader;
@@ -111,13 +112,15 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<RoutineSta
 
 /// Parses the type of an argument or a result.
 pub(crate) fn value_type(input: &mut TokenReader<'_>) -> Result<ValueType, Error> {
-    let written = input.parser.parse_data_type();
-    let written = input.map_parser_error(written)?;
+    let written = input.data_type()?;
     if matches!(written, sqlparser::ast::DataType::Array(_)) || *input.token() == Token::LBracket {
         return Err(Error::unsupported_with_hint(
             "an array in a routine",
             "use JSON",
         ));
+    }
+    if let (Err(_), Some(name)) = (cast_type(&written), written_name(&written)) {
+        return Ok(ValueType::Enum(name));
     }
     Ok(match cast_type(&written)? {
         kalam_model::DataType::Decimal { .. } => ValueType::Numeric,
@@ -171,18 +174,23 @@ fn drop_behavior(input: &mut TokenReader<'_>) -> DropBehavior {
 }
 
 fn routine_list(input: &mut TokenReader<'_>, kind: RoutineKind) -> Result<RoutineList, Error> {
-    let signatures = input.comma_separated(|input| {
-        let name = input.table("the name of a routine")?;
-        if *input.token() != Token::LParen {
-            return Ok((name, None));
-        }
-        let arguments = definition::arguments(input)?;
-        Ok((
-            name,
-            Some(arguments.iter().map(|one| one.value_type).collect()),
-        ))
-    })?;
+    let signatures = input.comma_separated(signature)?;
     Ok(RoutineList { kind, signatures })
+}
+
+/// Parses the name of a routine, and its argument types if they follow.
+pub(super) fn signature(
+    input: &mut TokenReader<'_>,
+) -> Result<(TableRef, Option<Vec<ValueType>>), Error> {
+    let name = input.table("the name of a routine")?;
+    if *input.token() != Token::LParen {
+        return Ok((name, None));
+    }
+    let arguments = definition::arguments(input)?;
+    Ok((
+        name,
+        Some(arguments.iter().map(|one| one.value_type.clone()).collect()),
+    ))
 }
 
 fn privilege(

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use kalam_functions::PARAMETERS_MAX;
 use kalam_functions::array_literal::parse_array_literal;
 use sqlparser::ast::{
-    self, BinaryOperator, Expr, Ident, Query, SelectItem, SetExpr, TableAlias, TableFactor, Value,
-    ValueWithSpan, VisitMut, VisitorMut,
+    self, AccessExpr, BinaryOperator, Expr, Ident, Query, SelectItem, SetExpr, TableAlias,
+    TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 
-use super::{finish, flow, single_part};
+use super::{deparsed, finish, flow, single_part};
 use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::scalar_functions::plain_argument;
@@ -40,7 +40,14 @@ impl VisitorMut for Rewriter {
         flow(number_elements(factor))
     }
 
+    fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<Error> {
+        select.from.iter_mut().for_each(deparsed::flatten_joins);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        deparsed::restore(expr);
+        normalize_subscripts(expr);
         flow(self.array_literal_to_list(expr))
     }
 }
@@ -74,6 +81,35 @@ impl Rewriter {
         let operand = std::mem::replace(operand, Box::new(Expr::value(Value::Null)));
         *expr = Expr::Nested(Box::new(in_list(operand, elements, negated)));
         Ok(())
+    }
+}
+
+/// Makes the qualified column of `t.c[1]` one node, and adds the bounds that a slice omits.
+pub(crate) fn normalize_subscripts(expr: &mut Expr) {
+    let Expr::CompoundFieldAccess { root, access_chain } = expr else {
+        return;
+    };
+    while let [AccessExpr::Dot(Expr::Identifier(name)), _, ..] = &access_chain[..] {
+        match &mut **root {
+            Expr::Identifier(first) => {
+                **root = Expr::CompoundIdentifier(vec![first.clone(), name.clone()])
+            }
+            Expr::CompoundIdentifier(parts) if parts.len() < 3 => parts.push(name.clone()),
+            _ => break,
+        }
+        access_chain.remove(0);
+    }
+    let bound = |number: i32| Expr::value(Value::Number(number.to_string(), false));
+    for access in access_chain {
+        if let AccessExpr::Subscript(ast::Subscript::Slice {
+            lower_bound,
+            upper_bound,
+            ..
+        }) = access
+        {
+            lower_bound.get_or_insert_with(|| bound(1));
+            upper_bound.get_or_insert_with(|| bound(i32::MAX));
+        }
     }
 }
 

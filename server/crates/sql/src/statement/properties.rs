@@ -146,11 +146,14 @@ impl Statement {
             | Self::DropTable { .. }
             | Self::CreateView(_)
             | Self::DropView(_)
-            | Self::Index(IndexStatement::Create(_))
+            | Self::Extension(_)
+            | Self::Index(IndexStatement::Create(_) | IndexStatement::Reindex { .. })
             | Self::Index(IndexStatement::Drop { .. } | IndexStatement::DropVector { .. })
             | Self::Policy(PolicyStatement::Create(_) | PolicyStatement::Alter(_))
             | Self::Policy(PolicyStatement::Drop { .. } | PolicyStatement::UpdatePrivilege(_))
             | Self::Routine(_)
+            | Self::NoEffect
+            | Self::Type(_)
             | Self::DropUser { .. }
             | Self::RestoreUser { .. }
             | Self::SavedQuery(Q::Save { .. } | Q::Drop { .. } | Q::ClearHistory) => COMMAND,

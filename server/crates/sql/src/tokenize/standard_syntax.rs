@@ -3,6 +3,8 @@
 //! - `FETCH FIRST n ROWS ONLY` becomes `LIMIT n`.
 //! - `[NOT] MATERIALIZED` is removed from a CTE. It chooses a plan, and changes the result only if the CTE calls a
 //!   volatile function, which is rejected.
+//! - `OVERRIDING SYSTEM VALUE` is removed, because an identity column always accepts a value.
+//! - `TRIM(BOTH FROM x)` becomes `TRIM(BOTH x)`.
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
@@ -18,7 +20,7 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     let is_trigger = |index| {
         matches!(
             keyword(tokens, index),
-            Keyword::FETCH | Keyword::MATERIALIZED
+            Keyword::FETCH | Keyword::MATERIALIZED | Keyword::SYSTEM | Keyword::TRIM
         )
     };
     if !(0..tokens.len()).any(is_trigger) {
@@ -40,6 +42,8 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
             && keyword(tokens, index + 1) == Keyword::ONLY
         {
             fetch_to_limit(tokens, index, last_closed);
+        } else {
+            remove_noise_words(tokens, index);
         }
     }
     tokens.retain(|token| token.token != REMOVED);
@@ -76,6 +80,25 @@ pub(super) fn keyword(tokens: &[TokenWithSpan], index: usize) -> Keyword {
 fn keyword_before(tokens: &[TokenWithSpan], index: usize, distance: usize) -> Keyword {
     let index = index.checked_sub(distance);
     index.map_or(Keyword::NoKeyword, |index| keyword(tokens, index))
+}
+
+fn remove_noise_words(tokens: &mut [TokenWithSpan], at: usize) {
+    use Keyword as K;
+    match [0, 1, 2, 3].map(|offset| keyword(tokens, at + offset)) {
+        [K::TRIM, _, K::BOTH | K::LEADING | K::TRAILING, K::FROM]
+            if tokens[at + 1].token == Token::LParen =>
+        {
+            tokens[at + 3].token = REMOVED
+        }
+        [_, K::SYSTEM, K::VALUE, K::VALUES | K::SELECT | K::WITH]
+            if tokens[at].to_string().eq_ignore_ascii_case("OVERRIDING") =>
+        {
+            for word in &mut tokens[at..at + 3] {
+                word.token = REMOVED;
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Removes `[NOT] MATERIALIZED` before the parenthesis at `open`, and returns whether it starts a materialized CTE.

@@ -2,7 +2,7 @@
 
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
-use kalam_model::{ColumnDef, ColumnId, DataType, TableKind};
+use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
@@ -23,13 +23,31 @@ pub(crate) fn define(
         nullable: new.nullable,
         default: None,
         max_chars: new.max_chars,
+        declared: new.declared.clone(),
         initial: Value::Null,
         comment: None,
     };
+    resolve_declared(env, &mut column.declared)?;
     if let Some(default) = &new.default {
         set_default(env, &mut column, default)?;
     }
     Ok(column)
+}
+
+/// Completes the declared type of a column. Until a cluster is upgraded, a type that its older nodes accept is stored as
+/// they store it.
+pub(super) fn resolve_declared(
+    env: &StatementEnv<'_>,
+    declared: &mut Option<DeclaredType>,
+) -> Result<(), Error> {
+    if matches!(
+        declared,
+        Some(DeclaredType::Jsonb | DeclaredType::Synonym(_))
+    ) && env.state.engine.require_level(14, "this type").is_err()
+    {
+        *declared = None;
+    }
+    super::enum_types::resolve(env, declared)
 }
 
 /// Fails if a table of this type cannot have the column.

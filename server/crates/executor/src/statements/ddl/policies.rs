@@ -125,6 +125,22 @@ fn not_found(name: &str) -> Error {
     Error::not_found("policy", name)
 }
 
+/// Applies ENABLE or DISABLE ROW LEVEL SECURITY to a table's definition.
+pub(super) fn set_enabled(def: &mut TableDef, is_enabled: bool) -> Result<(), Error> {
+    let reason = match (is_enabled, def.policies.is_some()) {
+        (true, false) if !def.has_one_scope() => {
+            "it already stores separate rows for each user: row-level security only applies to SHARED and PUBLIC STREAM tables"
+        }
+        (true, _) => {
+            def.policies.get_or_insert_default();
+            return Ok(());
+        }
+        (false, true) => "row-level security cannot be disabled: create a policy with USING (true)",
+        (false, false) => return Ok(()),
+    };
+    Err(Error::definition(&def.id, reason))
+}
+
 /// Runs GRANT UPDATE or REVOKE UPDATE.
 async fn change_privilege(
     env: &StatementEnv<'_>,

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use kalam_model::{RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming};
+use kalam_model::{
+    ErrorCode, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
+};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::access::Access;
@@ -30,7 +32,14 @@ pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Resu
             "the name belongs to a built-in function or a keyword",
         ));
     }
-    let program = compile::routine(&env.catalog(), def)?;
+    let program = match compile::routine(&env.catalog(), def) {
+        Err(Error::Routine { error, .. })
+            if env.meta.allows_missing_tables && error.code == ErrorCode::TableNotFound =>
+        {
+            return Ok(());
+        }
+        program => program?,
+    };
     check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))
 }
 

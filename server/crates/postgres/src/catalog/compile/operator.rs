@@ -40,7 +40,7 @@ impl Compiler {
         let (left, right) = (self.expr(left)?, self.expr(right)?);
         match symbol(operator).as_str() {
             "||" => self.concatenate(left, right),
-            symbol @ ("+" | "-" | "*" | "/" | "%" | "&" | "|" | ">>") => {
+            symbol @ ("+" | "-" | "*" | "/" | "%" | "&" | "|" | ">>" | "<<") => {
                 self.arithmetic(left, symbol, right)
             }
             symbol => self.compare(left, symbol, right),
@@ -59,6 +59,7 @@ impl Compiler {
             ("%", true) => i64::checked_rem,
             ("&", true) => |left, right| Some(left & right),
             ("|", true) => |left, right| Some(left | right),
+            ("<<", true) => |left, right| left.checked_shl(right.try_into().ok()?),
             (">>", true) => |left, right| left.checked_shr(right.try_into().ok()?),
             _ => {
                 return Err(unsupported(format_args!(

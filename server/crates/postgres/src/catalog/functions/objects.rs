@@ -6,7 +6,7 @@ use super::{Call, Definition, null};
 use crate::catalog::relations::definitions::Style;
 use crate::catalog::relations::{OWNER_OID, Relation, RelationKind, role_oid, routines};
 use crate::catalog::value::Value;
-use crate::catalog::{Result, cast, types};
+use crate::catalog::{Result, cast, invalid_argument};
 use crate::protocol::error::sqlstate;
 use crate::protocol::{Error, Type};
 
@@ -21,7 +21,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         find(call, &Type::REGNAMESPACE)
     }),
     ("format_type(oid, int4) text nullable", |call| {
-        let name = types::by_oid(call[0].int()).map(|found| types::format(&found, call[1].int()));
+        let modifier = if call[1].is_null() { -1 } else { call[1].int() };
+        let name = call.run.catalog().format_type(call[0].int(), modifier);
         let missing = if call[0].int() == 0 { "-" } else { "???" };
         Ok((!call[0].is_null())
             .then(|| name.as_deref().unwrap_or(missing))
@@ -33,7 +34,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
             .into())
     }),
     ("pg_type_is_visible(oid) bool", |call| {
-        Ok(types::by_oid(call[0].int()).map(|_| true).into())
+        Ok(call.run.catalog().is_type_visible(call[0].int()).into())
     }),
     (
         "pg_collation_is_visible pg_opclass_is_visible(oid) bool",
@@ -58,6 +59,11 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         })
     }),
     ("pg_get_serial_sequence(text, text) text", serial_sequence),
+    ("setval(text, int8, bool?) int8 effect", set_sequence),
+    ("setval(regclass, int8, bool?) int8 effect", set_sequence),
+    ("pg_get_functiondef(oid) text", |call| {
+        Ok(call.run.catalog().routine_definition(call[0].int()).into())
+    }),
     ("pg_get_userbyid(oid) name", role_name),
     ("obj_description(oid, name?) text", description),
     ("col_description(oid, int4) text", |call| {
@@ -153,7 +159,11 @@ fn index_definition(call: &mut Call<'_, '_>) -> Result<Value> {
             .index_definition(relation, index, style(&call[2])),
         number => relation
             .attribute(number)
-            .map(|one| quote::postgres_identifier(one.name))
+            .map(|one| {
+                index
+                    .expression(number)
+                    .unwrap_or_else(|| quote::postgres_identifier(one.name))
+            })
             .unwrap_or_default(),
     }))
 }
@@ -182,6 +192,46 @@ fn serial_sequence(call: &mut Call<'_, '_>) -> Result<Value> {
         .sequence
         .map(|oid| catalog.relations[&oid].qualified_name())
         .into())
+}
+
+/// Implements `setval` as a RESTART, which has the permission check and the audit record.
+fn set_sequence(call: &mut Call<'_, '_>) -> Result<Value> {
+    let (name, relations) = (call.output(0), &call.run.catalog().relations);
+    let found = cast::find_object(call.run, &name, &Type::REGCLASS).map(|oid| &relations[&oid]);
+    let Some(
+        sequence @ Relation {
+            kind: RelationKind::Sequence(table, column),
+            ..
+        },
+    ) = found
+    else {
+        let hint = "a sequence exists only while a column owns it and has it as its default";
+        return Err(cast::missing_object(&name, &Type::REGCLASS).with_hint(hint));
+    };
+    if relations
+        .values()
+        .filter(|one| one.has_name_of(sequence))
+        .count()
+        > 1
+    {
+        let hint = "use ALTER TABLE … ALTER COLUMN … RESTART WITH n";
+        return Err(
+            invalid_argument(format!("the sequence name \"{name}\" is ambiguous")).with_hint(hint),
+        );
+    }
+    let next = call[1].int().unsigned_abs() + u64::from(call[2] != Value::Bool(false));
+    if call[1].int() < 1 || Some(next) > column.serial_max() {
+        let message = format!(
+            "setval: value {} is out of bounds for sequence \"{name}\"",
+            call[1].int()
+        );
+        return Err(Error::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
+    }
+    let (table, column) = (table.id.to_sql(), quote::identifier(&column.name));
+    call.run.session.run_after_query(format!(
+        "ALTER TABLE {table} ALTER COLUMN {column} RESTART WITH {next}"
+    ))?;
+    Ok(call[1].clone())
 }
 
 fn role_name(call: &mut Call<'_, '_>) -> Result<Value> {

@@ -1,11 +1,13 @@
 //! Prints indexes, constraints and defaults in PostgreSQL's format, which clients parse.
 
-use kalam_link_core::quote::postgres_identifier;
+use kalam_link_core::quote::{literal, postgres_identifier};
 use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::OnDelete;
+use sqlparser::ast::Expr;
 
 use super::{Attribute, Catalog, Index, Oid, Relation, Rule};
 use crate::catalog::types;
+use crate::protocol::values::array::quote_element;
 
 /// The `pretty` argument of the `pg_get_*def` functions.
 #[derive(Clone, Copy, PartialEq)]
@@ -13,6 +15,39 @@ pub(crate) enum Style {
     Plain,
     /// Omits redundant parentheses and schema names.
     Pretty,
+}
+
+impl Index {
+    /// Returns the expression of a key, counting from 1.
+    pub(crate) fn expression(&self, number: i64) -> Option<String> {
+        let position = usize::try_from(number).ok()?.checked_sub(1)?;
+        self.declared
+            .as_ref()?
+            .keys
+            .get(position)?
+            .expression
+            .clone()
+    }
+
+    /// Returns the oid of the method in `pg_am`.
+    pub(super) fn method_oid(&self) -> Oid {
+        match self
+            .declared
+            .as_ref()
+            .map_or(self.method.name(), |declared| &declared.method)
+        {
+            "hash" => 405,
+            "gist" => 783,
+            "gin" => 2_742,
+            "brin" => 3_580,
+            "spgist" => 4_000,
+            "fulltext" => 16_001,
+            "vector" => 16_002,
+            "hnsw" => 16_011,
+            "ivfflat" => 16_012,
+            _ => 403,
+        }
+    }
 }
 
 impl Catalog<'_> {
@@ -38,13 +73,19 @@ impl Catalog<'_> {
             [] => String::new(),
             numbers => format!(" INCLUDE ({})", self.column_list(index.table, numbers)),
         };
+        let rest = match &index.declared {
+            Some(declared) => declared.to_sql(postgres_identifier, &include),
+            None => format!(
+                "USING {} ({}){include}{}",
+                index.method.name(),
+                Vec::from_iter(columns).join(", "),
+                options.unwrap_or_default()
+            ),
+        };
         format!(
-            "CREATE {}INDEX {} ON {table} USING {} ({}){include}{}",
+            "CREATE {}INDEX {} ON {table} {rest}",
             if index.is_unique { "UNIQUE " } else { "" },
             postgres_identifier(&relation.name),
-            index.method.name(),
-            Vec::from_iter(columns).join(", "),
-            options.unwrap_or_default()
         )
     }
 
@@ -67,6 +108,9 @@ impl Catalog<'_> {
                     self.shortest_name(*parent)?,
                     self.column_list(*parent, parent_columns)
                 );
+                if let Some(action) = &key.on_update {
+                    text += &format!(" ON UPDATE {}", action.as_str());
+                }
                 if key.on_delete != OnDelete::NoAction {
                     text += &format!(" ON DELETE {}", key.on_delete.as_str());
                 }
@@ -87,6 +131,9 @@ impl Catalog<'_> {
 
     /// Returns a column's default. A string and a call without arguments get PostgreSQL's spelling.
     pub(super) fn default_definition(&self, attribute: &Attribute<'_>) -> Option<String> {
+        if attribute.identity.is_some() {
+            return None;
+        }
         if let Some(sequence) = attribute.sequence {
             return Some(format!(
                 "nextval('{}'::regclass)",
@@ -95,10 +142,39 @@ impl Catalog<'_> {
         }
         let sql = attribute.column?.default.as_deref()?;
         Some(match Vec::from_iter(pieces(sql).take(4)).as_slice() {
-            [(Piece::String, _)] => format!("{sql}::{}", types::name(&attribute.pg_type)),
+            [(Piece::String, _), ..] => self
+                .typed_string(sql, attribute)
+                .unwrap_or_else(|| sql.to_owned()),
             [(Piece::Word, _), (_, "("), (_, ")")] => sql.to_ascii_lowercase(),
             _ => sql.to_owned(),
         })
+    }
+
+    /// Prints a string, which can have a cast to the column's declared type, with the name of that type.
+    fn typed_string(&self, sql: &str, attribute: &Attribute<'_>) -> Option<String> {
+        let operand = match kalam_sql::parse_expr(sql).ok()? {
+            Expr::Cast { expr, .. } if attribute.column?.declared.is_some() => *expr,
+            other => other,
+        };
+        let Expr::Value(string) = operand else {
+            return None;
+        };
+        let mut text = string.into_string()?;
+        if types::element(&attribute.pg_type).is_some() {
+            let items = kalam_sql::parse_array_literal(&text, usize::MAX)
+                .ok()?
+                .into_iter();
+            let items = items.map(|item| {
+                item.into_string()
+                    .map_or_else(|| "NULL".to_owned(), |one| quote_element(&one))
+            });
+            text = format!("{{{}}}", Vec::from_iter(items).join(","));
+        }
+        Some(format!(
+            "{}::{}",
+            literal(&text),
+            self.format_type(attribute.pg_type.oid().into(), -1)?
+        ))
     }
 
     pub(super) fn column_list(&self, table: Oid, numbers: &[i64]) -> String {

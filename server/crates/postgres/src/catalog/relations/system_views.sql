@@ -2,12 +2,10 @@
 -- A column that a query omits is NULL, or zero, false or empty if it is NOT NULL.
 
 CREATE VIEW pg_catalog.pg_am AS
-SELECT * FROM (VALUES (2, 'heap', 't'), (403, 'btree', 'i'), (16001, 'fulltext', 'i'), (16002, 'vector', 'i'))
+SELECT * FROM (VALUES (2, 'heap', 't'), (403, 'btree', 'i'), (16001, 'fulltext', 'i'), (16002, 'vector', 'i'),
+  (405, 'hash', 'i'), (783, 'gist', 'i'), (2742, 'gin', 'i'), (3580, 'brin', 'i'), (4000, 'spgist', 'i'),
+  (16011, 'hnsw', 'i'), (16012, 'ivfflat', 'i'))
   AS methods (oid, amname, amtype);
-
--- KalamDB has no operator classes, but SQLAlchemy 2.0 expects every indexed column to have one.
-CREATE VIEW pg_catalog.pg_opclass AS
-SELECT 16003 AS oid, 403 AS opcmethod, 'default_ops' AS opcname, 11 AS opcnamespace, 10 AS opcowner, true AS opcdefault;
 
 CREATE VIEW pg_catalog.pg_collation AS
 SELECT *, 11 AS collnamespace, 10 AS collowner, true AS collisdeterministic, -1 AS collencoding
@@ -24,10 +22,11 @@ SELECT 5 AS oid, current_database() AS datname, 10 AS datdba, 6 AS encoding, 'c'
 CREATE VIEW pg_catalog.pg_tablespace AS
 SELECT 1663 AS oid, 'pg_default' AS spcname, 10 AS spcowner;
 
-CREATE VIEW pg_catalog.pg_sequence AS
-SELECT objid AS seqrelid, atttypid AS seqtypid, 1 AS seqstart, 1 AS seqincrement, 1 AS seqmin, 1 AS seqcache,
-  9223372036854775807 >> (64 - 8 * attlen) AS seqmax
-FROM pg_depend JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid;
+CREATE VIEW pg_catalog.pg_sequences AS
+SELECT nspname AS schemaname, relname AS sequencename, pg_get_userbyid(relowner) AS sequenceowner, seqtypid AS data_type,
+  seqstart AS start_value, seqmin AS min_value, seqmax AS max_value, seqincrement AS increment_by, seqcycle AS cycle,
+  seqcache AS cache_size
+FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace;
 
 CREATE VIEW pg_catalog.pg_user AS
 SELECT rolname AS usename, oid AS usesysid, rolcreatedb AS usecreatedb, rolsuper AS usesuper,
@@ -66,6 +65,10 @@ SELECT c.oid AS relid, nspname AS schemaname, relname
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind = 'r' AND nspname <> 'pg_catalog';
 
+CREATE VIEW pg_catalog.pg_stat_user_indexes AS
+SELECT relid, indexrelid, schemaname, t.relname, i.relname AS indexrelname
+FROM pg_stat_user_tables t JOIN pg_index ON indrelid = relid JOIN pg_class i ON i.oid = indexrelid;
+
 CREATE VIEW information_schema.schemata AS
 SELECT current_database() AS catalog_name, nspname AS schema_name, pg_get_userbyid(nspowner) AS schema_owner
 FROM pg_namespace;
@@ -84,28 +87,35 @@ SELECT current_database() AS table_catalog, schemaname AS table_schema, viewname
 FROM pg_views;
 
 CREATE VIEW information_schema.columns AS
-SELECT current_database() AS table_catalog, nspname AS table_schema, relname AS table_name, attname AS column_name,
+SELECT current_database() AS table_catalog, n.nspname AS table_schema, relname AS table_name, attname AS column_name,
   attnum AS ordinal_position, adbin AS column_default, CASE WHEN attnotnull THEN 'NO' ELSE 'YES' END AS is_nullable,
-  CASE WHEN typelem <> 0 THEN 'ARRAY' WHEN typname = 'vector' THEN 'USER-DEFINED' ELSE format_type(t.oid, NULL) END
-    AS data_type,
-  CASE typname WHEN 'varchar' THEN nullif(atttypmod, -1) - 4 END AS character_maximum_length,
-  CASE WHEN typname = 'varchar' AND atttypmod BETWEEN 4 AND 268435456 THEN 4 * (atttypmod - 4)
+  CASE WHEN typelem <> 0 THEN 'ARRAY' WHEN typname = 'vector' OR typtype = 'e' THEN 'USER-DEFINED'
+    ELSE format_type(t.oid, NULL) END AS data_type,
+  CASE WHEN typname IN ('varchar', 'bpchar') THEN nullif(atttypmod, -1) - 4 END AS character_maximum_length,
+  CASE WHEN typname IN ('varchar', 'bpchar') AND atttypmod BETWEEN 4 AND 268435456 THEN 4 * (atttypmod - 4)
     WHEN typname IN ('text', 'varchar') THEN 1073741824 END AS character_octet_length,
   CASE typname WHEN 'int2' THEN 16 WHEN 'int4' THEN 32 WHEN 'int8' THEN 64 WHEN 'float4' THEN 24 WHEN 'float8' THEN 53
-    WHEN 'numeric' THEN (atttypmod - 4) >> 16 END AS numeric_precision,
+    WHEN 'numeric' THEN (nullif(atttypmod, -1) - 4) >> 16 END AS numeric_precision,
   CASE WHEN typname IN ('int2', 'int4', 'int8', 'float4', 'float8') THEN 2 WHEN typname = 'numeric' THEN 10 END
     AS numeric_precision_radix,
-  CASE WHEN typname IN ('int2', 'int4', 'int8') THEN 0 WHEN typname = 'numeric' THEN (atttypmod - 4) & 65535 END
+  CASE WHEN typname IN ('int2', 'int4', 'int8') THEN 0 WHEN typname = 'numeric' THEN (nullif(atttypmod, -1) - 4) & 65535 END
     AS numeric_scale,
-  CASE WHEN typname = 'date' THEN 0 WHEN typcategory = 'D' THEN 6 END AS datetime_precision,
-  current_database() AS udt_catalog, 'pg_catalog' AS udt_schema, typname AS udt_name, attnum::text AS dtd_identifier,
-  'NO' AS is_self_referencing, 'NO' AS is_identity, 'NO' AS identity_cycle, 'NEVER' AS is_generated,
+  CASE WHEN typname = 'date' THEN 0 WHEN typcategory = 'D' THEN coalesce(nullif(atttypmod, -1), 6) END AS datetime_precision,
+  current_database() AS udt_catalog, tn.nspname AS udt_schema, typname AS udt_name, attnum::text AS dtd_identifier,
+  'NO' AS is_self_referencing, 'NO' AS identity_cycle, 'NEVER' AS is_generated,
+  CASE attidentity WHEN '' THEN 'NO' ELSE 'YES' END AS is_identity,
+  CASE attidentity WHEN 'a' THEN 'ALWAYS' WHEN 'd' THEN 'BY DEFAULT' END AS identity_generation,
+  seqstart::text AS identity_start, seqincrement::text AS identity_increment, seqmax::text AS identity_maximum,
+  seqmin::text AS identity_minimum,
   CASE relkind WHEN 'r' THEN 'YES' ELSE 'NO' END AS is_updatable
 FROM pg_class c
 JOIN pg_namespace n ON n.oid = relnamespace
 JOIN pg_attribute ON attrelid = c.oid
 JOIN pg_type t ON t.oid = atttypid
+JOIN pg_namespace tn ON tn.oid = typnamespace
 LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+LEFT JOIN pg_depend ON refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i'
+LEFT JOIN pg_sequence ON seqrelid = objid
 WHERE relkind IN ('r', 'v');
 
 CREATE VIEW information_schema.sequences AS
@@ -116,6 +126,7 @@ SELECT current_database() AS sequence_catalog, nspname AS sequence_schema, relna
 FROM pg_sequence
 JOIN pg_class c ON c.oid = seqrelid
 JOIN pg_namespace n ON n.oid = relnamespace
+JOIN pg_depend ON objid = seqrelid AND deptype = 'a'
 JOIN pg_type t ON t.oid = seqtypid;
 
 CREATE VIEW information_schema.table_constraints AS
@@ -156,7 +167,9 @@ JOIN pg_attribute ON attrelid = c.oid AND attnum = ANY (coalesce(confkey, conkey
 CREATE VIEW information_schema.referential_constraints AS
 SELECT current_database() AS constraint_catalog, n.nspname AS constraint_schema, conname AS constraint_name,
   current_database() AS unique_constraint_catalog, pn.nspname AS unique_constraint_schema,
-  relname AS unique_constraint_name, 'NONE' AS match_option, 'NO ACTION' AS update_rule,
+  relname AS unique_constraint_name, 'NONE' AS match_option,
+  CASE confupdtype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'r' THEN 'RESTRICT' ELSE 'NO ACTION' END
+    AS update_rule,
   CASE confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'r' THEN 'RESTRICT' ELSE 'NO ACTION' END
     AS delete_rule
 FROM pg_constraint

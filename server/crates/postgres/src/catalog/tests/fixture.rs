@@ -63,6 +63,7 @@ fn table(number: u32) -> Table {
         nullable: id > 0,
         default: (id == 0).then(|| "nextval()".to_owned()),
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     };
@@ -70,6 +71,7 @@ fn table(number: u32) -> Table {
         columns: vec![ColumnId(1)],
         parent: TableNumber(number.saturating_sub(1)),
         on_delete: OnDelete::Cascade,
+        on_update: None,
     };
     let def = TableDef {
         number: TableNumber(number),
@@ -98,6 +100,10 @@ fn table(number: u32) -> Table {
 }
 
 impl Session for TestSession {
+    fn run_after_query(&mut self, sql: String) -> Result<()> {
+        Err(Error::unsupported(sql))
+    }
+
     fn setting(&self, name: &str) -> Option<String> {
         self.settings.get(name).cloned()
     }

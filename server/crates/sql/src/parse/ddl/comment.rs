@@ -3,6 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
+use crate::parse::{policy, routine};
 use crate::statement::{AlterTable, Statement, TableRef};
 use crate::token_reader::TokenReader;
 
@@ -23,10 +24,7 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         let (table, column) = qualified_column(input)?;
         (table, Some(column))
     } else if let Some(object) = input.word(0) {
-        return Err(Error::unsupported_with_hint(
-            format!("COMMENT ON {object}"),
-            "use COMMENT ON TABLE, COLUMN or SCHEMA",
-        ));
+        return unstored(input, &object);
     } else {
         return Err(input.expected("TABLE, COLUMN or SCHEMA"));
     };
@@ -35,8 +33,33 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     Ok(Statement::AlterTable { table, change })
 }
 
+/// Parses a comment on an object whose definition has no place for one.
+fn unstored(input: &mut TokenReader<'_>, object: &str) -> Result<Statement, Error> {
+    input.parser.advance_token();
+    match object {
+        "VIEW" | "INDEX" | "SEQUENCE" | "TYPE" | "EXTENSION" => drop(input.table("a name")?),
+        "FUNCTION" | "PROCEDURE" => drop(routine::signature(input)?),
+        "CONSTRAINT" | "TRIGGER" | "POLICY" => {
+            policy::name(input)?;
+            input.expect("ON")?;
+            input.table("the name of a table")?;
+        }
+        _ => {
+            return Err(Error::unsupported_with_hint(
+                format!("COMMENT ON {object}"),
+                "use COMMENT ON TABLE, COLUMN or SCHEMA",
+            ));
+        }
+    }
+    text(input)?;
+    input
+        .notices
+        .push(format!("COMMENT ON {object} is not stored"));
+    Ok(Statement::NoEffect)
+}
+
 /// Parses `[namespace.]table.column`.
-fn qualified_column(input: &mut TokenReader<'_>) -> Result<(TableRef, String), Error> {
+pub(super) fn qualified_column(input: &mut TokenReader<'_>) -> Result<(TableRef, String), Error> {
     let table = if input.parser.peek_nth_token_ref(3).token == Token::Period {
         input.table("the name of a table")?
     } else {

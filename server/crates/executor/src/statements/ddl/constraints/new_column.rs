@@ -83,6 +83,7 @@ impl PendingColumn {
         def.columns.remove(position);
         def.options.pending_not_null.remove(&self.column);
         def.options.serial_restarts.remove(&self.column);
+        def.options.sequences.remove(&self.column);
         def.schema_version += 1;
         def.updated_at = Timestamp::now();
         self.engine.alter_table(def).await.map(drop)

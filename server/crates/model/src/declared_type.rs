@@ -1,0 +1,206 @@
+//! Types that are stored as another type, and the result columns that carry them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{DataType, Value};
+use serde::{Deserialize, Serialize};
+
+use crate::enum_type::EnumType;
+use crate::table::{ColumnDef, ColumnId};
+
+/// The SQL type of a value whose [`DataType`] only says how it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum DeclaredType {
+    /// A JSON array of the elements' wire forms. In a result, an element can be an array, which adds a dimension.
+    Array(Arc<ColumnType>),
+    Jsonb,
+    /// TEXT that is one of the labels.
+    Enum(Arc<EnumType>),
+    /// A vector of any dimension.
+    Vector,
+    /// A timestamp with this number of fractional digits.
+    Precision(u8),
+    /// A DECIMAL that is declared with more digits than can be stored.
+    WideDecimal {
+        precision: u16,
+        scale: u16,
+    },
+    /// TEXT in ISO 8601. Only a result can have this type.
+    Interval,
+    /// A name that only the catalog and SHOW CREATE distinguish from the stored type, because migration tools compare it.
+    Synonym(TypeSynonym),
+}
+
+/// VARCHAR without a length, CHAR(n), or NUMERIC without a precision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TypeSynonym {
+    Varchar,
+    Char,
+    Numeric,
+}
+
+/// The complete type of a column, or of the elements of an array.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ColumnType {
+    pub data_type: DataType,
+    /// The maximum length of VARCHAR(n) and CHAR(n).
+    pub max_chars: Option<u32>,
+    pub declared: Option<DeclaredType>,
+}
+
+/// A result column. Clients receive it as a [`kalam_link_core::Field`], which has no declared type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Field {
+    pub name: String,
+    pub data_type: DataType,
+    pub index: usize,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flags: Vec<FieldFlag>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<DeclaredType>,
+}
+
+impl DeclaredType {
+    #[must_use]
+    pub const fn is_in_results(&self) -> bool {
+        !matches!(self, Self::Synonym(_))
+    }
+
+    #[must_use]
+    pub fn array_of(element: impl Into<ColumnType>) -> Self {
+        Self::Array(Arc::new(element.into()))
+    }
+
+    /// Returns the element type of an array.
+    #[must_use]
+    pub fn element(&self) -> Option<&ColumnType> {
+        match self {
+            Self::Array(element) => Some(element),
+            _ => None,
+        }
+    }
+}
+
+impl ColumnType {
+    #[must_use]
+    pub const fn declared(data_type: DataType, declared: DeclaredType) -> Self {
+        Self {
+            data_type,
+            max_chars: None,
+            declared: Some(declared),
+        }
+    }
+
+    /// Returns whether the declared type and the length allow every stored value of `old`, without a conversion.
+    #[must_use]
+    pub fn allows_values_of(&self, old: &Self) -> bool {
+        use DeclaredType as D;
+        let is_allowed = match (&self.declared, &old.declared) {
+            (Some(D::Array(new)), Some(D::Array(old))) => {
+                new.data_type == old.data_type && new.allows_values_of(old)
+            }
+            (Some(D::Enum(new)), Some(D::Enum(old))) => {
+                old.labels.iter().all(|label| new.labels.contains(label))
+            }
+            (Some(D::Precision(new)), Some(D::Precision(old))) => old <= new,
+            (Some(D::Array(_) | D::Enum(_) | D::Precision(..6) | D::Vector), _)
+            | (_, Some(D::Array(_))) => self.declared == old.declared,
+            _ => true,
+        };
+        is_allowed
+            && self
+                .max_chars
+                .is_none_or(|new| old.max_chars.is_some_and(|old| old <= new))
+    }
+
+    /// Returns a nullable column of this type, so that any value can be converted by the rules for columns.
+    #[must_use]
+    pub fn column(&self, name: &str) -> ColumnDef {
+        ColumnDef {
+            id: ColumnId(0),
+            name: name.to_owned(),
+            data_type: self.data_type,
+            nullable: true,
+            default: None,
+            max_chars: self.max_chars,
+            declared: self.declared.clone(),
+            initial: Value::Null,
+            comment: None,
+        }
+    }
+}
+
+impl From<DataType> for ColumnType {
+    fn from(data_type: DataType) -> Self {
+        Self {
+            data_type,
+            max_chars: None,
+            declared: None,
+        }
+    }
+}
+
+/// Formats the SQL name, as DESCRIBE shows it. The alternate form, for SHOW CREATE, keeps a synonym.
+impl fmt::Display for ColumnType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.declared, self.max_chars) {
+            (Some(DeclaredType::Array(element)), _) => {
+                fmt::Display::fmt(element, f).and_then(|()| f.write_str("[]"))
+            }
+            (Some(DeclaredType::Jsonb), _) => f.write_str("JSONB"),
+            (Some(DeclaredType::Enum(own)), _) => f.write_str(&own.id.to_sql()),
+            (Some(DeclaredType::WideDecimal { precision, scale }), _) => {
+                write!(f, "DECIMAL({precision},{scale})")
+            }
+            (Some(DeclaredType::Vector), _) => f.write_str("VECTOR"),
+            (Some(DeclaredType::Precision(digits)), _) => write!(f, "{}({digits})", self.data_type),
+            (Some(DeclaredType::Interval), _) => f.write_str("INTERVAL"),
+            (Some(DeclaredType::Synonym(synonym)), chars) if f.alternate() => match synonym {
+                TypeSynonym::Varchar => f.write_str("VARCHAR"),
+                TypeSynonym::Char => write!(f, "CHAR({})", chars.unwrap_or(1)),
+                TypeSynonym::Numeric => f.write_str("NUMERIC"),
+            },
+            (None | Some(DeclaredType::Synonym(_)), Some(chars)) => write!(f, "VARCHAR({chars})"),
+            (None | Some(DeclaredType::Synonym(_)), None) => write!(f, "{}", self.data_type),
+        }
+    }
+}
+
+impl ColumnDef {
+    #[must_use]
+    pub fn column_type(&self) -> ColumnType {
+        ColumnType {
+            data_type: self.data_type,
+            max_chars: self.max_chars,
+            declared: self.declared.clone(),
+        }
+    }
+
+    /// Returns the element type of an array column.
+    #[inline]
+    #[must_use]
+    pub fn element(&self) -> Option<&ColumnType> {
+        self.declared.as_ref()?.element()
+    }
+}
+
+impl Field {
+    #[inline]
+    #[must_use]
+    pub const fn is_array(&self) -> bool {
+        matches!(self.declared, Some(DeclaredType::Array(_)))
+    }
+
+    #[must_use]
+    pub fn for_clients(fields: &[Self]) -> Vec<kalam_link_core::Field> {
+        let convert = |field: &Self| kalam_link_core::Field {
+            name: field.name.clone(),
+            data_type: field.data_type,
+            index: field.index,
+            flags: field.flags.clone(),
+        };
+        fields.iter().map(convert).collect()
+    }
+}
