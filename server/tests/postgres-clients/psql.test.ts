@@ -17,8 +17,8 @@ async function lines(input: string, flag = "-t"): Promise<string[]> {
 test("meta-commands describe the schema", async () => {
   await lines(`
     CREATE SCHEMA shop;
-    CREATE TABLE shop.makers (id INT PRIMARY KEY);
-    CREATE TABLE shop.items (
+    CREATE USER TABLE shop.makers (id INT PRIMARY KEY);
+    CREATE USER TABLE shop.items (
       id BIGINT PRIMARY KEY, name VARCHAR(20) NOT NULL, stock INT DEFAULT 1 CONSTRAINT in_stock CHECK (stock > 0),
       maker INT CONSTRAINT made_by REFERENCES shop.makers ON DELETE CASCADE);
     CREATE INDEX by_name ON shop.items (name);
@@ -90,7 +90,7 @@ test.each([
     const table = `copy_${format}`;
     expect(
       await lines(String.raw`
-    CREATE TABLE ${table} (id INT PRIMARY KEY, body TEXT, raw BYTEA, at TIMESTAMPTZ);
+    CREATE USER TABLE ${table} (id INT PRIMARY KEY, body TEXT, raw BYTEA, at TIMESTAMPTZ);
     INSERT INTO ${table} VALUES (1, 'é,"\' || chr(10) || 'b', '\x00ff'::bytea, '2026-01-31 12:30:00.5+02'), (2, '', NULL, NULL);
     \copy ${table} TO '${table}' ${options}
     DELETE FROM ${table};

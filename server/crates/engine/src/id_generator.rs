@@ -67,6 +67,13 @@ impl IdGenerator {
         }
     }
 
+    /// Makes the next run of the statement draw the recorded ids again.
+    pub fn rewind(&self) {
+        if let Some(recording) = &self.recording {
+            recording.lock().drawn.clear();
+        }
+    }
+
     /// Ends the recording and returns its ids.
     pub fn take_drawn(&self) -> DrawnIds {
         let recording = self.recording.as_ref();

@@ -257,6 +257,10 @@ impl Users {
                 .await
             }
             AlterUser::Quota(quota) => self.set(id, now, |user| user.quota = quota).await,
+            AlterUser::TableType(name) => {
+                self.set(id, now, |user| user.default_table_type.clone_from(&name))
+                    .await
+            }
             AlterUser::Storage(storage) => {
                 self.set(id, now, |user| user.storage_id = Some(storage.clone()))
                     .await
@@ -461,6 +465,7 @@ fn new_record(id: UserId, authentication: Authentication, now: Timestamp) -> Use
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }
 

@@ -23,9 +23,8 @@ use futures::{FutureExt, Stream, StreamExt, stream};
 use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Engine, IdGenerator};
-use kalam_link_core::Field;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, Namespace, ServerError, UserId};
+use kalam_model::{Caller, Field, Namespace, ServerError, UserId};
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::context::server_facts::ServerFacts;
 use kalam_planner::output::json_encoding;
@@ -107,6 +106,7 @@ impl Executor {
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
+                row_locks: Arc::default(),
                 new_writers: NewWriters::new(limits.writers_per_hour),
                 limits,
                 planner,

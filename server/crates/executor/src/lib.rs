@@ -38,6 +38,7 @@ pub use kalam_planner::{Error, Limits};
 pub use kalam_query::request::input_rows::{InputRows, InputSize};
 pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use kalam_query::request::routine_context::{CatalogQueries, WritingCalls};
+pub use kalam_query::request::row_locks::LockWait;
 pub use kalam_query::request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use kalam_query::request::transaction_counters::TransactionUsage;
 pub use kalam_query::request::write_batch::{

@@ -40,6 +40,9 @@ pub struct UserRecord {
     /// Whether the user created the account, by mail or as a guest.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self_registered: bool,
+    /// The initial value of `kalam.table_type` on the account's PostgreSQL connections: `user` or `shared`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_table_type: Option<String>,
 }
 
 impl UserRecord {

@@ -7,6 +7,7 @@ mod budget;
 pub mod constraint_checks;
 mod dependencies;
 mod fold;
+mod lock_keys;
 pub mod policy_checks;
 mod row_authors;
 mod seal;

@@ -284,6 +284,7 @@ fn account(authentication: Authentication) -> UserRecord {
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }
 
@@ -327,6 +328,8 @@ fn view() -> ViewDef {
 #[test]
 fn i11_records_of_the_first_release_are_readable() {
     let namespace = NamespaceDef {
+        enums: Vec::new(),
+        extensions: Vec::new(),
         name: Namespace::new("chat").unwrap(),
         description: Some("text".into()),
         created_at: Timestamp(1),

@@ -5,6 +5,7 @@
 //! exist. Any other read is recorded as the whole slice. [`summary`] turns the log into the reads of a command, and
 //! [`validation`] checks those.
 
+mod lock_key;
 mod summary;
 pub mod validation;
 
@@ -16,6 +17,7 @@ use kalam_model::{IndexNumber, LookupKey, RowKey, TableNumber, UserId};
 
 use crate::hot_tier::KeyRange;
 use crate::key_encoding::Slice;
+pub use lock_key::LockKey;
 
 /// The memory limit of a log. Beyond it, a slice in which another range is read counts as read entirely.
 const BYTES_MAX: usize = 16 << 20;
@@ -53,6 +55,8 @@ struct LoggedReads {
     slices: BTreeMap<Slice, Option<BTreeSet<LoggedRange>>>,
     memberships: BTreeSet<(TableNumber, UserId)>,
     lookups: BTreeSet<LookupKey>,
+    /// The reads of the current statement, if it has FOR UPDATE.
+    lock_keys: Option<Vec<LockKey>>,
     bytes: usize,
 }
 
@@ -88,6 +92,17 @@ impl ReadLog {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.lock().bytes
+    }
+
+    /// Starts to list the reads as lock keys, including repeated reads.
+    pub fn list_lock_keys(&self) {
+        self.lock().lock_keys = Some(Vec::new());
+    }
+
+    /// Ends the list of lock keys, and returns it.
+    #[must_use]
+    pub fn take_lock_keys(&self) -> Vec<LockKey> {
+        self.lock().lock_keys.take().unwrap_or_default()
     }
 
     /// Returns the slices whose rows were read, each with its ranges, or `None` if the whole slice was read.
@@ -139,7 +154,9 @@ impl ReadLog {
     /// Records that a whole slice was read.
     pub fn add_slice(&self, slice: &Slice) {
         if self.tracks_everything() {
-            *self.lock().ranges_of(slice) = None;
+            let mut reads = self.lock();
+            reads.add_lock_key(slice, None, &KeyRange::default());
+            *reads.ranges_of(slice) = None;
         }
     }
 
@@ -152,17 +169,17 @@ impl ReadLog {
         });
     }
 
-    /// Records a range, which is only built if the log needs it.
+    /// Records a range, which is only built if the log tracks rows.
     pub(crate) fn add_range(&self, slice: &Slice, range: impl FnOnce() -> LoggedRange) {
         if !self.tracks_everything() {
             return;
         }
-        let mut reads = self.lock();
+        let (range, mut reads) = (range(), self.lock());
+        reads.add_lock_key(slice, range.index, &range.keys);
         let is_full = reads.bytes > BYTES_MAX;
         let logged = reads.ranges_of(slice);
         match logged {
             Some(ranges) if !is_full => {
-                let range = range();
                 let bytes = ENTRY_BYTES + range.keys.heap_bytes();
                 if ranges.insert(range) {
                     reads.bytes += bytes;
@@ -178,6 +195,14 @@ impl ReadLog {
 }
 
 impl LoggedReads {
+    fn add_lock_key(&mut self, slice: &Slice, index: Option<IndexNumber>, range: &KeyRange) {
+        if let Some(keys) = &mut self.lock_keys
+            && keys.len() < LockKey::PER_STATEMENT_MAX
+        {
+            keys.push(LockKey::of_range(slice, index, range));
+        }
+    }
+
     fn ranges_of(&mut self, slice: &Slice) -> &mut Option<BTreeSet<LoggedRange>> {
         self.slices.entry(slice.clone()).or_insert_with(|| {
             self.bytes += ENTRY_BYTES + slice.prefix().len();

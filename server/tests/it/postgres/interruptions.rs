@@ -8,7 +8,7 @@ use crate::harness::{FULL_DRAIN, PgClient, TestNode, eventually};
 
 const ENDLESS: &str = "SELECT max(value % 7)::INT FROM generate_series(1, 1000000000000)";
 
-async fn cancel(node: &TestNode, (pid, secret): (i32, i32)) {
+pub(super) async fn cancel(node: &TestNode, (pid, secret): (i32, i32)) {
     let mut request = PgClient::connect(node.postgres_address()).await;
     frontend::cancel_request(pid, secret, &mut request.output);
     request.exchange().await;

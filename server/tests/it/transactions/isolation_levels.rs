@@ -10,18 +10,20 @@ const REPEATABLE_READ: &str = "REPEATABLE READ";
 const SERIALIZABLE: &str = "SERIALIZABLE";
 
 const SETUP: &str =
-    "CREATE SHARED TABLE t (id INT PRIMARY KEY, team INT, n INT); CREATE INDEX ON t (team)";
+    "CREATE SHARED TABLE t (id INT PRIMARY KEY, team INT, n INT); CREATE INDEX ON t (team);
+    CREATE POLICY everyone ON t USING (true)";
 
 /// Resets the table, and begins two transactions.
 async fn two_transactions(
     node: &TestNode,
     protocol: Protocol,
     level: &str,
+    user: &str,
 ) -> (SqlSocket, SqlSocket) {
     let reset = "DELETE FROM t; INSERT INTO t VALUES (1, 1, 10), (2, 1, 10)";
     node.sql_ok("root", reset).await;
     let begin = async || {
-        let mut socket = SqlSocket::open_with(protocol, node, "root").await;
+        let mut socket = SqlSocket::open_with(protocol, node, user).await;
         socket.ok(&format!("BEGIN ISOLATION LEVEL {level}")).await;
         socket
     };
@@ -33,7 +35,10 @@ async fn two_transactions(
 async fn race(node: &TestNode, level: &str, query: &str, writes: [&str; 2]) -> (String, Value) {
     let mut outcomes = Vec::new();
     for protocol in Protocol::ALL {
-        let (mut a, mut b) = two_transactions(node, protocol, level).await;
+        // On the listener, a higher role would wait for the other transaction.
+        let would_wait = protocol != Protocol::Native && query.ends_with("FOR UPDATE");
+        let user = if would_wait { "alice" } else { "root" };
+        let (mut a, mut b) = two_transactions(node, protocol, level, user).await;
         assert_eq!(a.rows(query).await, b.rows(query).await);
         a.ok(writes[0]).await;
         a.ok("COMMIT").await;
@@ -50,6 +55,7 @@ async fn race(node: &TestNode, level: &str, query: &str, writes: [&str; 2]) -> (
 #[tokio::test]
 async fn only_read_committed_loses_an_update_after_a_plain_select() {
     let node = start(SETUP).await;
+    node.create_user("alice", "user").await;
     let writes = [
         "UPDATE t SET n = 11 WHERE id = 1",
         "UPDATE t SET n = 12 WHERE id = 1",
@@ -121,7 +127,7 @@ async fn only_read_committed_sees_later_commits_and_no_level_sees_uncommitted_ro
         (SERIALIZABLE, 2),
     ] {
         for protocol in Protocol::ALL {
-            let (mut reader, mut writer) = two_transactions(&node, protocol, level).await;
+            let (mut reader, mut writer) = two_transactions(&node, protocol, level, "root").await;
             writer.ok("INSERT INTO t VALUES (3, 1, 3)").await;
             assert_eq!(writer.rows(count).await, json!([[3]]), "{level}");
             assert_eq!(reader.rows(count).await, json!([[2]]), "{level}");
@@ -140,7 +146,7 @@ async fn the_first_query_takes_the_snapshot_and_fixes_the_level() {
         .into_iter()
         .zip(["INVALID_SQL", "25001", "25001"])
     {
-        let (mut a, _) = two_transactions(&node, protocol, READ_COMMITTED).await;
+        let (mut a, _) = two_transactions(&node, protocol, READ_COMMITTED, "root").await;
         a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
             .await;
         for deleted in [1, 2] {

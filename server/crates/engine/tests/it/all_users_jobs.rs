@@ -90,6 +90,7 @@ fn account(name: &str) -> UserRecord {
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }
 

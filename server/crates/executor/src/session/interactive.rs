@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use kalam_engine::DrawnIds;
-use kalam_link_core::{Role, UserId};
+use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_planner::Error;
 use kalam_planner::error::transaction::TransactionError;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::row_locks::{LockWait, RowLocks};
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::parse::transaction::TransactionModes;
+use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
 use kalam_sql::statement::Statement;
 
 use super::open_transactions::Registration;
@@ -19,6 +20,9 @@ use crate::statements::dml::Step;
 use crate::statements::transaction::{Transaction, check_kind, replay, schema_changes};
 use crate::statements::{read_barrier, users};
 
+/// The number of times that a statement runs again after taking locks. Each run can find other keys.
+const RERUNS_MAX: usize = 32;
+
 /// The snapshot, writes and journal of a session's transaction. Dropping it is the rollback.
 pub(super) struct InteractiveTransaction {
     transaction: Transaction,
@@ -26,6 +30,9 @@ pub(super) struct InteractiveTransaction {
     /// The users that statements have impersonated, each with the role that the account had first.
     impersonated: BTreeMap<UserId, Role>,
     registration: Registration,
+    locks: Option<RowLocks>,
+    /// The number of locks at each savepoint.
+    savepoint_locks: Vec<usize>,
 }
 
 impl InteractiveTransaction {
@@ -35,6 +42,8 @@ impl InteractiveTransaction {
             journal: Journal::new(modes),
             impersonated: BTreeMap::new(),
             registration,
+            locks: None,
+            savepoint_locks: Vec::new(),
         }
     }
 
@@ -45,7 +54,8 @@ impl InteractiveTransaction {
     /// Counts the transaction's current size towards the memory limits.
     pub fn reserve_memory(&mut self) -> Result<(), TransactionError> {
         let bytes = self.transaction.memory_bytes() + self.journal.memory_bytes();
-        self.registration.resize(bytes)
+        let locks = self.locks.as_ref().map_or(0, RowLocks::memory_bytes);
+        self.registration.resize(bytes + locks)
     }
 
     /// Runs a statement other than COMMIT and ROLLBACK, and journals it.
@@ -80,7 +90,10 @@ impl InteractiveTransaction {
         let step = Step::new(env.clone(), prepared);
         // A query plan contains timings, and nothing depends on it.
         let is_explain = matches!(step.statement, Statement::Explain { .. });
-        let result = replay::run_interactive(&mut self.transaction, step).await;
+        let result = self.run_with_locks(&env, step, cache).await;
+        if let (Statement::TransactionControl(control), Ok(_)) = (statement, &result) {
+            self.follow_savepoints(control);
+        }
         let is_journaled = if is_control {
             result.is_ok()
         } else {
@@ -94,16 +107,70 @@ impl InteractiveTransaction {
     }
 
     /// Commits the writes. A transaction without writes proposes nothing, and therefore never conflicts.
-    pub async fn commit(self, env: &StatementEnv<'_>, cache: &StatementCache) -> Result<(), Error> {
+    pub async fn commit(
+        mut self,
+        env: &StatementEnv<'_>,
+        cache: &StatementCache,
+    ) -> Result<(), Error> {
         let mut committed = Ok(());
         if self.transaction.has_writes() {
             self.check_accounts(env)?;
             let first = Box::new(self.transaction.into_attempt(env, Vec::new())?);
+            if let Some(locks) = &mut self.locks {
+                let keys = first.write_set.keys_for_commit(env);
+                locks
+                    .acquire(keys, env.meta.lock_wait, env.deadline)
+                    .await?;
+            }
             let journal = &self.journal;
             let unit = CommitUnit::Session { journal, cache };
             committed = commit::run(env, unit, None, Some(first)).await.map(drop);
         }
         env.state.transactions.count_commit(committed)
+    }
+
+    /// Runs a statement, and then locks the keys that it has found. If their previous owner may have committed after the
+    /// snapshot, READ COMMITTED moves to a new snapshot through a replay, and runs the statement again.
+    #[inline]
+    async fn run_with_locks<'a>(
+        &mut self,
+        env: &StatementEnv<'a>,
+        mut step: Step<'a>,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
+        let (prepared, wait, mut reruns) = (step.prepared, env.meta.lock_wait, 0);
+        loop {
+            self.transaction.lock_keys = (wait != LockWait::Never).then(Vec::new);
+            let result = replay::run_interactive(&mut self.transaction, step).await?;
+            let Some(keys) = self.transaction.lock_keys.take() else {
+                return Ok(result);
+            };
+            let new_locks = || RowLocks::new(&env.state.row_locks);
+            let locks = self.locks.get_or_insert_with(new_locks);
+            let released_at = locks.acquire(keys, wait, env.deadline).await?;
+            let is_stale = released_at.is_some_and(|time| self.transaction.may_miss_commit(time));
+            if !is_stale || reruns == RERUNS_MAX {
+                return Ok(result);
+            }
+            Box::pin(read_barrier::after_wait(env)).await?;
+            self.transaction = match Box::pin(replay::replay(env, &self.journal, cache)).await {
+                // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
+                Err(error) if error.code() == ErrorCode::Conflict => return Ok(result),
+                replayed => replayed?,
+            };
+            env.ids.rewind();
+            (step, reruns) = (Step::new(env.clone(), prepared), reruns + 1);
+        }
+    }
+
+    /// Notes the locks of a new savepoint. ROLLBACK TO releases the later ones.
+    fn follow_savepoints(&mut self, control: &TransactionControl) {
+        let Some(locks) = &mut self.locks else { return };
+        let counts = &mut self.savepoint_locks;
+        counts.resize(self.transaction.savepoint_count(), locks.count());
+        if let (TransactionControl::RollbackTo(_), Some(count)) = (control, counts.last()) {
+            locks.truncate(*count);
+        }
     }
 
     /// Makes sure that the next statement reads a view that it may use. A new snapshot must include every acknowledged

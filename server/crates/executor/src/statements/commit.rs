@@ -31,6 +31,7 @@ use kalam_model::{
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
+use kalam_query::request::row_locks::RowLocks;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{KeyDependency, OldRows};
 use kalam_store::{LastSeqs, Slice};
@@ -85,6 +86,7 @@ pub(crate) async fn run(
         None => (ATTEMPTS_MAX, IMMEDIATE_ATTEMPTS),
     };
     let mut turn = locks::wait_for_turn(env, unit.steps()).await?;
+    let mut row_locks = None;
     let mut retries = Retries::new(env);
     for number in 0..attempts_max {
         if retries.should_forward(env, unit) {
@@ -109,6 +111,16 @@ pub(crate) async fn run(
                 _ => return Err(retries.explain(env, error)),
             },
         };
+        // The first attempt holds no key locks yet, which the owner of a row lock needs for its commit.
+        if number == 0 && matches!(unit, CommitUnit::Statement(_)) {
+            let keys = attempt.write_set.keys_for_commit(env);
+            if !keys.is_empty() {
+                let locks = row_locks.insert(RowLocks::new(&env.state.row_locks));
+                locks
+                    .acquire(keys, env.meta.lock_wait, env.deadline)
+                    .await?;
+            }
+        }
         let Some(is_conditional) = retries.prepare(env, &mut attempt).await? else {
             continue;
         };

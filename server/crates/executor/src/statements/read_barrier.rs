@@ -82,6 +82,13 @@ pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error>
     Ok(())
 }
 
+/// Catches up with the commits that were acknowledged while a statement was waiting for a lock.
+pub(crate) async fn after_wait(env: &StatementEnv<'_>) -> Result<(), Error> {
+    let mut env = env.clone();
+    env.meta.freshness = Freshness::Unconfirmed;
+    before_snapshot(&env).await
+}
+
 /// Returns the per-user rows that a statement may read.
 fn user_rows(env: &StatementEnv<'_>, statement: &Statement) -> UserRows {
     let properties = statement.properties();

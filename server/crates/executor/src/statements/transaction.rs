@@ -1,6 +1,6 @@
 //! Runs statements on a snapshot with the transaction's earlier writes on top, and folds the writes for the commit.
 //!
-//! Nothing is locked and nothing is stored before the commit, which is one command (I3). Each write statement fills its
+//! Nothing is stored before the commit, which is one command (I3). Each write statement fills its
 //! own write set, which is then applied to an overlay. Every later query reads through that overlay.
 
 mod kept_view;
@@ -8,6 +8,8 @@ pub(crate) mod merged;
 pub(crate) mod one_request;
 pub(crate) mod replay;
 pub(crate) mod schema_changes;
+
+use std::time::Instant;
 
 use kalam_engine::cluster::BoxFuture;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay};
@@ -24,6 +26,7 @@ use kalam_sql::parse::transaction::{
 };
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
+use kalam_store::read_log::LockKey;
 
 use super::commit::{self, Attempt};
 use super::ddl;
@@ -56,6 +59,8 @@ pub(crate) struct Transaction {
     is_autocommit: bool,
     /// The reservation for the writes, while routines add to them.
     pub routine_memory: Option<OutputMemory>,
+    /// The keys that the current statement inserts or reads FOR UPDATE. They are listed only if this is `Some`.
+    pub lock_keys: Option<Vec<LockKey>>,
 }
 
 /// The result of one statement of a transaction.
@@ -110,6 +115,7 @@ impl Transaction {
             is_interactive: false,
             is_autocommit: false,
             routine_memory: None,
+            lock_keys: None,
         }
     }
 
@@ -144,6 +150,16 @@ impl Transaction {
 
     pub fn has_savepoints(&self) -> bool {
         !self.savepoints.is_empty()
+    }
+
+    pub const fn savepoint_count(&self) -> usize {
+        self.savepoints.len()
+    }
+
+    /// Returns whether the kept view may lack a commit at `time` that the isolation level would show.
+    pub fn may_miss_commit(&self, time: Instant) -> bool {
+        self.isolation == IsolationLevel::ReadCommitted
+            && self.view.as_ref().is_some_and(|view| view.taken_at <= time)
     }
 
     /// Estimates the memory of the pending writes, the recorded reads and the savepoints.
@@ -193,6 +209,10 @@ impl Transaction {
         if is_locking || self.isolation == IsolationLevel::Serializable {
             view.validate_all_reads();
         }
+        let locks_reads = step.prepared.parsed.has_for_update && self.lock_keys.is_some();
+        if locks_reads {
+            view.log.list_lock_keys();
+        }
         self.pin_view(&mut step.env);
         let result = if is_write {
             self.write_atomically(&step).await.map(StepResult::Pending)
@@ -200,6 +220,9 @@ impl Transaction {
             let read = read::run(&step.env, step.prepared, step.statement);
             read.await.map(StepResult::Finished)
         };
+        if locks_reads && let (Some(keys), Some(view)) = (&mut self.lock_keys, &self.view) {
+            keys.extend(view.log.take_lock_keys());
+        }
         if !keeps_view && !self.has_writes() {
             self.view = None;
         }
@@ -314,6 +337,9 @@ impl Transaction {
             .view
             .as_mut()
             .ok_or(Error::internal("a write has no view"))?;
+        if let Some(keys) = &mut self.lock_keys {
+            write_set.list_inserted_keys(keys);
+        }
         let budget = write_set.budget();
         let arbiters = Vec::from_iter(std::mem::take(&mut write_set.arbiters));
         let sealed = write_set.seal_for_overlay();

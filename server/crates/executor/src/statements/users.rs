@@ -60,6 +60,7 @@ pub(crate) async fn alter(
     match change {
         AlterUser::Role(role) => require_rank(env, *role)?,
         AlterUser::Quota(_) => env.state.engine.require_level(2, "SET QUOTA")?,
+        AlterUser::TableType(_) => env.state.engine.require_level(14, "a default table type")?,
         AlterUser::Storage(storage) => storages::require(env, storage)?,
         AlterUser::Password(_)
         | AlterUser::OAuth(_)

@@ -126,6 +126,7 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }
 

@@ -29,13 +29,15 @@ pub enum TransactionError {
     ModesAreFixed,
     #[error("savepoint not found: `{name}`")]
     NoSavepoint { name: String },
+    #[error("canceling statement due to lock timeout")]
+    LockTimeout,
 }
 
 impl TransactionError {
     pub(super) const fn code(&self) -> ErrorCode {
         match self {
             Self::Aborted | Self::CommitAborted => ErrorCode::SqlExecutionError,
-            Self::Timeout { .. } => ErrorCode::StatementTimeout,
+            Self::Timeout { .. } | Self::LockTimeout => ErrorCode::StatementTimeout,
             Self::Memory { .. } => ErrorCode::RateLimitExceeded,
             Self::AccountChanged { .. } => ErrorCode::PermissionDenied,
             Self::NotOpen | Self::ReadOnly | Self::ModesAreFixed | Self::NoSavepoint { .. } => {
@@ -56,6 +58,7 @@ impl TransactionError {
             }
             Self::ModesAreFixed => "name the modes in BEGIN".to_owned(),
             Self::CommitAborted
+            | Self::LockTimeout
             | Self::AccountChanged { .. }
             | Self::ReadOnly
             | Self::NoSavepoint { .. } => return None,
@@ -68,6 +71,7 @@ impl TransactionError {
             Self::Aborted | Self::CommitAborted => Some("TRANSACTION_ABORTED"),
             Self::NotOpen => Some("NO_TRANSACTION"),
             Self::Timeout { .. } => Some("TRANSACTION_TIMEOUT"),
+            Self::LockTimeout => Some("LOCK_TIMEOUT"),
             Self::ReadOnly => Some("READ_ONLY_TRANSACTION"),
             Self::Memory { .. }
             | Self::AccountChanged { .. }

@@ -32,6 +32,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("oauth_subject", DataType::Text),
         ("impersonation", DataType::Text),
         ("email_verified", DataType::Boolean),
+        ("default_table_type", DataType::Text),
     ],
     rows: Rows::Pages(open),
 };
@@ -75,5 +76,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(link.map(|link| &link.subject)),
         optional_text(impersonation),
         Value::Boolean(user.is_email_verified),
+        optional_text(user.default_table_type),
     ]
 }

@@ -161,15 +161,18 @@ async fn log_in(
             Error::unsupported("replication").with_hint("consume a topic, or create a sink")
         );
     }
-    let settings = Settings::at_startup(parameters)?;
+    let mut settings = Settings::at_startup(parameters)?;
     let password = timeout_at(deadline, ask_for_password(transport))
         .await
         .map_err(|_| Error::protocol("authentication timeout"))??;
-    Ok((
-        authenticate(context, &user, &password, address).await?,
-        settings,
-        context.cancel_keys.register()?,
-    ))
+    let auth = authenticate(context, &user, &password, address).await?;
+    let account = context.engine.users().get(&auth.identity.caller.user);
+    if let Some(account) = account.map_err(super::internal_error)?
+        && let Some(name) = &account.default_table_type
+    {
+        settings.inherit_table_type(name);
+    }
+    Ok((auth, settings, context.cancel_keys.register()?))
 }
 
 async fn ask_for_password(transport: &mut Transport) -> Result<String, Error> {

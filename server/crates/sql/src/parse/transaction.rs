@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
-use sqlparser::ast::{LockClause, ObjectName, Query, TableFactor, Visitor, VisitorMut};
+use sqlparser::ast::{LockClause, LockType, ObjectName, Query, TableFactor, Visitor, VisitorMut};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
@@ -101,12 +101,12 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
     ))
 }
 
-/// Removes FOR UPDATE and FOR SHARE from a query and its subqueries, and returns whether there was such a clause. The
+/// Removes FOR UPDATE and FOR SHARE from a query and its subqueries, and returns the strongest clause. The
 /// clauses affect the transaction, not the rows of the query.
-pub(crate) fn take_locking_clauses(query: &mut Query) -> Result<bool, Error> {
-    let mut remover = LockingClauseRemover { has_found: false };
+pub(crate) fn take_locking_clauses(query: &mut Query) -> Result<Option<LockType>, Error> {
+    let mut remover = LockingClauseRemover { strongest: None };
     finish(walk::visit_mut(query, &mut remover))?;
-    Ok(remover.has_found)
+    Ok(remover.strongest)
 }
 
 /// Consumes `verb [TRANSACTION | WORK]`.
@@ -174,7 +174,7 @@ fn savepoint_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
 
 /// A visitor that checks and removes locking clauses.
 struct LockingClauseRemover {
-    has_found: bool,
+    strongest: Option<LockType>,
 }
 
 impl VisitorMut for LockingClauseRemover {
@@ -182,7 +182,7 @@ impl VisitorMut for LockingClauseRemover {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
         for clause in std::mem::take(&mut query.locks) {
-            self.has_found = true;
+            self.strongest = self.strongest.max(Some(clause.lock_type));
             flow(check_locking_clause(&clause, query))?;
         }
         ControlFlow::Continue(())
@@ -191,7 +191,7 @@ impl VisitorMut for LockingClauseRemover {
 
 fn check_locking_clause(clause: &LockClause, query: &Query) -> Result<(), Error> {
     if clause.nonblock.is_some() {
-        let hint = "rows are never locked: to claim jobs from a queue, use UPDATE … ORDER BY … LIMIT n RETURNING …";
+        let hint = "to claim jobs from a queue, use UPDATE … ORDER BY … LIMIT n RETURNING …";
         return Err(Error::unsupported_with_hint(clause.to_string(), hint));
     }
     match &clause.of {

@@ -115,6 +115,10 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
         let change = AlterUser::Impersonation(setting);
         return Ok(Statement::AlterUser { user, change });
     }
+    if input.is("SET KALAM") || input.is("RESET") {
+        let change = AlterUser::TableType(read_table_type(input)?);
+        return Ok(Statement::AlterUser { user, change });
+    }
     // PostgreSQL's syntax is `[WITH] PASSWORD`, without SET.
     if !input.eat("WITH") && !input.is("PASSWORD") {
         input.expect("SET")?;
@@ -132,9 +136,36 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
     } else if input.eat("QUOTA") {
         AlterUser::Quota(read_quota(input)?)
     } else {
-        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE or QUOTA"));
+        return Err(
+            input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE, QUOTA or kalam.table_type")
+        );
     };
     Ok(Statement::AlterUser { user, change })
+}
+
+/// Parses `SET kalam.table_type { = | TO } value` or `RESET kalam.table_type`. Returns `None` for RESET and DEFAULT.
+fn read_table_type(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+    let resets = input.is("RESET");
+    input.parser.advance_token();
+    if !(input.eat("KALAM") && input.eat_token(&Token::Period) && input.eat("TABLE_TYPE")) {
+        return Err(input.expected("kalam.table_type"));
+    }
+    if !resets && !input.eat("TO") {
+        input.expect_token(&Token::Eq)?;
+    }
+    if resets || input.eat("DEFAULT") {
+        return Ok(None);
+    }
+    let name = match input.token() {
+        Token::Word(word) => word.value.to_ascii_lowercase(),
+        Token::SingleQuotedString(name) => name.to_ascii_lowercase(),
+        _ => String::new(),
+    };
+    if !matches!(name.as_str(), "user" | "shared") {
+        return Err(input.expected("'user', 'shared' or DEFAULT"));
+    }
+    input.parser.advance_token();
+    Ok(Some(name))
 }
 
 /// Parses the value of SET QUOTA. Returns `None` for DEFAULT.

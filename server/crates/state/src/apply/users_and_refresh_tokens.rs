@@ -153,6 +153,9 @@ impl Applier {
             // An older server would ignore the setting.
             batch.use_format_5()?;
         }
+        if user.default_table_type.is_some() {
+            batch.use_format_17()?;
+        }
         if user.quota.is_some() {
             batch.use_format_7()?;
         }

@@ -7,7 +7,7 @@ use kalam_model::{IndexNumber, RangeRead, RowKey};
 use crate::key_encoding;
 
 /// A range of keys. Each bound is an encoded key or a prefix of one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyRange {
     from: Vec<u8>,
     /// The exclusive upper bound, if there is one.

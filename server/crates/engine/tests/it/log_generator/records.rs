@@ -29,6 +29,7 @@ impl LogGenerator {
             quota: self.pick(&[None, Some(Quota::Bytes(1_000)), Some(Quota::Unlimited)]),
             is_email_verified: false,
             is_self_registered: false,
+            default_table_type: None,
         };
         let snapshot = self.fixture.store.snapshot();
         if cluster_records::level(&snapshot).unwrap() >= UserRecord::SELF_SERVICE_LEVEL {

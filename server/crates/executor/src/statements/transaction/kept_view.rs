@@ -1,6 +1,7 @@
 //! The snapshot and catalog that a transaction keeps, with the overlay of its writes and the log of its reads.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
@@ -11,18 +12,22 @@ use kalam_store::{ReadLog, ReadTracking, Snapshot};
 pub(super) struct KeptView {
     pub catalog: Arc<Catalog>,
     pub overlay: Overlay,
+    /// A time just before the snapshot.
+    pub taken_at: Instant,
     /// The committed rows.
     snapshot: Snapshot,
     /// The reads of all statements, including those that were rolled back, because the client has seen their results.
-    log: ReadLog,
+    pub log: ReadLog,
 }
 
 impl KeptView {
     pub fn now(engine: &Engine) -> Self {
+        let taken_at = Instant::now();
         let ReadView { snapshot, catalog } = ReadView::now(engine);
         let log = ReadLog::new(ReadTracking::Memberships);
         Self {
             catalog,
+            taken_at,
             overlay: Overlay::new(snapshot.with_read_log(&log)),
             snapshot,
             log,

@@ -22,6 +22,7 @@ fn user() -> UserRecord {
         quota: None,
         is_email_verified: false,
         is_self_registered: false,
+        default_table_type: None,
     }
 }
 
