@@ -1,10 +1,12 @@
-//! An atomic change to routines and tables that depend on each other.
+//! An atomic change to routines, enum types and tables that depend on each other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::object_name::TableId;
+use crate::enum_type::EnumType;
+use crate::object_name::{Namespace, TableId};
 use crate::routine::RoutineDef;
 use crate::table::{TableDef, TableNumber};
 
@@ -21,6 +23,20 @@ pub struct DefinitionChange {
     pub expected_tables: BTreeMap<TableNumber, u32>,
     /// The definition that each of these routines must have, or `None` if it must not exist.
     pub expected_routines: Vec<(TableId, Option<RoutineDef>)>,
+    /// Needs cluster level 14.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub enums: Vec<EnumChange>,
+    /// The namespace of each created extension, or `None` for a dropped one. Needs cluster level 14.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extensions: BTreeMap<String, Option<Namespace>>,
+}
+
+/// The stored and the new definition of an enum type. `None` means that the type does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnumChange {
+    pub id: TableId,
+    pub old: Option<Arc<EnumType>>,
+    pub new: Option<Arc<EnumType>>,
 }
 
 impl DefinitionChange {

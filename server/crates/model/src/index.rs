@@ -5,6 +5,7 @@ use kalam_link_core::SeqId;
 use kalam_search::{Analyzer, AnalyzerVersion};
 use serde::{Deserialize, Serialize};
 
+use crate::declared_index::DeclaredIndex;
 use crate::row::RowKey;
 use crate::table::{ColumnDef, ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
@@ -37,6 +38,9 @@ pub struct IndexDef {
     /// The columns after INCLUDE, whose values a B-tree index stores in its entries. Needs cluster level 10.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub included: Vec<ColumnId>,
+    /// The written definition, if the other fields do not express it. Needs cluster level 14.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<Box<DeclaredIndex>>,
 }
 
 /// The method after USING, which determines the entries of a row. Any method but `BTree` needs cluster level 5.
@@ -49,6 +53,10 @@ pub enum IndexMethod {
     FullText(Analyzer),
     /// One entry with the quantised value of one EMBEDDING column.
     Vector,
+    /// One entry for each row that a partial or lower-case unique index constrains. Queries do not use it.
+    Uniqueness,
+    /// No entries. The index only keeps a name and a declared definition.
+    Placeholder,
 }
 
 impl IndexMethod {
@@ -58,11 +66,18 @@ impl IndexMethod {
     }
 
     #[must_use]
+    pub const fn is_search(self) -> bool {
+        matches!(self, Self::FullText(_) | Self::Vector)
+    }
+
+    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::BTree => "btree",
             Self::FullText(_) => "fulltext",
             Self::Vector => "vector",
+            Self::Uniqueness => "uniqueness",
+            Self::Placeholder => "none",
         }
     }
 
@@ -70,7 +85,7 @@ impl IndexMethod {
     pub const fn analyzer(self) -> Option<Analyzer> {
         match self {
             Self::FullText(analyzer) => Some(analyzer),
-            Self::BTree | Self::Vector => None,
+            Self::BTree | Self::Vector | Self::Uniqueness | Self::Placeholder => None,
         }
     }
 }
@@ -141,10 +156,18 @@ impl IndexDef {
         self.method.is_btree() && self.columns.first().is_some_and(|first| first.id == column)
     }
 
-    /// Returns whether the column is indexed or included.
+    /// Returns whether the column is indexed, included, or used by an expression or the predicate.
     #[must_use]
     pub fn has_column(&self, id: ColumnId) -> bool {
-        self.columns.iter().any(|column| column.id == id) || self.included.contains(&id)
+        self.columns.iter().any(|column| column.id == id)
+            || self.included.contains(&id)
+            || self.declared_columns().any(|used| used == id)
+    }
+
+    fn declared_columns(&self) -> impl Iterator<Item = ColumnId> {
+        self.declared
+            .iter()
+            .flat_map(|declared| declared.columns.values().copied())
     }
 
     /// Returns whether the entries store the value of the column at this position. An index with INCLUDE stores its own
@@ -180,13 +203,17 @@ impl IndexDef {
             && self.columns == other.columns
             && self.included == other.included
             && self.is_unique == other.is_unique
+            && self.declared == other.declared
     }
 
-    /// Returns whether this version of the table has all indexed and included columns.
+    /// Returns whether this version of the table has all columns that the index uses.
     #[must_use]
     pub fn fits(&self, table: &TableDef) -> bool {
         self.positions(table).count() == self.columns.len()
             && self.included_columns(table).count() == self.included.len()
+            && self
+                .declared_columns()
+                .all(|id| table.position_of(id).is_some())
     }
 
     /// Returns the positions of the indexed columns in the table.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use kalam_link_core::Field;
+use kalam_model::Field;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -68,7 +68,7 @@ impl Default for Limits {
             unsent_answers_bytes: 512 << 20,
             writers_per_hour: 100,
             command_bytes_max: 16 << 20,
-            sql_bytes_max: 4 << 20,
+            sql_bytes_max: 64 << 20,
             statement_cache_bytes: 8 << 20,
             plan_cache_bytes: 16 << 20,
             result_cache_bytes: 16 << 20,

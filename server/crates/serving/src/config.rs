@@ -405,7 +405,7 @@ settings! {
         request_memory_bytes: u64 = kalam_executor::Limits::default().request_memory_bytes,
         /// Maximum size of a request body, and of a message in the PostgreSQL protocol.
         body_bytes_max: usize = 10 * 1024 * 1024,
-        /// Maximum size of a request's SQL text.
+        /// Maximum size of a request's SQL text. Roles above `user` may also send PostgreSQL messages of this size.
         sql_bytes_max: usize = kalam_executor::Limits::default().sql_bytes_max,
         /// Maximum number of bytes that one statement can write.
         command_bytes_max: usize = kalam_executor::Limits::default().command_bytes_max,

@@ -75,7 +75,10 @@ fn explain(error: Error) -> Error {
 }
 
 /// Returns the text of a condition whose columns are unqualified, and replaced where `replace` returns a new name.
-fn rewrite_columns(mut condition: ast::Expr, replace: impl Fn(&str) -> Option<Ident>) -> String {
+pub(crate) fn rewrite_columns(
+    mut condition: ast::Expr,
+    replace: impl Fn(&str) -> Option<Ident>,
+) -> String {
     let _ = walk::expressions_mut(&mut condition, |expr| {
         let column = match &*expr {
             ast::Expr::Identifier(column) => Some(column.clone()),
@@ -94,7 +97,7 @@ fn rewrite_columns(mut condition: ast::Expr, replace: impl Fn(&str) -> Option<Id
 }
 
 /// Returns an identifier that denotes the column `name` anywhere in an expression.
-fn identifier(name: &str) -> Ident {
+pub(crate) fn identifier(name: &str) -> Ident {
     if quoted(name) != name {
         Ident::with_quote('"', name)
     } else {

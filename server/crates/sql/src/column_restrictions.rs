@@ -131,7 +131,7 @@ impl RestrictionExtractor<'_> {
 
     /// Returns `other` as a range bound for a column of `data_type`. A UUID is compared with a string as text, so an
     /// upper-case UUID string is not a valid bound.
-    fn bound(&self, other: &TypedNode, data_type: DataType) -> Option<Value> {
+    pub(crate) fn bound(&self, other: &TypedNode, data_type: DataType) -> Option<Value> {
         let constant = self.constant(other)?;
         let KeyPart::Equals(value) = equal_key(constant.clone(), data_type) else {
             return None;

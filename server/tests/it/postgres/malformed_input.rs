@@ -21,7 +21,7 @@ async fn an_invalid_message_closes_the_connection_before_its_body_arrives() {
         assert_closed(&mut client, code).await;
     }
     for (bytes, code) in [
-        (&b"Q\x3f\0\0\0"[..], "54000"),
+        (&b"Q\x40\0\0\0"[..], "54000"),
         (b"?", "08P01"),
         (b"Q\0\0\0\0", "08P01"),
         (b"Q\0\0\0\x05x", "08P01"),
@@ -34,6 +34,42 @@ async fn an_invalid_message_closes_the_connection_before_its_body_arrives() {
         assert_closed(&mut client, code).await;
     }
     assert_eq!(bystander.ok("SELECT id FROM t").await, json!([[1]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oversized_statement_fails_without_closing_the_connection() {
+    let node = TestNode::start_with(&[
+        ("KALAMDB_LIMITS_BODY_BYTES_MAX", "50000"),
+        ("KALAMDB_LIMITS_SQL_BYTES_MAX", "100000"),
+    ])
+    .await;
+    let sized = |bytes| format!("SELECT 1::INT WHERE '{}' <> ''", "x".repeat(bytes));
+    let mut client = PgClient::open(&node, "root").await;
+    client.ok(TABLE).await;
+    assert_eq!(client.ok(&sized(90_000)).await, json!([[1]]));
+    let large = sized(300_000);
+    assert_eq!(client.code(&large).await, "54000");
+    for (sql, values) in [(&*large, &[][..]), ("SELECT $1", &[&*large][..])] {
+        client.queue("INSERT INTO t VALUES (1)", &[], 0);
+        client.queue(sql, values, 0);
+        client.queue(sql, values, 0);
+        assert_eq!(client.sync().await["error"]["sqlstate"], "54000");
+        assert_eq!(client.ok("SELECT id FROM t").await, json!([]));
+    }
+
+    client
+        .ok("CREATE USER ada WITH PASSWORD 'a long passphrase 1' ROLE user")
+        .await;
+    let ada = PgClient::log_in(
+        node.postgres_address(),
+        &[("user", "ada")],
+        "a long passphrase 1",
+    )
+    .await;
+    let mut ada = ada.unwrap();
+    assert_eq!(ada.code(&sized(90_000)).await, "54000");
+    assert_eq!(ada.ok(&sized(40_000)).await, json!([[1]]));
     node.stop().await;
 }
 

@@ -52,7 +52,7 @@ SELECT pg_catalog.pg_am.oid, pg_catalog.pg_am.amname
 FROM pg_catalog.pg_am
 WHERE pg_catalog.pg_am.amname = $1::VARCHAR;
 
--- There are no operator classes.
+-- Only some operator classes are listed.
 -- rows: subset
 SELECT pg_catalog.pg_opclass.oid, pg_catalog.pg_opclass.opcname
 FROM pg_catalog.pg_opclass

@@ -2,7 +2,10 @@
 
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use kalam_link_core::DataType;
-use kalam_store::arrow_types::TYPE_METADATA;
+use kalam_model::{ColumnType, DeclaredType};
+use kalam_store::arrow_types::{DECLARED_METADATA, TYPE_METADATA};
+
+use super::lists::planned_type;
 
 /// Returns the type that clients see for an Arrow field. The field's metadata identifies types that Arrow lacks, such
 /// as UUID.
@@ -16,6 +19,43 @@ pub fn wire_type(field: &ArrowField) -> DataType {
     match named {
         Some(named) if kalam_store::arrow_types::arrow_type(named) == *field.data_type() => named,
         _ => wire_type_of(field.data_type()),
+    }
+}
+
+/// Returns the declared type of an Arrow field. Metadata that a cast has left behind is ignored.
+pub fn declared_type(field: &ArrowField) -> Option<DeclaredType> {
+    let named = field.metadata().get(DECLARED_METADATA);
+    match (
+        named.and_then(|json| serde_json::from_str(json).ok()),
+        field.data_type(),
+    ) {
+        (Some(DeclaredType::Array(element)), ArrowType::List(item))
+            if planned_type(&element) == *item.data_type() =>
+        {
+            Some(DeclaredType::Array(element))
+        }
+        (Some(DeclaredType::Vector), ArrowType::List(item))
+            if *item.data_type() == ArrowType::Float32 =>
+        {
+            Some(DeclaredType::Vector)
+        }
+        (_, ArrowType::List(item) | ArrowType::LargeList(item)) => {
+            let is_array = !matches!(item.data_type(), ArrowType::Struct(_) | ArrowType::Map(..));
+            is_array.then(|| {
+                DeclaredType::array_of(ColumnType {
+                    declared: declared_type(item),
+                    ..wire_type(item).into()
+                })
+            })
+        }
+        (_, ArrowType::Interval(_) | ArrowType::Duration(_)) => Some(DeclaredType::Interval),
+        (named, _) => named.filter(|named| match named {
+            DeclaredType::Array(_) => false,
+            DeclaredType::Jsonb | DeclaredType::Vector => wire_type(field) == DataType::Json,
+            DeclaredType::Precision(_) => field.data_type().is_temporal(),
+            DeclaredType::WideDecimal { .. } => field.data_type().is_decimal(),
+            _ => wire_type(field) == DataType::Text,
+        }),
     }
 }
 

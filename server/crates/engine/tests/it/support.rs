@@ -46,6 +46,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
         nullable,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     };
@@ -86,6 +87,7 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
         nullable: true,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Int(5),
         comment: None,
     });
@@ -114,6 +116,7 @@ pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
         method: IndexMethod::BTree,
         analyzer_version: AnalyzerVersion::default(),
         included: Vec::new(),
+        declared: None,
     };
     Command::PutIndexes {
         table,

@@ -60,7 +60,10 @@ fn row(table: &Table, index: &IndexDef) -> Vec<Value> {
         text(table.def.id.namespace.as_str()),
         text(&*table.def.id.name),
         text(&index.name),
-        text(Vec::from_iter(columns).join(", ")),
+        text(match kalam_sql::declared_index(index, &table.def) {
+            Some(declared) => declared.key_list(str::to_owned),
+            None => Vec::from_iter(columns).join(", "),
+        }),
         Value::Boolean(index.is_unique),
         text(match index.state {
             IndexState::Building => "building",

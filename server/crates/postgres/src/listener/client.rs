@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kalam_engine::live::{SessionEntry, SessionEvent};
 use kalam_executor::{RequestMemory, RequestReservation};
-use kalam_model::{Timestamp, UserId};
+use kalam_model::{Role, Timestamp, UserId};
 use kalam_serving::auth::{ConnectionAuth, SocketCredentials};
 use kalam_serving::shutdown::Lifecycle;
 use tokio::time::Instant;
@@ -30,6 +30,8 @@ pub(super) struct Client {
     pub deadline: Option<Instant>,
     /// The reason why the connection must close.
     pub fatal: Option<Error>,
+    /// The reason why the last message was discarded. An empty message was received in its place.
+    pub oversized: Option<Box<Error>>,
     /// A message that was received to look ahead.
     peeked: Option<Message>,
     budget: Arc<RequestMemory>,
@@ -96,6 +98,10 @@ impl Client {
         auth: ConnectionAuth,
         cancel_key: CancelKey,
     ) -> Self {
+        let mut bytes_max = context.limits.body_bytes_max;
+        if auth.identity.caller.role > Role::User {
+            bytes_max = bytes_max.max(context.limits.sql_bytes_max);
+        }
         let (user, sponsor) = (
             auth.identity.caller.user,
             auth.grantor.as_ref().map(|grantor| grantor.user.clone()),
@@ -118,12 +124,11 @@ impl Client {
             cancel_key,
             deadline: None,
             fatal: None,
+            oversized: None,
             peeked: None,
             budget: Arc::clone(context.runner.executor.request_memory()),
             message_memory: RequestReservation::default(),
-            phase: Phase::Ready {
-                bytes_max: context.limits.body_bytes_max,
-            },
+            phase: Phase::Ready { bytes_max },
             message_timeout: context.message_timeout,
             lifecycle: context.lifecycle.child(),
         }
@@ -161,8 +166,23 @@ impl Client {
                 None => Box::pin(self.wait_for_message()).await,
             },
         };
-
+        let result = match result {
+            Err(error) if error.code == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
+                Box::pin(self.discard_oversized(error)).await
+            }
+            other => other,
+        };
         self.close_on_error(result)
+    }
+
+    /// Reads past a statement that is too large, so that its client receives `error` and can continue.
+    async fn discard_oversized(&mut self, error: Error) -> Result<Message, Error> {
+        let Some((bytes, substitute)) = frontend::discardable(&self.transport.input) else {
+            return Err(error);
+        };
+        within(self.message_timeout, self.transport.discard(bytes)).await?;
+        self.oversized = Some(Box::new(error));
+        Ok(substitute)
     }
 
     /// Works like [`receive`](Self::receive) inside a statement, whose cancellation and timeout also end the wait.

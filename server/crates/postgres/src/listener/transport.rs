@@ -21,7 +21,7 @@ const BUFFERED_BYTES_MAX: usize = 32 << 10;
 /// How long a closing connection tries to deliver its last error.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A socket with its buffers. All of its methods are cancel-safe.
+/// A socket with its buffers. All of its methods but `discard` are cancel-safe.
 pub(super) struct Transport {
     pub stream: ClientStream,
     pub input: BytesMut,
@@ -52,6 +52,17 @@ impl Transport {
         let message = self.receive(phase).await?;
         self.input = BytesMut::from(&self.input[..]);
         Ok(message)
+    }
+
+    /// Skips input without buffering it.
+    pub async fn discard(&mut self, mut bytes: usize) -> Result<(), Error> {
+        while self.input.len() < bytes {
+            bytes -= self.input.len();
+            self.input.clear();
+            self.read().await?;
+        }
+        self.input.advance(bytes);
+        Ok(())
     }
 
     /// Reads at least one byte. An empty buffer is released while it waits.

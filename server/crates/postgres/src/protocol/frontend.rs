@@ -5,6 +5,8 @@
 
 use bytes::BytesMut;
 pub(crate) use pgwire::messages::PgWireFrontendMessage as Message;
+use pgwire::messages::extendedquery::Parse;
+use pgwire::messages::simplequery::Query;
 use pgwire::messages::startup::{GssEncRequest, SslRequest};
 use pgwire::messages::{DecodeContext, ProtocolVersion};
 
@@ -13,6 +15,9 @@ use crate::protocol::values::utf8;
 
 /// The size limit of a message before authentication, and of a message without SQL or data.
 const SMALL_BYTES_MAX: usize = 10_000;
+
+/// PostgreSQL's size limit. A greater length means that the stream is corrupt.
+const PLAUSIBLE_BYTES_MAX: usize = 1 << 30;
 
 /// The state of a connection, which determines the messages that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +33,21 @@ pub(crate) fn message_bytes(input: &[u8]) -> Option<usize> {
     Some(1 + u32::from_be_bytes(*input.get(1..)?.first_chunk()?) as usize)
 }
 
+/// Returns the size of an oversized message that the connection can survive, and an empty message of the same protocol.
+pub(crate) fn discardable(input: &[u8]) -> Option<(usize, Message)> {
+    let bytes = message_bytes(input).filter(|bytes| *bytes <= PLAUSIBLE_BYTES_MAX)?;
+    match input[0] {
+        b'Q' => Some((bytes, Message::Query(Query::new(String::new())))),
+        b'P' | b'B' => Some((
+            bytes,
+            Message::Parse(Parse::new(None, String::new(), Vec::new())),
+        )),
+        _ => None,
+    }
+}
+
 /// Removes the first message from `input`, or returns `None` if it is incomplete. An invalid type or length is reported as
-/// soon as it arrives. The connection cannot continue after an error.
+/// soon as it arrives. The connection cannot continue after an error, unless the message is [`discardable`].
 pub(crate) fn decode(input: &mut BytesMut, phase: Phase) -> Result<Option<Message>, Error> {
     let Some(&tag) = input.first() else {
         return Ok(None);

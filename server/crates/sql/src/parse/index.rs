@@ -1,12 +1,28 @@
-//! Parses CREATE INDEX, DROP INDEX, SHOW INDEXES, and the forms of ALTER TABLE that manage a vector index.
+//! Parses CREATE INDEX, DROP INDEX, REINDEX, SHOW INDEXES, and the forms of ALTER TABLE that manage a vector index.
 
-use kalam_model::{Analyzer, IndexMethod};
+use kalam_model::{DeclaredIndex, DeclaredKey, IndexMethod};
+use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
-use super::option_list;
+use super::{canonical, check_round_trip, option_list};
 use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
-use crate::token_reader::TokenReader;
+use crate::token_reader::{TokenReader, fold};
+
+/// PostgreSQL's and pgvector's index methods, with their settings.
+const METHODS: [(&str, &[&str]); 8] = [
+    ("BTREE", &["FILLFACTOR", "DEDUPLICATE_ITEMS"]),
+    ("HASH", &["FILLFACTOR"]),
+    ("GIN", &["FASTUPDATE", "GIN_PENDING_LIST_LIMIT"]),
+    ("GIST", &["FILLFACTOR", "BUFFERING"]),
+    ("SPGIST", &["FILLFACTOR"]),
+    ("BRIN", &["PAGES_PER_RANGE", "AUTOSUMMARIZE"]),
+    ("HNSW", &["M", "EF_CONSTRUCTION"]),
+    ("IVFFLAT", &["LISTS"]),
+];
+
+/// The maximum size of an expression or a predicate, which is stored with its index.
+const EXPRESSION_BYTES_MAX: usize = 8_192;
 
 /// A statement that manages indexes.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +36,9 @@ pub enum IndexStatement {
     DropVector {
         table: TableRef,
         column: String,
+    },
+    Reindex {
+        index: TableRef,
     },
     Show {
         table: Option<TableRef>,
@@ -38,6 +57,9 @@ pub struct CreateIndex {
     pub columns: Vec<IndexedName>,
     /// The columns after INCLUDE.
     pub included: Vec<String>,
+    /// The definition of an index with one of PostgreSQL's methods, from which [`map_index`](crate::map_index) derives
+    /// `method` and `columns`.
+    pub declared: Option<Box<DeclaredIndex>>,
 }
 
 /// A column of an index, with its sort direction.
@@ -58,7 +80,12 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<IndexState
             input.eat("CONCURRENTLY");
             IndexStatement::Drop {
                 if_exists: input.if_exists(),
-                index: input.table("the name of an index")?,
+                index: input.qualified("the name of an index", TokenReader::truncated_name)?,
+            }
+        } else if input.eat("REINDEX INDEX") {
+            input.eat("CONCURRENTLY");
+            IndexStatement::Reindex {
+                index: input.qualified("the name of an index", TokenReader::truncated_name)?,
             }
         } else if input.eat("SHOW INDEXES") || input.eat("SHOW INDEX") {
             IndexStatement::Show {
@@ -79,7 +106,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
     input.eat("CONCURRENTLY");
     let if_exists = input.if_not_exists();
     let name = (!input.is("ON"))
-        .then(|| input.name("the name of an index"))
+        .then(|| input.truncated_name("the name of an index"))
         .transpose()?;
     if *input.token() == Token::Period {
         return Err(Error::invalid_with_hint(
@@ -88,45 +115,83 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
         ));
     }
     input.expect("ON")?;
-    let table = input.table("the name of a table")?;
-    let mut method = method(input)?;
-    let columns = input.parenthesized_list(column)?;
-    let included = if input.eat("INCLUDE") {
-        input.parenthesized_list(|input| input.name("the name of a column"))?
-    } else {
-        Vec::new()
+    let mut index = CreateIndex {
+        name,
+        if_exists,
+        is_unique,
+        method: IndexMethod::BTree,
+        table: input.table("the name of a table")?,
+        columns: Vec::new(),
+        included: Vec::new(),
+        declared: None,
     };
-    if method.analyzer().is_some() && input.eat("WITH") {
-        method = IndexMethod::FullText(option_list::index_language(input)?);
+    if input.eat("USING FULLTEXT") {
+        search_columns(input, &mut index)?;
+        let language = input.after("WITH", option_list::index_language)?;
+        index.method = IndexMethod::FullText(language.unwrap_or_default());
+    } else if input.eat("USING VECTOR") {
+        search_columns(input, &mut index)?;
+        index.method = IndexMethod::Vector;
+    } else {
+        declaration(input, &mut index)?;
     }
     reject_clauses(
         input,
         &["WHERE", "NULLS NOT DISTINCT", "WITH", "TABLESPACE"],
     )?;
-    Ok(CreateIndex {
-        name,
-        if_exists,
-        is_unique,
-        method,
-        table,
-        columns,
-        included,
-    })
+    Ok(index)
 }
 
-fn method(input: &mut TokenReader<'_>) -> Result<IndexMethod, Error> {
-    if !input.eat("USING") || input.eat("BTREE") {
-        Ok(IndexMethod::BTree)
-    } else if input.eat("FULLTEXT") {
-        Ok(IndexMethod::FullText(Analyzer::default()))
-    } else if input.eat("VECTOR") {
-        Ok(IndexMethod::Vector)
-    } else {
-        Err(Error::unsupported_with_hint(
+fn search_columns(input: &mut TokenReader<'_>, index: &mut CreateIndex) -> Result<(), Error> {
+    index.columns = input.parenthesized_list(|input| {
+        let key = key(input)?;
+        if !is_plain(&key) {
+            return Err(Error::unsupported_with_hint(
+                "an expression, an operator class or NULLS in a search index",
+                "name only a column",
+            ));
+        }
+        Ok(IndexedName {
+            name: key.name,
+            is_descending: key.is_descending,
+        })
+    })?;
+    index.included = included(input)?;
+    Ok(())
+}
+
+fn declaration(input: &mut TokenReader<'_>, index: &mut CreateIndex) -> Result<(), Error> {
+    let is_default = !input.eat("USING");
+    let Some((method, settings)) = METHODS
+        .iter()
+        .find(|(name, _)| is_default || input.eat(name))
+    else {
+        return Err(Error::unsupported_with_hint(
             "this index method",
             "use USING btree, USING fulltext (column) for text search, or USING vector (column) for embeddings",
-        ))
-    }
+        ));
+    };
+    let keys = input.parenthesized_list(key)?;
+    index.included = included(input)?;
+    input.eat("NULLS DISTINCT");
+    let settings = input.after("WITH", |input| option_list::index_settings(input, settings))?;
+    index.declared = Some(Box::new(DeclaredIndex {
+        method: method.to_ascii_lowercase(),
+        keys,
+        settings: settings.unwrap_or_default(),
+        predicate: input.after("WHERE", |input| {
+            stored_sql(without_parentheses(input.expr()?))
+        })?,
+        ..DeclaredIndex::default()
+    }));
+    Ok(())
+}
+
+fn included(input: &mut TokenReader<'_>) -> Result<Vec<String>, Error> {
+    let list = |input: &mut TokenReader<'_>| {
+        input.parenthesized_list(|input| input.name("the name of a column"))
+    };
+    Ok(input.after("INCLUDE", list)?.unwrap_or_default())
 }
 
 /// Returns whether `ALTER TABLE name {CREATE | DROP} [VECTOR] INDEX column` follows.
@@ -181,28 +246,89 @@ fn alter_table(input: &mut TokenReader<'_>) -> Result<IndexStatement, Error> {
             is_descending: false,
         }],
         included: Vec::new(),
+        declared: None,
     }))
 }
 
-fn column(input: &mut TokenReader<'_>) -> Result<IndexedName, Error> {
-    if (0..2).any(|n| input.parser.peek_nth_token_ref(n).token == Token::LParen) {
-        return Err(Error::unsupported_with_hint(
-            "an expression index",
-            "store the value in a column and index that column",
-        ));
-    }
-    let name = input.name("the name of a column")?;
-    let is_descending = !input.eat("ASC") && input.eat("DESC");
-    input.eat(if is_descending {
-        "NULLS FIRST"
+fn key(input: &mut TokenReader<'_>) -> Result<DeclaredKey, Error> {
+    let starts_expression = |n| {
+        matches!(
+            input.parser.peek_nth_token_ref(n).token,
+            Token::LParen | Token::Period
+        )
+    };
+    let (name, expression) = if (0..2).any(starts_expression) {
+        match without_parentheses(input.expr()?) {
+            Expr::Identifier(column) => (fold(&column), None),
+            Expr::Function(call) => {
+                let name = call
+                    .name
+                    .0
+                    .last()
+                    .and_then(|part| part.as_ident())
+                    .map(fold);
+                (
+                    name.unwrap_or_default(),
+                    Some(stored_sql(Expr::Function(call))?),
+                )
+            }
+            other => ("expr".to_owned(), Some(format!("({})", stored_sql(other)?))),
+        }
     } else {
-        "NULLS LAST"
-    });
-    reject_clauses(input, &["NULLS FIRST", "NULLS LAST", "COLLATE"])?;
-    Ok(IndexedName {
+        (input.name("the name of a column")?, None)
+    };
+    reject_clauses(input, &["COLLATE"])?;
+    let operator_class = operator_class(input)?;
+    let is_descending = !input.eat("ASC") && input.eat("DESC");
+    let nulls_first = input.eat("NULLS FIRST") || (!input.eat("NULLS LAST") && is_descending);
+    Ok(DeclaredKey {
         name,
+        expression,
+        operator_class,
         is_descending,
+        nulls_first,
     })
+}
+
+/// Parses an optional operator class, and omits its schema.
+fn operator_class(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+    let is_qualified = input.parser.peek_nth_token_ref(1).token == Token::Period;
+    let name = &input
+        .parser
+        .peek_nth_token_ref(if is_qualified { 2 } else { 0 })
+        .token;
+    if !matches!(name, Token::Word(word) if word.value.to_ascii_lowercase().ends_with("_ops")) {
+        return Ok(None);
+    }
+    Ok(Some(input.table("an operator class")?.name))
+}
+
+/// Returns whether a key is only a column with its direction.
+pub(crate) fn is_plain(key: &DeclaredKey) -> bool {
+    key.expression.is_none() && key.operator_class.is_none() && key.nulls_first == key.is_descending
+}
+
+fn without_parentheses(mut expr: Expr) -> Expr {
+    while let Expr::Nested(inner) = expr {
+        expr = *inner;
+    }
+    expr
+}
+
+/// Formats an expression as PostgreSQL shows it in an index: in parentheses, unless it is a column or a call.
+fn stored_sql(expr: Expr) -> Result<String, Error> {
+    let expr = match expr {
+        Expr::Identifier(_) | Expr::Function(_) => expr,
+        other => Expr::Nested(Box::new(other)),
+    };
+    check_round_trip(&expr)?;
+    let sql = canonical(&expr);
+    Error::check_count(
+        sql.len(),
+        EXPRESSION_BYTES_MAX,
+        "bytes in an index expression",
+    )?;
+    Ok(sql)
 }
 
 fn reject_clauses(input: &TokenReader<'_>, clauses: &[&str]) -> Result<(), Error> {

@@ -102,6 +102,25 @@ pub(crate) fn index_language(input: &mut TokenReader<'_>) -> Result<Analyzer, Er
     Ok(analyzer)
 }
 
+/// Parses the settings of one of PostgreSQL's index methods, each of which is a number or a switch.
+pub(crate) fn index_settings(
+    input: &mut TokenReader<'_>,
+    known: &[&str],
+) -> Result<Vec<(String, String)>, Error> {
+    let mut settings = Vec::new();
+    parse_options(input, "CREATE INDEX", |name, value| {
+        let text = value.as_str().to_ascii_lowercase();
+        let is_valid =
+            text.parse::<u32>().is_ok() || ["on", "off", "true", "false", "auto"].contains(&&*text);
+        if !is_valid && known.contains(&name) {
+            return Err(invalid_value(name, "expected a number, on or off"));
+        }
+        settings.push((name.to_ascii_lowercase(), text));
+        Ok(known.contains(&name))
+    })?;
+    Ok(settings)
+}
+
 /// Parses options whose names and values the caller checks. The keyword DEFAULT becomes `None`.
 pub(crate) fn uninterpreted(
     input: &mut TokenReader<'_>,

@@ -4,7 +4,7 @@
 use kalam_model::routine::{ResultRow, ReturnType};
 use kalam_model::{ApplyResult, DefinitionChange, Rejection, RoutineDef, TableId};
 use kalam_store::Batch;
-use kalam_store::system_records::ROUTINES;
+use kalam_store::system_records::{NAMESPACES, ROUTINES};
 
 use super::{Applier, ApplyError};
 use crate::catalog::Catalog;
@@ -30,6 +30,20 @@ impl Applier {
         }
         let next = self.catalog.with_change(change);
         next.check_routine_dependencies(|_| false, |id| change.dropped_routines.contains(id))?;
+        if !keeps_enums_consistent(&next, change) {
+            return Err(Rejection::Stale.into());
+        }
+        for one in &change.enums {
+            let namespace = next.namespace(&one.id.namespace).ok_or(Rejection::Stale)?;
+            batch.use_format_17()?;
+            NAMESPACES.put(batch, &namespace.name, namespace);
+        }
+        if !change.extensions.is_empty() {
+            batch.use_format_17()?;
+            for namespace in next.namespaces() {
+                NAMESPACES.put(batch, &namespace.name, namespace);
+            }
+        }
         *self.change_catalog() = next;
         Ok(ApplyResult::Done)
     }
@@ -69,6 +83,20 @@ fn is_current(catalog: &Catalog, change: &DefinitionChange) -> bool {
     (change.expected_tables.iter()).all(|(number, expected)| version(*number) == Some(*expected))
         && (change.expected_routines.iter()).all(|(id, expected)| routine(id) == expected.as_ref())
         && change.routines.iter().all(fits)
+        && change
+            .enums
+            .iter()
+            .all(|one| catalog.enum_type(&one.id) == one.old.as_ref())
+}
+
+/// Returns whether the columns and routines of the changed catalog agree with its enum types.
+fn keeps_enums_consistent(next: &Catalog, change: &DefinitionChange) -> bool {
+    if change.enums.is_empty() {
+        return change.tables.iter().all(|def| next.has_enums_of(def));
+    }
+    let mut dropped = change.enums.iter().filter(|one| one.new.is_none());
+    next.tables().all(|table| next.has_enums_of(&table.def))
+        && !dropped.any(|one| next.routines().any(|def| def.uses_enum(&one.id)))
 }
 
 /// Returns whether the proposer has seen every trigger and policy that depends on a changed definition.

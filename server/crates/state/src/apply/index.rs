@@ -147,6 +147,9 @@ pub(super) fn store_new_index(
     if index.origin == IndexOrigin::OwnerColumn {
         batch.use_format_16()?;
     }
+    if index.declared.is_some() {
+        batch.use_format_17()?;
+    }
     if !index.origin.is_statement() {
         batch.use_format_8()?;
     }

@@ -1,6 +1,7 @@
 //! Finds the definitions that a change to routines and tables affects. Statements and `apply` share these rules.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kalam_model::{DefinitionChange, Rejection, RoutineDef, TableDef, TableId};
 
@@ -18,6 +19,19 @@ impl Catalog {
             .retain(|id, _| !change.dropped_routines.contains(id));
         for routine in &change.routines {
             next.put_routine(routine.clone());
+        }
+        for (name, home) in &change.extensions {
+            for namespace in next.namespaces.values_mut().map(Arc::make_mut) {
+                namespace.extensions.retain(|own| own != name);
+                if home.as_ref() == Some(&namespace.name) {
+                    namespace.extensions.push(name.clone());
+                }
+            }
+        }
+        for one in &change.enums {
+            if let Some(namespace) = next.namespaces.get_mut(&one.id.namespace) {
+                Arc::make_mut(namespace).set_enum(&one.id, one.new.clone());
+            }
         }
         next
     }

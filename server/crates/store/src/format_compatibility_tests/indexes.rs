@@ -42,6 +42,7 @@ fn i11_commands_and_values_of_indexes_are_readable() {
         method: IndexMethod::BTree,
         analyzer_version: AnalyzerVersion::default(),
         included: Vec::new(),
+        declared: None,
     };
     check_commands(
         "v3/commands.txt",

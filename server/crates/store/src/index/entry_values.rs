@@ -1,6 +1,8 @@
 //! Computes the entries that a row has in an index, for each index method.
 
-use kalam_model::{IndexDef, IndexMethod, IndexValues, Row, RowKey, TableDef, Value};
+use kalam_model::{
+    IndexColumn, IndexCondition, IndexDef, IndexMethod, IndexValues, Row, RowKey, TableDef, Value,
+};
 use kalam_search::{Analyzer, AnalyzerVersion, Term, quantization};
 
 use crate::error::Error;
@@ -25,7 +27,7 @@ pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;
 /// The maximum size of the row in an entry of a covering index. Fetching a larger row costs little more than copying it.
 pub const COVERED_ROW_BYTES_MAX: usize = 1 << 10;
 
-/// Encodes the values of a row of `table` in a B-tree index.
+/// Encodes the values of a row of `table` in a B-tree or unique index. They are empty if a partial unique index omits the row.
 #[must_use]
 pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
     let mut values = IndexValues {
@@ -33,11 +35,52 @@ pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
         is_exclusive: index.is_unique,
         payload: Vec::new(),
     };
+    let mut lowered = &[][..];
+    if let Some(declared) = &index.declared {
+        if !declared
+            .conditions
+            .iter()
+            .all(|one| satisfies(one, table, row))
+        {
+            return IndexValues::default();
+        }
+        lowered = &declared.lowered;
+    }
     for (column, position) in index.columns.iter().zip(index.positions(table)) {
-        key_encoding::push_indexed(&mut values.bytes, &row.0[position], *column);
-        values.is_exclusive &= !row.0[position].is_null();
+        let value = match &row.0[position] {
+            // Unicode never changes the case pairs of assigned characters, so releases agree on them (I2).
+            Value::Text(text) if lowered.contains(&column.id) => &Value::Text(text.to_lowercase()),
+            other => other,
+        };
+        key_encoding::push_indexed(&mut values.bytes, value, *column);
+        values.is_exclusive &= !value.is_null();
     }
     values
+}
+
+fn satisfies(condition: &IndexCondition, table: &TableDef, row: &Row) -> bool {
+    let id = condition.column;
+    let own = table
+        .position_of(id)
+        .map_or(&Value::Null, |position| &row.0[position]);
+    let encoded = |value: &Value| {
+        let mut bytes = Vec::new();
+        key_encoding::push_indexed(
+            &mut bytes,
+            value,
+            IndexColumn {
+                id,
+                is_descending: false,
+            },
+        );
+        bytes
+    };
+    let is_equal = |listed: &Value| match own.compare(listed) {
+        Some(order) => order.is_eq(),
+        // The column was widened.
+        None => encoded(own) == encoded(listed),
+    };
+    condition.values.iter().any(is_equal) != condition.is_negated
 }
 
 /// Returns the entries of a row in any index. A row that is too long for the index has an entry whose values exceed
@@ -53,6 +96,10 @@ pub fn entries_of(
         .map(|position| &row.0[position]);
     let (single, several) = match (index.method, value) {
         (IndexMethod::BTree, _) => (Some(values_of(index, table, row)), Vec::new()),
+        (IndexMethod::Uniqueness, _) => (
+            Some(values_of(index, table, row)).filter(|values| values.is_exclusive),
+            Vec::new(),
+        ),
         (IndexMethod::FullText(analyzer), Some(Value::Text(text))) => {
             (None, postings(analyzer, index.analyzer_version, text))
         }

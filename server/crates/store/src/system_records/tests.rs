@@ -13,6 +13,8 @@ fn namespace(name: &str) -> NamespaceDef {
         name,
         description: None,
         created_at: Timestamp(5),
+        enums: Vec::new(),
+        extensions: Vec::new(),
     }
 }
 

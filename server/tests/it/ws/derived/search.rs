@@ -8,6 +8,7 @@ use super::{Client, chat, next_change};
 async fn i6_every_kind_of_search_is_live() {
     let node = chat().await;
     let setup = "USE app; ALTER TABLE messages ADD COLUMN body TEXT; ALTER TABLE messages ADD COLUMN e EMBEDDING(2);
+        ALTER TABLE messages ADD COLUMN v VECTOR; CREATE INDEX ON messages USING gin (body); CREATE UNIQUE INDEX ON messages (id, lower(body));
         CREATE INDEX ON messages USING fulltext (body); CREATE INDEX ON messages USING vector (e); STORAGE FLUSH TABLE messages";
     node.sql_ok("root", setup).await;
     let queries = [
@@ -16,6 +17,8 @@ async fn i6_every_kind_of_search_is_live() {
         "SELECT id FROM text_search('app.messages', 'body', 'lun*') ORDER BY _score DESC LIMIT 5",
         "SELECT id, count(*) AS n FROM text_search('app.messages', 'body', 'lunch') GROUP BY id",
         "SELECT id FROM app.messages WHERE e IS NOT NULL ORDER BY e <=> '[1, 0]' LIMIT 1",
+        "SELECT id FROM app.messages WHERE v <=> '[1, 0]'::vector < 0.5",
+        "SELECT id FROM app.messages WHERE jsonb_path_match(to_jsonb(body), '$ < \"G\"')",
     ];
     let mut client = Client::open(&node, "alice").await;
     for (id, sql) in queries.iter().enumerate() {
@@ -28,8 +31,8 @@ async fn i6_every_kind_of_search_is_live() {
         );
     }
     for (values, change) in [
-        ("body = 'Free lunch!', e = '[1, 1]'", "insert"),
-        ("body = 'Gone', e = NULL", "delete"),
+        ("body = 'Free lunch!', e = '[1, 1]', v = '[1, 1]'", "insert"),
+        ("body = 'Gone', e = NULL, v = NULL", "delete"),
     ] {
         // One of bob's two messages is hidden.
         node.sql_ok(

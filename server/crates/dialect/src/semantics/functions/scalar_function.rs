@@ -12,6 +12,8 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
+use kalam_model::DeclaredType;
+use kalam_store::arrow_types::with_declared;
 
 use crate::common::udf::shaped_like;
 use crate::error::Error;
@@ -30,6 +32,11 @@ pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
     /// Returns whether the result can be NULL even though no argument is NULL.
     fn may_return_null(&self) -> bool {
         false
+    }
+
+    /// Returns the result's SQL type, if its Arrow type does not imply it.
+    fn declared_result(&self, _types: &[ArrowType]) -> Option<DeclaredType> {
+        None
     }
 
     fn function(self) -> ScalarUDF {
@@ -135,7 +142,8 @@ impl<K: Kernel> ScalarUDFImpl for KernelFunction<K> {
             .collect();
         let nullable =
             self.kernel.may_return_null() || fields.iter().any(|field| field.is_nullable());
-        Ok(Field::new(self.name(), self.return_type(&types)?, nullable).into())
+        let field = Field::new(self.name(), self.return_type(&types)?, nullable);
+        Ok(with_declared(field, self.kernel.declared_result(&types).as_ref()).into())
     }
 
     fn is_strict(&self) -> bool {

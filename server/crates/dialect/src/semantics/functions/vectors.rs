@@ -4,15 +4,18 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Float32Builder, ListBuilder};
 use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::{DFSchema, Result, plan_err};
 use datafusion::functions_nested::expr_fn::cosine_distance;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_model::DeclaredType;
 
 use super::scalar_function::{Kernel, as_strings, sql_error};
+use crate::common::wire_types::declared_type;
 
-/// The expression planner for `<=>` when an operand is an EMBEDDING. For other operands, `<=>` remains DataFusion's
+/// The expression planner for `<=>` when an operand is a vector. For other operands, `<=>` remains DataFusion's
 /// null-safe equality.
 #[derive(Debug)]
 pub(crate) struct CosineOperator;
@@ -23,10 +26,18 @@ impl ExprPlanner for CosineOperator {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let is_unsized = |part: &Expr| {
+            part.to_field(schema)
+                .is_ok_and(|(_, field)| declared_type(&field) == Some(DeclaredType::Vector))
+        };
         let is_embedding = |side: &Expr| match side.get_type(schema) {
             Ok(ArrowType::FixedSizeList(..)) => true,
             // This is the type of `$1::vector`, whose dimension is not known.
             Ok(ArrowType::List(item)) => *item.data_type() == ArrowType::Float32,
+            // A VECTOR without a dimension is a string, and an expression such as `coalesce` loses the declared type.
+            Ok(text) if text.is_string() => {
+                side.exists(|part| Ok(is_unsized(part))).unwrap_or(false)
+            }
             _ => false,
         };
         if expr.op != BinaryOperator::Spaceship
@@ -61,6 +72,10 @@ impl Kernel for VectorArgument {
                 "a vector must be an EMBEDDING, a list of numbers or a string such as '[1, 0.5]'"
             ),
         }
+    }
+
+    fn declared_result(&self, types: &[ArrowType]) -> Option<DeclaredType> {
+        matches!(types, [text] if text.is_string()).then_some(DeclaredType::Vector)
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {

@@ -1,10 +1,10 @@
 //! Generates the commands for tables, policies, routines and indexes.
 
 use kalam_model::{
-    Analyzer, AnalyzerVersion, ColumnId, Command, Condition, Conjunction, DataType,
-    DefinitionChange, IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin,
-    IndexState, MemberLookup, MemberOperator, MemberQuery, Membership, MetaCommand, Policy,
-    PolicyCommand, PrivilegeChange, RoutineDef, TableDef, TableKind,
+    Analyzer, AnalyzerVersion, ColumnId, Command, Condition, Conjunction, DataType, DeclaredIndex,
+    DefinitionChange, IndexColumn, IndexCondition, IndexDef, IndexEntry, IndexMethod, IndexNumber,
+    IndexOrigin, IndexState, MemberLookup, MemberOperator, MemberQuery, Membership, MetaCommand,
+    Policy, PolicyCommand, PrivilegeChange, RoutineDef, TableDef, TableKind,
 };
 use kalam_store::index::entries_of;
 use kalam_store::system_records::INDEXES;
@@ -71,6 +71,8 @@ impl LogGenerator {
                 tables: vec![table],
                 routines: Vec::from_iter((!drops).then_some(function)),
                 dropped_routines: drops.then_some(id).into_iter().collect(),
+                enums: Vec::new(),
+                extensions: std::collections::BTreeMap::new(),
             },
         ))))
     }
@@ -89,7 +91,7 @@ impl LogGenerator {
         let Some(existing) = self.try_pick(&indexes) else {
             let method = self.pick(&[IndexMethod::BTree, IndexMethod::FullText(Analyzer::English)]);
             let is_covering = method.is_btree() && !self.one_in(4);
-            let index = IndexDef {
+            let mut index = IndexDef {
                 number: IndexNumber(0),
                 table,
                 name: format!("index_{}", table.0),
@@ -104,7 +106,22 @@ impl LogGenerator {
                 method,
                 analyzer_version: AnalyzerVersion::default(),
                 included: Vec::from_iter(is_covering.then_some(BODY)),
+                declared: None,
             };
+            let level =
+                kalam_store::cluster_records::level(&self.fixture.store.snapshot()).unwrap();
+            if level >= 14 && self.one_in(3) {
+                (index.method, index.is_unique) = (IndexMethod::Uniqueness, true);
+                index.declared = Some(Box::new(DeclaredIndex {
+                    lowered: vec![BODY],
+                    conditions: vec![IndexCondition {
+                        column: BODY,
+                        values: vec![kalam_model::Value::Null],
+                        is_negated: true,
+                    }],
+                    ..DeclaredIndex::default()
+                }));
+            }
             return Some(Command::Meta(MetaCommand::CreateIndex { index }));
         };
         let index = existing.number;

@@ -1,4 +1,4 @@
-//! CREATE INDEX, DROP INDEX and SHOW INDEXES.
+//! CREATE INDEX, DROP INDEX, REINDEX and SHOW INDEXES.
 
 use std::sync::Arc;
 
@@ -37,6 +37,7 @@ pub(crate) async fn run(
         IndexStatement::Create(statement) => create(env, statement).await,
         IndexStatement::Drop { index, if_exists } => remove(env, index, *if_exists).await,
         IndexStatement::DropVector { table, column } => remove_vector(env, table, column).await,
+        IndexStatement::Reindex { index } => reindex(env, index),
         IndexStatement::Show { table } => show(env, table.as_ref()),
     }
 }
@@ -52,7 +53,7 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
     }
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
-        let mut index = definition(&table, statement, env.now)?;
+        let mut index = definition(&table, &mapped(env, &table, statement)?, env.now)?;
         if index.method.analyzer().is_some() {
             index.analyzer_version = supported_analyzer(&env.state.engine.store().snapshot())?;
         }
@@ -90,7 +91,11 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
         {
             Ok(index) => {
                 wait_for_leader(env, &table.def.id, &index).await?;
-                return Ok(env.message(format!("Index '{full_name}' created successfully")));
+                let mut result = env.message(format!("Index '{full_name}' created successfully"));
+                if let Some(notice) = mapping_notice(&table, &index) {
+                    result.notify(Severity::Notice, notice);
+                }
+                return Ok(result);
             }
             // A concurrent statement took the name.
             Err(kalam_engine::Error::Exists { .. }) => {}
@@ -98,6 +103,69 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
         }
     }
     Err(Error::Conflict)
+}
+
+fn mapped(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    statement: &CreateIndex,
+) -> Result<CreateIndex, Error> {
+    let mapped = kalam_sql::map_index(statement, &table.def);
+    if let Err(kalam_sql::Error::UnknownColumn { column }) = &mapped {
+        // This error names the table and suggests a column.
+        dml_plan::column(column, table)?;
+    }
+    let mapped = mapped?;
+    if mapped.declared.is_some() {
+        env.state
+            .engine
+            .require_level(14, "this form of CREATE INDEX")?;
+    }
+    Ok(mapped)
+}
+
+/// Describes how an index is stored, if that differs from its definition.
+fn mapping_notice(table: &Table, index: &IndexDef) -> Option<String> {
+    index.declared.as_ref()?;
+    let columns = Vec::from_iter(
+        index
+            .columns_of(&table.def)
+            .map(|column| column.name.as_str()),
+    );
+    let effect = match index.method {
+        IndexMethod::Placeholder => "is only recorded, and speeds up no query".to_owned(),
+        IndexMethod::Uniqueness => "enforces uniqueness, but speeds up no query".to_owned(),
+        method => format!(
+            "is stored as a plain {} index on ({}) for all rows",
+            method.name(),
+            columns.join(", ")
+        ),
+    };
+    Some(format!("index '{}' {effect}", index.name))
+}
+
+/// Only checks that the index exists, because no kind of index degrades with use.
+fn reindex(env: &StatementEnv<'_>, index: &TableRef) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let namespace = index.namespace.as_deref().unwrap_or(env.namespace.as_str());
+    let name = format!("{namespace}.{}", index.name);
+    let has_index = |table: &Arc<Table>| {
+        table.def.id.namespace.as_str() == namespace
+            && env.caller.can_see(&table.def)
+            && table.indexes.iter().any(|own| own.name == index.name)
+    };
+    if !env.catalog().tables().any(has_index) {
+        return Err(Error::IndexNotFound {
+            name,
+            suggestion: None,
+        });
+    }
+    let mut result = env.message(format!("Index '{name}' is unchanged"));
+    result.notify(
+        Severity::Notice,
+        "REINDEX has no effect, because indexes are maintained automatically".to_owned(),
+    );
+    Ok(result)
 }
 
 async fn exists(
@@ -177,6 +245,7 @@ pub(super) fn definition(
         method: statement.method,
         analyzer_version: AnalyzerVersion::default(),
         included: Vec::new(),
+        declared: None,
     };
     for named in &statement.columns {
         let column = &def.columns[dml_plan::column(&named.name, table)?];
@@ -195,20 +264,35 @@ pub(super) fn definition(
         let position = dml_plan::column(name, table)?;
         index.included.push(def.columns[position].id);
     }
+    index.declared.clone_from(&statement.declared);
+    if index.method == IndexMethod::Placeholder {
+        index.state = IndexState::Ready;
+    }
     Ok(index)
 }
 
 /// Returns the reason why an index cannot have as many columns as the statement lists.
 fn invalid_column_lists(statement: &CreateIndex) -> Option<String> {
-    Some(if statement.columns.len() > COLUMNS_MAX {
+    Some(if key_names(statement).len() > COLUMNS_MAX {
         format!("an index has at most {COLUMNS_MAX} columns")
     } else if statement.included.len() > INCLUDED_COLUMNS_MAX {
         format!("an index includes at most {INCLUDED_COLUMNS_MAX} columns")
-    } else if !statement.included.is_empty() && !statement.method.is_btree() {
+    } else if !statement.included.is_empty() && statement.method.is_search() {
         format!("a {} index cannot have INCLUDE", statement.method.name())
     } else {
         return None;
     })
+}
+
+fn key_names(statement: &CreateIndex) -> Vec<&String> {
+    match &statement.declared {
+        Some(declared) => declared.keys.iter().map(|key| &key.name).collect(),
+        None => statement
+            .columns
+            .iter()
+            .map(|column| &column.name)
+            .collect(),
+    }
 }
 
 /// Returns the reason why the statement cannot index this column.
@@ -216,15 +300,17 @@ fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
     let is_single =
         matches!(&statement.columns[..], [only] if !only.is_descending) && !statement.is_unique;
     let advice = match (statement.method, column.data_type) {
-        (method, _) if !method.is_btree() && !is_single => {
+        (method, _) if method.is_search() && !is_single => {
             return Some(format!(
                 "a {} index must have exactly one column, and cannot be UNIQUE or DESC",
                 method.name()
             ));
         }
-        (IndexMethod::BTree, DataType::Json | DataType::File) => "",
-        (IndexMethod::BTree, DataType::Embedding(_)) => " without USING vector",
-        (IndexMethod::BTree, _)
+        (IndexMethod::BTree | IndexMethod::Uniqueness, DataType::Json | DataType::File) => "",
+        (IndexMethod::BTree | IndexMethod::Uniqueness, DataType::Embedding(_)) => {
+            " without USING vector"
+        }
+        (IndexMethod::BTree | IndexMethod::Uniqueness | IndexMethod::Placeholder, _)
         | (IndexMethod::FullText(_), DataType::Text)
         | (IndexMethod::Vector, DataType::Embedding(_)) => return None,
         (IndexMethod::FullText(_), _) => ": a fulltext index needs a TEXT column",
@@ -232,14 +318,15 @@ fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
     };
     Some(format!(
         "column '{}' of type {} cannot be indexed{advice}",
-        column.name, column.data_type
+        column.name,
+        column.column_type()
     ))
 }
 
 /// Returns the name that PostgreSQL would generate: `messages_room_id_idx`, or `messages_room_id_key` for a unique
 /// index.
 fn default_name(table: &Table, statement: &CreateIndex) -> String {
-    let indexed = statement.columns.iter().map(|column| &column.name);
+    let indexed = key_names(statement).into_iter();
     let columns = Vec::from_iter(indexed.chain(&statement.included).map(String::as_str)).join("_");
     let suffix = if statement.is_unique { "key" } else { "idx" };
     format!("{}_{columns}_{suffix}", table.def.id.name)
@@ -319,7 +406,7 @@ async fn remove_vector(
     let index = table
         .indexes
         .iter()
-        .find(|index| index.method == IndexMethod::Vector && index.has_column(id));
+        .find(|index| index.method == IndexMethod::Vector && index.columns[0].id == id);
     let index = index.ok_or_else(|| Error::IndexNotFound {
         name: format!("{} USING vector ({column})", table.def.id),
         suggestion: None,

@@ -16,7 +16,7 @@ use kalam_link_core::quote::literal;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::connector::{ConnectorDef, ConnectorState};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
-use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
+use kalam_model::{Action, EnumType, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
@@ -25,7 +25,7 @@ use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::views::dependents;
-use super::{namespaces, require_permission, routines};
+use super::{enum_types, namespaces, require_permission, routines};
 use crate::statements::schedules;
 
 /// The rows of the result, and the notes for its message.
@@ -50,6 +50,9 @@ pub(crate) async fn run(
         ShowCreate::Routine(name) => {
             script.add(routine::statements(routines::find(env, &catalog, name)?))
         }
+        ShowCreate::Type(name) => script.add(vec![type_statement(&*enum_types::find(
+            env, &catalog, name,
+        )?)]),
         ShowCreate::Schedule(name) => {
             require_permission(env, Action::Administer)?;
             let id = table_lookup::table_id(&env.namespace, name);
@@ -271,7 +274,19 @@ fn namespace_statements(namespace: &NamespaceDef) -> Vec<String> {
             "ALTER NAMESPACE {name} SET DESCRIPTION {description}"
         ));
     }
+    for extension in &namespace.extensions {
+        statements.push(format!(
+            "CREATE EXTENSION IF NOT EXISTS {} WITH SCHEMA {name}",
+            identifier(extension)
+        ));
+    }
+    statements.extend(namespace.enums.iter().map(|def| type_statement(def)));
     statements
+}
+
+fn type_statement(def: &EnumType) -> String {
+    let labels = Vec::from_iter(def.labels.iter().map(|label| literal(label))).join(", ");
+    format!("CREATE TYPE {} AS ENUM ({labels})", qualified(&def.id))
 }
 
 fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {

@@ -109,7 +109,7 @@ fn key(call: &Call<'_>, index: usize) -> Result<String, Error> {
 }
 
 /// Appends a scalar, or the size of a container, which takes precedence over its items.
-fn append_level(level: &mut Level<'_>, key: &mut String) {
+pub(super) fn append_level(level: &mut Level<'_>, key: &mut String) {
     match level {
         Level::Object(members) => {
             sort_members(members);

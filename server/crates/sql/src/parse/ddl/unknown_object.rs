@@ -9,7 +9,7 @@ const TYPE_HINT: &str =
 const REPLACE_HINT: &str = "use CREATE OR REPLACE, or DROP and CREATE";
 
 /// The first word of each object type that some verb does not support, with its hint.
-const OBJECTS: [(&str, Option<&str>); 25] = [
+const OBJECTS: [(&str, Option<&str>); 24] = [
     ("AGGREGATE", None),
     ("CAST", None),
     ("COLLATION", None),
@@ -18,10 +18,7 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
         Some("tables are grouped in namespaces: use CREATE NAMESPACE ns"),
     ),
     ("DOMAIN", Some(TYPE_HINT)),
-    (
-        "EXTENSION",
-        Some("remove the statement: UUIDs and VECTOR(n) are built in"),
-    ),
+    ("EXTENSION", None),
     ("EXTERNAL", None),
     ("FOREIGN", None),
     ("FUNCTION", Some(REPLACE_HINT)),
@@ -49,7 +46,6 @@ const OBJECTS: [(&str, Option<&str>); 25] = [
     ("TEMP", Some(TEMPORARY_HINT)),
     ("TEMPORARY", Some(TEMPORARY_HINT)),
     ("TRIGGER", Some(REPLACE_HINT)),
-    ("TYPE", Some(TYPE_HINT)),
 ];
 
 /// Returns the error for an object type that `verb` does not apply to, naming the type if other databases have it.
