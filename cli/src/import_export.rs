@@ -4,6 +4,7 @@
 //! formatted, `convert` turns the values into statement parameters, and `insert_batches` sends them. An export writes
 //! through `file_writer`.
 
+mod array_columns;
 mod arrow_batches;
 mod column_mapping;
 mod column_names;

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::StreamDecoder;
 use futures::TryStreamExt as _;
 use kalam_link::{Client, DataType, Error as LinkError, SqlRequest, StreamFormat};
 
+use super::array_columns::arrays_as_json;
 use super::error::Error;
 use super::file_format::{CsvOptions, Format, Location};
 use super::file_writer::{ExportTarget, FileWriter, is_written_atomically};
@@ -134,6 +136,7 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
             let Some(batch) = decoder.decode(&mut buffer).map_err(Error::Decode)? else {
                 continue;
             };
+            let batch = arrays_as_json(&batch)?;
             let writer = writer_for(&mut writer, &mut target, batch.schema(), format, &args.csv)?;
             writer.write(&batch)?;
             rows += batch.num_rows() as u64;
@@ -143,6 +146,7 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
     }
     decoder.finish().map_err(Error::Decode)?;
     if let Some(schema) = decoder.schema() {
+        let schema = arrays_as_json(&RecordBatch::new_empty(schema))?.schema();
         warn_about_files(&schema, &mut Notices::new(bar.clone()));
         writer_for(&mut writer, &mut target, schema, format, &args.csv)?;
     }

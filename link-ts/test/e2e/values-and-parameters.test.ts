@@ -152,3 +152,19 @@ test("an account's name and password can be parameters", async () => {
       client.query("ALTER USER $1 SET PASSWORD $2", params),
     ).rejects.toMatchObject({ code: "INVALID_PARAMETER" });
 });
+
+test("an array column is an array in results and live rows", async () => {
+  const client = connect();
+  await client.query("CREATE TABLE tagged (id INT PRIMARY KEY, tags TEXT[])");
+  const sql = "SELECT * FROM app.tagged WHERE tags @> '{a}'";
+  const live = client.live(sql);
+  await live.ready();
+  const row = { id: 1, tags: ["a", null, '"{}"'] };
+  await client.insert("tagged", [{ id: 2, tags: [] }]);
+  expect(await client.insert("tagged", [row])).toMatchObject([row]);
+  await until(() => live.rows.length === 1, "the insert");
+  expect(live.rows).toMatchObject([row]);
+  expect(await client.live(sql).ready()).toMatchObject([row]);
+  await client.update("tagged", { id: 1 }, { tags: ["b"] });
+  await until(() => live.rows.length === 0, "the update");
+});

@@ -8,6 +8,8 @@
 mod canonical_floats;
 pub(crate) mod cast_types;
 pub(crate) mod checked_arithmetic;
+mod declared_arrays;
+pub(crate) mod enum_order;
 pub(crate) mod function_names;
 pub(crate) mod functions;
 mod implicit_casts;

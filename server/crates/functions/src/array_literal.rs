@@ -23,7 +23,7 @@ pub fn parse_array_literal(text: &str, elements_max: usize) -> Result<Vec<Value>
         if elements.len() == elements_max {
             return Err(Error::TooMany {
                 what: "elements in array literals",
-                max: PARAMETERS_MAX,
+                max: PARAMETERS_MAX.max(elements_max),
             });
         }
         if !elements.is_empty() {

@@ -3,6 +3,7 @@
 //! DataFusion represents JSON and UUID as text, so they are treated as text here whenever two types are combined.
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::{ColumnDef, DeclaredType};
 
 use crate::decimal_arithmetic::{Arithmetic, PrecisionScale};
 
@@ -14,13 +15,34 @@ pub enum Ty {
     /// A type that depends on a parameter.
     Unknown,
     Known(DataType),
+    /// An array of this element type, whose value is JSON.
+    Array(DataType),
 }
 
 impl Ty {
     pub const fn known(self) -> Option<DataType> {
         match self {
             Self::Known(data_type) => Some(data_type),
+            Self::Array(_) => Some(DataType::Json),
             Self::Null | Self::Unknown => None,
+        }
+    }
+
+    pub const fn element(self) -> Option<DataType> {
+        match self {
+            Self::Array(element) => Some(element),
+            _ => None,
+        }
+    }
+
+    pub fn of_column(column: &ColumnDef) -> Self {
+        Self::of_declared(column.data_type, column.declared.as_ref())
+    }
+
+    pub fn of_declared(data_type: DataType, declared: Option<&DeclaredType>) -> Self {
+        match declared {
+            Some(DeclaredType::Array(element)) => Self::Array(element.data_type),
+            _ => Self::Known(data_type.value_type()),
         }
     }
 
@@ -44,6 +66,7 @@ impl Ty {
         match self {
             Self::Null | Self::Unknown => true,
             Self::Known(data_type) => is_text(data_type),
+            Self::Array(_) => false,
         }
     }
 }
@@ -185,6 +208,7 @@ pub fn fold_types(
             (Ty::Unknown, _) | (_, Ty::Unknown) => Ty::Unknown,
             (Ty::Null, other) | (other, Ty::Null) => other,
             (Ty::Known(left), Ty::Known(right)) => Ty::Known(common(left, right)?),
+            (left, right) => (left == right).then_some(left)?,
         };
     }
     Some(folded)
@@ -199,7 +223,7 @@ pub fn arithmetic_type(operator: Arithmetic, left: Ty, right: Ty) -> Option<Ty> 
         }
         (Ty::Known(left), Ty::Known(right)) => (left, right),
         (Ty::Unknown, _) | (_, Ty::Unknown) => return Some(Ty::Unknown),
-        (Ty::Null, _) | (_, Ty::Null) => return None,
+        _ => return None,
     };
     arithmetic_of_known(operator, left, right).map(Ty::Known)
 }

@@ -7,6 +7,7 @@ pub(crate) mod outbound_queue;
 pub(crate) mod polled_rows;
 pub(crate) mod read_snapshot_or_changes;
 pub(crate) mod row_deltas;
+pub(crate) mod row_object;
 pub(crate) mod row_security;
 pub(crate) mod sent_rows;
 
@@ -14,7 +15,7 @@ use std::hash::Hash;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use kalam_link_core::codec::{ChangeBody, ChangeParts, RowEncoder};
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, RowEncoder};
 use kalam_link_core::message::{ChangeReason, ChangeType, Serialization, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, DataType, SubscriptionId, Value};
 use kalam_model::{Change, ChangeKind, PolicyFilter, Row, SeqId, Timestamp};
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use outbound_queue::{ConnQueue, Slot};
 use polled_rows::is_system_table;
 use row_deltas::HashedDelta;
+use row_object::RowObject;
 use row_security::FeedPolicy;
 use sent_rows::SentRows;
 
@@ -40,6 +42,7 @@ pub(crate) struct QueryShape {
     key: RowEncoder,
     /// Whether rows have a BYTES column. If not, all clients share one encoding of each change.
     has_bytes: bool,
+    has_arrays: bool,
 }
 
 impl QueryShape {
@@ -63,6 +66,10 @@ impl QueryShape {
             row: names(&query.carried),
             key: names(&key),
             has_bytes,
+            has_arrays: query
+                .carried
+                .iter()
+                .any(|index| query.projection.is_array(&table.def, *index)),
             query,
         }
     }
@@ -115,6 +122,22 @@ impl QueryShape {
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
+        if self.has_arrays {
+            let (projection, def) = (&self.query.projection, &self.table.def);
+            let columns = self.query.carried.iter().map(|at| {
+                (
+                    projection.name(def, *at),
+                    &row.0[*at],
+                    projection.is_array(def, *at),
+                )
+            });
+            let object = RowObject {
+                columns,
+                seq,
+                bytes,
+            };
+            return out.extend_from_slice(Frame::encode(&object, serialization).as_bytes());
+        }
         let values = self.query.carried.iter().map(|index| &row.0[*index]);
         self.append(&self.row, (serialization, bytes), values, seq, out);
     }

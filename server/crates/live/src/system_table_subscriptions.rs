@@ -239,6 +239,7 @@ fn definition(number: TableNumber, table: &LiveSystemTable) -> Result<TableDef, 
                 nullable: !table.key.contains(name),
                 default: None,
                 max_chars: None,
+                declared: None,
                 initial: Value::Null,
                 comment: None,
             })

@@ -43,6 +43,7 @@ fn column(id: u16, name: &str) -> ColumnDef {
         nullable: id > 1,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     }

@@ -99,6 +99,7 @@ struct CompiledExpr {
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
     is_condition: bool,
+    is_interval: bool,
     enum_type: Option<Arc<EnumType>>,
 }
 

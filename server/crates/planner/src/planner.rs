@@ -38,8 +38,7 @@ use kalam_dialect::{
     ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, short_circuit_plan,
 };
 use kalam_engine::{Engine, IdGenerator, ReadView};
-use kalam_link_core::Field;
-use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
+use kalam_model::{Caller, Field, Namespace, Row, TableId, Timestamp};
 use kalam_sql::text_search_call;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};

@@ -45,9 +45,9 @@ use std::sync::Arc;
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use kalam_dialect::memory;
-use kalam_link_core::{DataType, Field, Value};
+use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::RESERVED_NAMESPACES;
-use kalam_model::{Caller, Role, Timestamp};
+use kalam_model::{Caller, Field, Role, Timestamp};
 
 use crate::error::Error;
 use crate::error::from_datafusion::planning_error;

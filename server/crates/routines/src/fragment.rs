@@ -10,14 +10,15 @@ use std::sync::{Arc, OnceLock};
 
 use kalam_functions::cast::to_text;
 use kalam_link_core::{DataType, Decimal, Value, quote};
-use kalam_model::TableId;
+use kalam_model::{EnumType, TableId};
 use kalam_planner::Error;
+use kalam_sql::enum_names::inline_cast;
 use kalam_sql::statement::CteWrites;
 use kalam_sql::{Expr, InputType};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 
-use crate::values::text_of;
+use crate::values::{Column, text_of};
 
 /// The text before an expression, which makes it a query.
 pub(crate) const SELECT: &str = "SELECT ";
@@ -111,11 +112,14 @@ pub struct Inputs {
     pub values: Vec<Value>,
     /// The hole and the type of each value.
     pub types: Vec<(usize, InputType)>,
+    /// The position and the type of each value that is an enum.
+    enums: Vec<(usize, Arc<EnumType>)>,
 }
 
 /// A fragment for one combination of input types.
 pub struct Binding {
     types: Vec<(usize, InputType)>,
+    enums: Vec<(usize, Arc<EnumType>)>,
     /// The expression on the input values, unless the fragment needs a query.
     pub expr: Option<Expr>,
     /// The statement whose parameters follow those of the request.
@@ -132,6 +136,7 @@ impl Inputs {
             hole,
             InputType {
                 data_type,
+                element: None,
                 is_pending: false,
             },
         ));
@@ -145,10 +150,32 @@ impl Inputs {
             hole,
             InputType {
                 data_type,
+                element: None,
                 is_pending: true,
             },
         ));
         self.values.push(Value::Null);
+    }
+
+    /// Gives the last value the enum or array type of its column, if that has one.
+    pub fn note_declared(&mut self, column: &Column) {
+        let index = self.values.len() - 1;
+        self.types[index].1.element = column.element();
+        let of = column
+            .enum_type
+            .as_ref()
+            .or_else(|| column.array.as_ref()?.enum_type());
+        self.enums.extend(of.map(|of| (index, Arc::clone(of))));
+    }
+
+    fn with_declared_cast(&self, index: usize, operand: String) -> String {
+        let of = self.enums.iter().find(|(own, _)| *own == index);
+        match (of, self.types[index].1.element) {
+            (Some((_, of)), None) => inline_cast(&operand, of, ""),
+            (Some((_, of)), Some(_)) => format!("({})", inline_cast(&operand, of, "[]")),
+            (None, Some(element)) => format!("(CAST({operand} AS {element}[]))"),
+            (None, None) => operand,
+        }
     }
 
     pub fn resolve(&mut self, index: usize, value: Value) {
@@ -199,12 +226,13 @@ impl Fragment {
             .bindings
             .read()
             .iter()
-            .find(|known| known.types == inputs.types)
+            .find(|known| known.types == inputs.types && known.enums == inputs.enums)
         {
             return Arc::clone(known);
         }
         let binding = Arc::new(Binding {
             types: inputs.types.clone(),
+            enums: inputs.enums.clone(),
             expr: self.compile(inputs),
             prepared: OnceLock::new(),
             sql: self.to_sql(inputs, |index| format!("${}", self.parameters + index + 1)),
@@ -229,7 +257,9 @@ impl Fragment {
                     .any(|own| word.eq_ignore_ascii_case(own))
             });
             let data_type = inputs.types[index].1.data_type.filter(|_| !is_count);
-            out.push_str(&typed_operand(operand(index), data_type));
+            out.push_str(
+                &inputs.with_declared_cast(index, typed_operand(operand(index), data_type)),
+            );
             hole.append_alias(out);
         })
     }
@@ -240,7 +270,7 @@ impl Fragment {
             return None;
         }
         let sql = self.render(inputs, |index, _, out| {
-            out.push_str(&format!(" _{} ", index + 1))
+            out.push_str(&inputs.with_declared_cast(index, format!(" _{} ", index + 1)))
         });
         let ast = kalam_sql::parse_expr(sql.get(SELECT.trim_end().len()..)?).ok()?;
         kalam_sql::compile_with_inputs(

@@ -50,21 +50,26 @@ impl<'a> Frame<'a> {
         match source {
             Source::Variable(slot) => match (&self.slots[*slot], &self.program.variables[*slot]) {
                 (Datum::Record(columns, values), _) => {
-                    let names = columns.iter().map(|column| &*column.name);
+                    let names = columns
+                        .iter()
+                        .map(|column| (&*column.name, column.element()));
                     push(kalam_sql::row_to_json(names, values, context)?, None);
                 }
                 (_, variable) if variable.is_record() => push(Value::Null, Some(DataType::Json)),
                 (Datum::Scalar(value), variable) => {
-                    push(value.clone(), variable.column.data_type())
+                    push(value.clone(), variable.column.data_type());
+                    inputs.note_declared(&variable.column);
                 }
             },
             Source::Field(slot, name) => {
                 let (index, column) = self.field(*slot, name)?;
                 push(at(*slot, index), column.data_type());
+                inputs.note_declared(column);
             }
             Source::Fields(slot) => {
                 for (index, column) in self.columns(*slot)?.iter().enumerate() {
-                    push(at(*slot, index), column.data_type());
+                    inputs.push(hole, at(*slot, index), column.data_type());
+                    inputs.note_declared(column);
                 }
             }
             Source::NullTest { record, is_null } => {

@@ -1,7 +1,7 @@
 //! Expands array parameters before parsing: `= ANY($1)` becomes `IN (…)` and `<> ALL($1)` becomes `NOT IN (…)`, with a
 //! new parameter for each element.
 //!
-//! Key lookups, indexes, writes and live queries therefore need no separate support for arrays.
+//! Key lookups, indexes, writes and live queries therefore see an ordinary list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -111,6 +111,11 @@ impl<'a> ArrayComparison<'a> {
         let (parameter, element_type, rest) = match inside {
             [parameter, ")", rest @ ..] => (parameter, None, rest),
             [parameter, ":", ":", name, "[", "]", ")", rest @ ..] => (parameter, Some(*name), rest),
+            [cast, "(", parameter, _, name, "[", "]", ")", ")", rest @ ..]
+                if cast.eq_ignore_ascii_case("CAST") =>
+            {
+                (parameter, Some(*name), rest)
+            }
             _ => return None,
         };
         Some(Self {

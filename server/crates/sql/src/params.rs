@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use kalam_functions::cast::invalid;
 use kalam_functions::coerce::{
-    check_length, in_column, normalize_f32, normalize_f64, time_from_text,
+    check_length, coerce, in_column, normalize_f32, normalize_f64, time_from_text,
 };
 use kalam_functions::result_types::{is_integer, is_numeric};
 use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::{DataType, Decimal, DecimalError, Value};
-use kalam_model::ColumnDef;
+use kalam_model::{ColumnDef, DeclaredType};
 use serde_json::{Number, Value as Json};
 use sqlparser::ast::{self, Visit};
 
@@ -26,13 +26,36 @@ pub enum ParameterType {
     Scalar(DataType),
     Array(DataType),
     Interval,
+    Jsonb,
+    JsonbArray,
+}
+
+impl From<DataType> for ParameterType {
+    fn from(data_type: DataType) -> Self {
+        Self::Scalar(data_type)
+    }
 }
 
 impl ParameterType {
+    #[must_use]
+    pub fn of(data_type: DataType, declared: Option<&DeclaredType>) -> Self {
+        match declared {
+            Some(DeclaredType::Array(element)) if element.declared == Some(DeclaredType::Jsonb) => {
+                Self::JsonbArray
+            }
+            Some(DeclaredType::Array(element)) => Self::Array(element.data_type),
+            Some(DeclaredType::Jsonb) => Self::Jsonb,
+            Some(DeclaredType::Vector) => Self::Scalar(DataType::Embedding(1)),
+            _ => Self::Scalar(data_type),
+        }
+    }
+
     /// Returns an arbitrary value of the type, with which a statement can be planned.
     pub fn sample(self) -> Json {
-        let (Self::Scalar(data_type) | Self::Array(data_type)) = self else {
-            return Json::from("1 day");
+        let data_type = match self {
+            Self::Scalar(data_type) | Self::Array(data_type) => data_type,
+            Self::Jsonb | Self::JsonbArray => DataType::Json,
+            Self::Interval => return Json::from("1 day"),
         };
         let value = match data_type {
             DataType::Boolean => Json::from(true),
@@ -47,7 +70,7 @@ impl ParameterType {
             | DataType::File => Json::Null,
         };
         match self {
-            Self::Array(_) => Json::from([value]),
+            Self::Array(_) | Self::JsonbArray => Json::from([value]),
             _ => value,
         }
     }
@@ -56,9 +79,19 @@ impl ParameterType {
 /// Converts a parameter that is assigned directly to `column`. Accepts every wire format of the column's type, and ISO
 /// 8601 strings for dates and times.
 pub fn bind_param(json: &Json, column: &ColumnDef) -> Result<Value, Error> {
-    typed_param(json, column.data_type)
-        .and_then(|value| check_length(value, column))
-        .map_err(|error| in_column(error, column))
+    match &column.declared {
+        None => typed_param(json, column.data_type).and_then(|value| check_length(value, column)),
+        Some(DeclaredType::Array(element)) => array_param(json, column, element.data_type),
+        Some(_) => typed_param(json, column.data_type).and_then(|value| coerce(value, column)),
+    }
+    .map_err(|error| in_column(error, column))
+}
+
+fn array_param(json: &Json, column: &ColumnDef, element: DataType) -> Result<Value, Error> {
+    for item in json.as_array().into_iter().flatten() {
+        time_units::check(item, element)?;
+    }
+    coerce(untyped_param(json)?, column)
 }
 
 /// Converts a parameter by its JSON type, as if it were a literal. Arrays and objects become JSON values.

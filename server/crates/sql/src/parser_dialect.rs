@@ -7,15 +7,13 @@ use std::cell::Cell;
 
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg,
-    FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, UnaryOperator,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, UnaryOperator,
 };
 use sqlparser::dialect::Dialect;
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
-
-use crate::functions::syntax::without_parentheses;
 
 /// The maximum nesting depth of parentheses, subqueries, function calls and prefix operators.
 pub const NESTING_MAX: usize = 96;
@@ -111,6 +109,10 @@ impl Dialect for KalamDialect {
     }
 
     fn supports_named_fn_args_with_assignment_operator(&self) -> bool {
+        true
+    }
+
+    fn supports_array_typedef_with_brackets(&self) -> bool {
         true
     }
 
@@ -263,9 +265,21 @@ impl Dialect for KalamDialect {
             }
             Token::Word(word) if word.keyword == Keyword::OR => (Keyword::OR, BinaryOperator::Or),
 
-            Token::Sharp => return Some(parse_xor(parser, left, precedence)),
-            Token::DoubleColon if matches!(without_parentheses(left), Expr::Array(_)) => {
-                return Some(parse_array_cast(parser, left));
+            Token::Sharp => {
+                return Some(parse_operator(
+                    parser,
+                    left,
+                    BinaryOperator::PGBitwiseXor,
+                    precedence,
+                ));
+            }
+            Token::Overlap => {
+                return Some(parse_operator(
+                    parser,
+                    left,
+                    BinaryOperator::PGOverlap,
+                    precedence,
+                ));
             }
             _ => return parse_json_key(parser, left),
         };
@@ -309,29 +323,18 @@ fn parse_is_distinct(
     }))
 }
 
-/// Parses the XOR operator `#`, which sqlparser supports only in its own PostgreSQL dialect.
-fn parse_xor(parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Result<Expr, ParserError> {
+/// Parses an operator that sqlparser supports only in its own PostgreSQL dialect.
+fn parse_operator(
+    parser: &mut Parser<'_>,
+    left: &Expr,
+    op: BinaryOperator,
+    precedence: u8,
+) -> Result<Expr, ParserError> {
     parser.advance_token();
     Ok(Expr::BinaryOp {
         left: Box::new(left.clone()),
-        op: BinaryOperator::PGBitwiseXor,
+        op,
         right: Box::new(parser.parse_subexpr(precedence)?),
-    })
-}
-
-/// Parses the cast in `ARRAY[…]::type[]`. Array types are not accepted anywhere else.
-fn parse_array_cast(parser: &mut Parser<'_>, array: &Expr) -> Result<Expr, ParserError> {
-    parser.advance_token();
-    let mut data_type = parser.parse_data_type()?;
-    if parser.consume_tokens(&[Token::LBracket, Token::RBracket]) {
-        data_type = DataType::Array(ArrayElemTypeDef::SquareBracket(Box::new(data_type), None));
-    }
-    Ok(Expr::Cast {
-        kind: CastKind::DoubleColon,
-        expr: Box::new(array.clone()),
-        data_type,
-        array: false,
-        format: None,
     })
 }
 

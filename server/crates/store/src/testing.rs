@@ -189,6 +189,7 @@ pub(crate) fn column(id: u32, name: &str, data_type: DataType) -> ColumnDef {
         nullable: true,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     }

@@ -56,7 +56,8 @@ fn schemas_have_the_fields_of_the_wire_types() {
         "row": 1, "subject": "", "reason": ""}"#;
     error.fields = serde_json::from_str(fields).unwrap();
     check::<ServerError>(&error);
-    let field = kalam_link_core::Field {
+    let field = kalam_model::Field {
+        declared: None,
         name: "n".to_owned(),
         data_type: kalam_link_core::DataType::Int,
         index: 0,

@@ -310,8 +310,8 @@ fn column_sources(
 
 /// Returns whether `column` can hold every value of `saved`, apart from NULL.
 fn holds(column: &ColumnDef, saved: &ColumnDef) -> bool {
-    let is_long_enough = |max: u32| saved.max_chars.is_some_and(|saved_max| saved_max <= max);
-    widens(saved.data_type, column.data_type) && column.max_chars.is_none_or(is_long_enough)
+    widens(saved.data_type, column.data_type)
+        && column.column_type().allows_values_of(&saved.column_type())
 }
 
 fn new_indexes(table: &Table, backup: &Snapshot) -> Result<Vec<Arc<IndexDef>>, UserDataError> {

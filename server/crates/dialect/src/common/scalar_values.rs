@@ -6,7 +6,7 @@ use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use datafusion::common::ScalarValue;
 use kalam_link_core::cell::UuidText;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::{ColumnDef, ColumnId};
+use kalam_model::{ColumnDef, ColumnType};
 use kalam_store::arrow_types::arrow_type;
 
 /// Converts a value of type `data_type` to a DataFusion literal of the corresponding Arrow type.
@@ -65,14 +65,5 @@ pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
 /// Returns a column definition without a name, so that a parameter can be converted by the same rules as a column
 /// value.
 pub fn unnamed_column(data_type: DataType) -> ColumnDef {
-    ColumnDef {
-        id: ColumnId(0),
-        name: String::new(),
-        data_type,
-        nullable: true,
-        default: None,
-        max_chars: None,
-        initial: Value::Null,
-        comment: None,
-    }
+    ColumnType::from(data_type).column("")
 }

@@ -6,6 +6,8 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 use kalam_store::arrow_types;
 
+use crate::common::lists::list_field;
+
 /// The field name that marks a cast to DECIMAL without a precision. Type resolution chooses its scale.
 pub(super) const UNCONSTRAINED_DECIMAL: &str = "unconstrained decimal";
 
@@ -15,6 +17,9 @@ pub struct CastTypePlanner;
 
 impl TypePlanner for CastTypePlanner {
     fn plan_type_field(&self, written: &ast::DataType) -> Result<Option<FieldRef>> {
+        if let Some(Ok(element)) = kalam_sql::element_type(written).map(kalam_sql::column_type) {
+            return Ok(Some(list_field(element).into()));
+        }
         if let Ok(own) = kalam_sql::cast_type(written) {
             let name = if kalam_sql::is_unconstrained_decimal(written) {
                 UNCONSTRAINED_DECIMAL

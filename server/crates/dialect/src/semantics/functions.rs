@@ -3,6 +3,7 @@
 //! Functions that depend on the caller or the clock, such as `NOW()`, are defined in `kalam-planner`.
 
 pub(crate) mod aggregates;
+pub(crate) mod array_call;
 mod array_operators;
 mod arrays;
 mod checked_sum;
@@ -99,5 +100,6 @@ pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     planners.push(Arc::new(shared::SharedOperators));
     planners.push(Arc::new(vectors::CosineOperator));
     planners.push(Arc::new(decimal_arithmetic::LargeScalePlanner));
+    planners.insert(0, Arc::new(super::declared_arrays::DeclaredArrays));
     planners
 }

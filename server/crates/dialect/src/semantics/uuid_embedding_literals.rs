@@ -135,8 +135,10 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
 
 /// Returns whether a cast to the type of `target` must be replaced by a validating function.
 fn needs_validation(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
-    let target = wire_type(target);
-    matches!(target, DataType::Uuid | DataType::Json) && column_type(expr, schema) != Some(target)
+    let (is_string, target) = (target.data_type().is_string(), wire_type(target));
+    is_string
+        && matches!(target, DataType::Uuid | DataType::Json)
+        && column_type(expr, schema) != Some(target)
 }
 
 /// Returns the same error that evaluation without the planner returns for a malformed value.

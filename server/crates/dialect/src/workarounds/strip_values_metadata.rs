@@ -8,12 +8,19 @@ use kalam_sql::ast::helpers::attached_token::AttachedToken;
 use kalam_sql::ast::{self, CaseWhen, CastKind, Expr, Value, Values};
 use kalam_sql::cast_type;
 
+/// The stand-in for an array type. No other cast has it.
+const ARRAY: DataType = DataType::File;
+
 pub(crate) fn strip_values_metadata(values: &mut Values) {
     for column in 0..values.rows.first().map_or(0, |row| row.len()) {
         let cells = values.rows.iter_mut().map_while(|row| row.get_mut(column));
         let typed = Vec::from_iter(cells.filter_map(|cell| match &*cell {
+            Expr::Cast {
+                data_type: ast::DataType::Array(_),
+                ..
+            } => Some((Some(ARRAY), cell)),
             Expr::Cast { data_type, .. } => Some((cast_type(data_type).ok(), cell)),
-            Expr::Value(_) | Expr::UnaryOp { .. } => Some((None, cell)),
+            Expr::Value(_) | Expr::Array(_) | Expr::UnaryOp { .. } => Some((None, cell)),
             _ => None,
         }));
         if typed.windows(2).all(|pair| pair[0].0 == pair[1].0) {

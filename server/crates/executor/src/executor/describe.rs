@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_engine::cluster::BoxFuture;
-use kalam_link_core::Field;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, DataType, Namespace, NamespaceDef, ViewDef};
+use kalam_model::{Caller, DataType, Field, Namespace, NamespaceDef, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
@@ -52,6 +51,7 @@ impl Executor {
                 for (number, element) in (count + 1..).zip(types.0.split_off(count)) {
                     let element = match element {
                         Some(ParameterType::Scalar(element)) => element,
+                        Some(ParameterType::Jsonb) => DataType::Json,
                         _ => DataType::Text,
                     };
                     types.0[expanded.original_number(number) - 1] =

@@ -3,8 +3,7 @@
 mod parameter_types;
 mod write_probe;
 
-use kalam_link_core::Field;
-use kalam_model::DataType;
+use kalam_model::{DataType, Field};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::result;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use kalam_link_core::Role;
-use kalam_link_core::cell::append_cell;
 use kalam_planner::error::transaction::TransactionError;
+use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::{Error, QueryStream};
 use kalam_query::prepared::statement_cache::Prepared;
@@ -252,11 +252,11 @@ fn encode(env: &StatementEnv<'_>, rows: &Rows) -> Result<StatementResult, Error>
     if rows.columns.is_empty() {
         return Ok(env.message("Call completed"));
     }
-    let mut encoded = Vec::new();
+    let (fields, mut encoded) = (rows.fields(), Vec::new());
     for (row, count) in rows.rows.iter().zip(1..) {
         encoded.extend_from_slice(if count == 1 { b"[" } else { b",[" });
-        for value in row {
-            append_cell(&env.meta.bytes.apply(value), &mut encoded);
+        for (field, value) in fields.iter().zip(row) {
+            append_value(field, value, env.meta.bytes, &mut encoded);
             encoded.push(b',');
         }
         encoded.pop();
@@ -265,7 +265,7 @@ fn encode(env: &StatementEnv<'_>, rows: &Rows) -> Result<StatementResult, Error>
     }
     Ok(result::encoded_rows(
         &env.caller.user,
-        rows.fields(),
+        fields,
         encoded,
         rows.rows.len() as u64,
     ))

@@ -16,6 +16,7 @@ fn column(name: &str, data_type: DataType) -> ColumnDef {
         nullable: true,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     }

@@ -56,6 +56,7 @@ impl Block {
             ast: ast.filter(|_| !root.is_column()).cloned().map(Box::new),
             root,
             is_condition: false,
+            is_interval: false,
             enum_type: None,
         });
         ExprId(self.exprs.len() - 1)
@@ -138,7 +139,7 @@ impl Compiler<'_, '_> {
             id,
             data_type,
             holds_json,
-            is_interval: self.current.block.exprs[id.0].returns_interval(),
+            is_interval: self.current.block.exprs[id.0].is_interval,
             is_computed_number: is_numeric(data_type) && (reads_computed_number || computes_number),
         })
     }
@@ -182,7 +183,9 @@ impl Compiler<'_, '_> {
         {
             return None;
         }
+        let is_interval = expr.returns_interval();
         let id = self.current.block.add_expr(expr.root, Some(ast));
+        self.current.block.exprs[id.0].is_interval = is_interval;
         self.current.block.exprs[id.0].enum_type = expr.enum_type;
         Some((id, expr.holds_json, reads_computed_number))
     }

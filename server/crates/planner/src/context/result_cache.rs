@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_engine::ReadView;
 use kalam_engine::live::QuerySources;
-use kalam_link_core::Field;
-use kalam_model::{Caller, PolicyPurpose, Scope, SeqId, SliceRead};
+use kalam_model::{Caller, Field, PolicyPurpose, Scope, SeqId, SliceRead};
 use kalam_store::read_log::validation;
 use kalam_store::{Slice, Snapshot, raft_groups};
 use quick_cache::sync::Cache;

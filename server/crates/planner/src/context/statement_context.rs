@@ -8,8 +8,7 @@ use arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use kalam_engine::{IdGenerator, ReadView};
-use kalam_link_core::Field;
-use kalam_model::{Namespace, Timestamp, UserId};
+use kalam_model::{Field, Namespace, Timestamp, UserId};
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 
 use crate::error::Error;

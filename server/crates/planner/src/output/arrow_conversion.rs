@@ -6,12 +6,12 @@ use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ScalarValue;
-use kalam_dialect::{scalar_of, wire_type};
+use kalam_dialect::{planned_column, planned_field, scalar_of, wire_type};
 use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, ErrorCode, Field, Value};
-use kalam_model::ColumnDef;
-use kalam_store::arrow_types::{arrow_type, typed_field};
+use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::{ColumnDef, ColumnType, Field};
+use kalam_store::arrow_types::arrow_type;
 use kalam_store::arrow_values::{InvalidArrowValue, value_reader};
 
 use super::json_encoding::{self, PRIMARY_KEY_METADATA};
@@ -118,7 +118,11 @@ pub fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value, kalam_
 /// Returns the Arrow field for a result column.
 pub(crate) fn arrow_field(field: &Field) -> ArrowField {
     let nullable = !field.flags.contains(&FieldFlag::NotNull);
-    let mut arrow = typed_field(&field.name, field.data_type, nullable);
+    let own = ColumnType {
+        declared: field.declared.clone(),
+        ..field.data_type.into()
+    };
+    let mut arrow = planned_field(&field.name, &own, nullable);
     if field.flags.contains(&FieldFlag::PrimaryKey) {
         arrow
             .metadata_mut()
@@ -143,7 +147,7 @@ pub fn batch_of(fields: &[Field], rows: &[Vec<Value>]) -> Result<(SchemaRef, Rec
                 .map(|row| scalar_of(row.get(index).unwrap_or(&Value::Null), field.data_type));
             ScalarValue::iter_to_array(scalars).map_err(Error::library)?
         };
-        columns.push(column);
+        columns.push(planned_column(column, schema.field(index)).map_err(Error::library)?);
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
     let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)

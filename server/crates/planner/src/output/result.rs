@@ -4,7 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use kalam_link_core::diagnostics::{Notice, Severity};
-use kalam_link_core::{DataType, Field, UserId, Value};
+use kalam_link_core::{DataType, UserId, Value};
+use kalam_model::Field;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
@@ -82,7 +83,8 @@ impl From<Vec<Field>> for EncodedColumns {
         if fields.is_empty() {
             return Self::default();
         }
-        let json = serde_json::value::to_raw_value(&fields).expect("columns are plain data");
+        let json = serde_json::value::to_raw_value(&Field::for_clients(&fields))
+            .expect("columns are plain data");
         Self(Some(Arc::new(ColumnsWithJson { fields, json })))
     }
 }
@@ -240,6 +242,7 @@ pub fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
             data_type: *data_type,
             index,
             flags: Vec::new(),
+            declared: None,
         })
         .collect()
 }

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use kalam_link_core::Field;
-use kalam_model::{Caller, DataType, ViewDef};
-use kalam_sql::ast;
+use kalam_model::{Caller, Field, ViewDef};
+use kalam_sql::{ParameterType, ast};
 
 use super::name_scope::NameScope;
 use super::parameters::expected_types;
@@ -22,7 +21,7 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<Vec<(String, DataType)>, Error> {
+    ) -> Result<Vec<(String, ParameterType)>, Error> {
         self.inspect(caller, query, context, |task, names| {
             expected_types::find(names, &task.query, &task.context)
         })

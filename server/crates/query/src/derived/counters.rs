@@ -11,7 +11,10 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, IdGenerator, ReadView};
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{Change, ChangeKind, Field, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind, Timestamp};
+use kalam_model::{
+    Change, ChangeKind, Field, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind,
+    Timestamp,
+};
 use kalam_plain_query::BoundQuery;
 use kalam_planner::Error;
 use kalam_sql::ast::{

@@ -10,8 +10,8 @@ use kalam_dialect::ResultConsumer;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, ErrorCode, Field, Value};
-use kalam_model::{Change, Row};
+use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::{Change, Field, Row};
 use kalam_planner::Error;
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
@@ -81,6 +81,7 @@ impl LivePlan {
                 data_type: DataType::Int,
                 index: fields.len(),
                 flags: vec![FieldFlag::NotNull],
+                declared: None,
             });
         } else {
             counters = Counters::compile(&env.catalog(), &env.namespace, &query, &fields);

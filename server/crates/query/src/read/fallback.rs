@@ -7,11 +7,11 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use kalam_model::Field;
 use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
-use kalam_link_core::value::FieldFlag;
 use kalam_link_core::ErrorCode;
+use kalam_link_core::value::FieldFlag;
+use kalam_model::Field;
 use kalam_plain_query::Obstacle;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::{Error, QueryStream};

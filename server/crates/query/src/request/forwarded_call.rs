@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use kalam_engine::cluster::Call;
+use kalam_link_core::BytesEncoding;
 use kalam_link_core::diagnostics::Notice;
-use kalam_link_core::{BytesEncoding, Field};
-use kalam_model::{Caller, IndexDef, Namespace, ServerError, TableId, Timestamp};
+use kalam_model::{Caller, Field, IndexDef, Namespace, ServerError, TableId, Timestamp};
 use kalam_planner::output::result::{EncodedRows, StatementResult};
 use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;

@@ -9,9 +9,9 @@ use std::fmt::Write as _;
 
 use kalam_engine::Engine;
 use kalam_link_core::diagnostics::Notice;
-use kalam_link_core::{Field, SeqId, UserId};
+use kalam_link_core::{SeqId, UserId};
 use kalam_model::writer_record::{WriterKey, WriterOutcome, WriterStep};
-use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
+use kalam_model::{Caller, Field, RequestRecord, Scope, Slot, TableNumber, Timestamp, slot_of};
 use kalam_planner::Error;
 use kalam_planner::output::json_encoding;
 use kalam_planner::output::result::StatementResult;

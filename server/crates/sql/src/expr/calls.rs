@@ -5,6 +5,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, BinaryOperator};
 
+use super::arrays::array_as_json;
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::operand_types::Purpose;
 use super::origin::Origin;
@@ -29,6 +30,11 @@ impl Compiler<'_> {
         };
         if let (Some(metric), &[left, right]) = (metric_of_function(&name), &arguments[..]) {
             return self.distance(metric, [left, right], ast);
+        }
+        if matches!(&*name, "greatest" | "least")
+            && self.first_enum(arguments.iter().copied()).is_some()
+        {
+            return Err(needs_planner(ast));
         }
         let built_in = Function::find(&name);
         self.uses.extended |= built_in.is_none();
@@ -180,6 +186,13 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         match (function.parameter(index), ast) {
+            (Some(kind), _)
+                if (kind == Kind::Path
+                    || (kind == Kind::Any && function.name().contains("json")))
+                    && self.element_of(ast).is_some() =>
+            {
+                self.any_operand(ast).map(array_as_json)
+            }
             (Some(Kind::Path), ast::Expr::Array(list)) => {
                 let items = list.elem.iter().map(|item| self.expr(item));
                 let items = items.collect::<Result<_, _>>()?;

@@ -16,6 +16,8 @@ use crate::eval::Context;
 pub struct InputType {
     /// `None` for an untyped NULL.
     pub data_type: Option<DataType>,
+    /// The element type of an array.
+    pub element: Option<DataType>,
     /// Whether the value is not computed yet. Reading it fails with [`Error::MissingParameter`] and its 1-based position, so
     /// that a value in a branch that is not taken is never computed.
     pub is_pending: bool,
@@ -46,29 +48,32 @@ pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr
             name,
             TypedNode {
                 node,
-                ty: Ty::Known(data_type),
+                ty: input.element.map_or(Ty::Known(data_type), Ty::Array),
             },
         )
     };
-    let operands = ResolvedOperands(inputs.iter().enumerate().map(operand).collect());
+    let operands = ResolvedOperands(inputs.iter().enumerate().map(operand).collect(), Vec::new());
     compile(ast, &ColumnScope::Resolved(&operands))
 }
 
-/// Converts a row to a JSON object, as `to_json` does.
+/// Converts a row to a JSON object, as `to_json` does. The name of an array comes with its element type.
 pub fn row_to_json<'a>(
-    names: impl Iterator<Item = &'a str>,
+    names: impl Iterator<Item = (&'a str, Option<DataType>)>,
     values: &[Value],
     context: &EvalContext<'_>,
 ) -> Result<Value, Error> {
-    let columns = names.zip(values).enumerate().map(|(index, (name, value))| {
-        (
-            name.to_owned(),
-            TypedNode {
-                node: Node::Column(index),
-                ty: Ty::of(value),
-            },
-        )
-    });
+    let columns = names
+        .zip(values)
+        .enumerate()
+        .map(|(index, ((name, element), value))| {
+            (
+                name.to_owned(),
+                TypedNode {
+                    node: Node::Column(index),
+                    ty: element.map_or_else(|| Ty::of(value), Ty::Array),
+                },
+            )
+        });
     let call = json_row(columns, &ast::Expr::Identifier("a record".into()))?;
     let row = RowValues {
         current: values,

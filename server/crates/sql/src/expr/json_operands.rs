@@ -19,7 +19,9 @@ impl Compiler<'_> {
     /// Returns whether `operand`, which is the expression that was compiled last, holds JSON.
     pub(super) fn holds_json(&self, operand: &TypedNode, ast: &ast::Expr) -> bool {
         let extends_json = operand.ty == Ty::Unknown && matches!(operand.node, Node::Concat(_));
-        operand.ty == JSON || extends_json || (self.last_choice_is_json && is_choice(ast))
+        operand.ty.known() == Some(DataType::Json)
+            || extends_json
+            || (self.last_choice_is_json && is_choice(ast))
     }
 
     /// Compiles an operand whose meaning depends on whether it is JSON.

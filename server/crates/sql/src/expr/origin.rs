@@ -28,7 +28,7 @@ impl Origin {
         let own = match compiled.ty {
             Ty::Unknown | Ty::Known(DataType::Embedding(_)) => return Self::Declared,
             Ty::Known(own) if is_numeric(own) => own,
-            Ty::Known(_) | Ty::Null => return Self::Plain,
+            Ty::Known(_) | Ty::Array(_) | Ty::Null => return Self::Plain,
         };
         if is_integer(own) {
             let is_extracted = match &compiled.node {

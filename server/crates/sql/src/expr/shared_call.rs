@@ -11,6 +11,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast;
 
+use super::arrays::array_as_json;
 use super::compile::{constant, needs_planner};
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
@@ -207,7 +208,8 @@ pub fn json_row(
     columns: impl Iterator<Item = (String, TypedNode)>,
     ast: &ast::Expr,
 ) -> Result<TypedNode, Error> {
-    let pairs = columns.flat_map(|(name, value)| [constant(Value::Text(name)), value]);
+    let pairs =
+        columns.flat_map(|(name, value)| [constant(Value::Text(name)), array_as_json(value)]);
     SharedCall::new(named("json_build_row")).with_arguments(pairs.collect(), ast)
 }
 

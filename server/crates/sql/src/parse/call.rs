@@ -10,10 +10,11 @@ use super::{canonical, canonical_query};
 use crate::error::Error;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::folded_parts;
+use crate::query_allowlist::rewrite::normalize_subscripts;
 use crate::statement::{Statement, TableRef};
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
-use crate::{code_pieces, functions, walk};
+use crate::{PublicSchema, code_pieces, functions, walk};
 
 /// A statement that runs routines atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,17 +47,20 @@ pub fn parse_unchecked(text: &str) -> Result<ast::Statement, Error> {
         input.parser.parse_query().map(ast::Statement::Query)
     };
     let mut statement = input.map_parser_error(parsed)?;
+    let _ = walk::expressions_mut(&mut statement, |expr| {
+        normalize_subscripts(expr);
+        ControlFlow::<()>::Continue(())
+    });
     super::dml::read_returning_after_limit(&mut input, &mut statement)?;
     input.expect_end()?;
     Ok(statement)
 }
 
 /// Parses the type of a variable.
-pub fn parse_type(text: &str) -> Result<ast::DataType, Error> {
+pub fn parse_type(text: &str, public: PublicSchema) -> Result<ast::DataType, Error> {
     let dialect = KalamDialect::default();
-    let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
-    let parsed = input.parser.parse_data_type();
-    let data_type = input.map_parser_error(parsed)?;
+    let mut input = TokenReader::resolving(&dialect, Tokens::read(&dialect, text)?.list, public);
+    let data_type = input.data_type()?;
     input.expect_end().map(|()| data_type)
 }
 

@@ -24,6 +24,7 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
         T::CustomBinaryOperator(_)
         | T::AtArrow
         | T::ArrowAt
+        | T::Overlap
         | T::Question
         | T::QuestionPipe
         | T::QuestionAnd => TEST,

@@ -29,6 +29,10 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             format,
         } => {
             reject_if(*kind == CastKind::SafeCast, "SAFE_CAST")?;
+            reject_if(
+                *kind == CastKind::TryCast && matches!(data_type, DataType::Array(_)),
+                "TRY_CAST to an array",
+            )?;
             reject_if(*array, "CAST to an array of another type")?;
             reject_if(format.is_some(), "FORMAT in a cast")?;
             check_cast(data_type)

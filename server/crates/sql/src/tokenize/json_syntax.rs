@@ -1,8 +1,7 @@
-//! Rewrites the tokens of JSON operators. The tokenizer takes the question mark in `?`, `?|` and `?&` for a parameter,
-//! and the parser knows no array types.
+//! Rewrites the tokens of JSON operators. The tokenizer takes the question mark in `?`, `?|` and `?&` for a parameter.
 
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 /// Joins `?|` and `?&`. Returns whether `next` became part of `previous`.
 pub(super) fn join_operator(next: &mut TokenWithSpan, previous: &mut TokenWithSpan) -> bool {
@@ -26,48 +25,6 @@ pub(super) fn mark_operators(tokens: &mut [TokenWithSpan]) {
             tokens[index].token = Token::Question;
         }
     }
-}
-
-/// Rewrites `'{a,b}'::text[]` and `$1::text[]` to calls, where they follow a JSON operator or another argument.
-pub(super) fn rewrite_path_casts(tokens: &mut Vec<TokenWithSpan>) {
-    const LENGTH: usize = 6;
-    const REMOVED: Token = Token::Whitespace(Whitespace::Space);
-    let mut has_removed = false;
-    for start in 0..(tokens.len() + 1).saturating_sub(LENGTH) {
-        if let [before, list, colons, name, open, close] = &mut tokens[start..start + LENGTH]
-            && (&colons.token, &open.token, &close.token)
-                == (&Token::DoubleColon, &Token::LBracket, &Token::RBracket)
-            && matches!(&name.token, Token::Word(word) if word.keyword == Keyword::TEXT)
-            && matches!(
-                list.token,
-                Token::SingleQuotedString(_) | Token::Placeholder(_)
-            )
-            && precedes_path(&before.token)
-        {
-            name.token = std::mem::replace(
-                &mut list.token,
-                Token::make_word("text_array_to_json", None),
-            );
-            (colons.token, open.token, close.token) = (Token::LParen, Token::RParen, REMOVED);
-            has_removed = true;
-        }
-    }
-    if has_removed {
-        tokens.retain(|token| token.token != REMOVED);
-    }
-}
-
-const fn precedes_path(token: &Token) -> bool {
-    matches!(
-        token,
-        Token::Comma
-            | Token::Minus
-            | Token::HashArrow
-            | Token::HashLongArrow
-            | Token::HashMinus
-            | Token::QuestionPipe
-            | Token::QuestionAnd
-    )
 }
 
 fn is_question_mark(token: &Token) -> bool {
@@ -98,7 +55,7 @@ fn ends_operand(token: &Token) -> bool {
                 | K::LIMIT
                 | K::OFFSET
         ),
-        Token::RParen | Token::Number(..) | Token::SingleQuotedString(_) => true,
+        Token::RParen | Token::RBracket | Token::Number(..) | Token::SingleQuotedString(_) => true,
         Token::DollarQuotedString(_) | Token::EscapedStringLiteral(_) => true,
         Token::Placeholder(name) => name.starts_with('$'),
         _ => false,

@@ -176,16 +176,15 @@ fn types() {
             "VARCHAR(0)",
             "VARCHAR(10 OCTETS)",
             "TEXT(10)",
-            "TIMESTAMP(3)",
+            "TIMESTAMP(7)",
             "BYTES(4)",
             "EMBEDDING",
             "EMBEDDING(0)",
             "EMBEDDING(16385)",
             "EMBEDDING(1,2)",
             "INTERVAL",
-            "INT[]",
+            "INT[][]",
             "ARRAY<INT>",
-            "MONEY",
             "ENUM('a')",
             "",
         ]
@@ -301,8 +300,7 @@ fn alter_table() {
             "MODIFY COLUMN c BIGINT",
             AlterTable::ModifyColumn {
                 name: name(),
-                data_type: DataType::BigInt,
-                max_chars: None,
+                new_type: DataType::BigInt.into(),
                 nullable: None,
             },
         ),
@@ -310,8 +308,10 @@ fn alter_table() {
             "MODIFY COLUMN c VARCHAR(9) NOT NULL",
             AlterTable::ModifyColumn {
                 name: name(),
-                data_type: DataType::Text,
-                max_chars: Some(9),
+                new_type: kalam_model::ColumnType {
+                    max_chars: Some(9),
+                    ..DataType::Text.into()
+                },
                 nullable: Some(false),
             },
         ),
@@ -319,8 +319,7 @@ fn alter_table() {
             "MODIFY COLUMN c TEXT NULL",
             AlterTable::ModifyColumn {
                 name: name(),
-                data_type: DataType::Text,
-                max_chars: None,
+                new_type: DataType::Text.into(),
                 nullable: Some(true),
             },
         ),

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, Int64Type};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
-use datafusion::functions_nested::array_has::array_has_all_udf;
+use datafusion::functions_nested::array_has::{array_has_all_udf, array_has_any_udf};
 use datafusion::functions_nested::expr_fn::{array_compact, array_element};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
 };
 use datafusion::logical_expr::{Expr, ExprSchemable as _, GetFieldAccess, lit};
-use datafusion::sql::sqlparser::ast::BinaryOperator::{ArrowAt, AtArrow};
+use datafusion::sql::sqlparser::ast::BinaryOperator::{ArrowAt, AtArrow, PGOverlap};
 
 use super::arrays::corrected;
 use super::scalar_function::{Kernel, single_argument, strict_cast};
@@ -29,7 +29,7 @@ impl ExprPlanner for ArrayOperators {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         let has_arrays = || is_array(&expr.left, schema) && is_array(&expr.right, schema);
-        if !(matches!(expr.op, AtArrow | ArrowAt) && has_arrays()) {
+        if !(matches!(expr.op, AtArrow | ArrowAt | PGOverlap) && has_arrays()) {
             return Ok(PlannerResult::Original(expr));
         }
         let (whole, part) = if expr.op == AtArrow {
@@ -37,9 +37,13 @@ impl ExprPlanner for ArrayOperators {
         } else {
             (expr.right, expr.left)
         };
-        let has_all = corrected(array_has_all_udf());
+        let test = corrected(if expr.op == PGOverlap {
+            array_has_any_udf()
+        } else {
+            array_has_all_udf()
+        });
         Ok(PlannerResult::Planned(
-            has_all.call(vec![array_compact(whole), part]),
+            test.call(vec![array_compact(whole), part]),
         ))
     }
 

@@ -29,6 +29,7 @@ use super::scalar_function::sql_error;
 use crate::common::udf::shaped_like;
 use crate::error::Error;
 use crate::limits::{cancellation, function_result_size, memory};
+use crate::semantics::declared_arrays::element_of;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use columns::{Column, type_of};
 pub(crate) use operators::SharedOperators;
@@ -78,9 +79,10 @@ pub(crate) fn resolve_call(call: &mut ScalarFunction, schema: &DFSchema) -> Opti
             && accepts(function, &call.args, schema)
     })?;
     let arguments = take(&mut call.args);
-    let json = arguments
-        .iter()
-        .map(|argument| holds_json(argument, schema));
+    let json = arguments.iter().map(|argument| {
+        holds_json(argument, schema)
+            || element_of(argument, schema).is_some_and(|own| own.data_type == DataType::Json)
+    });
     Some(with_json_arguments(function, json.collect()).call(arguments))
 }
 

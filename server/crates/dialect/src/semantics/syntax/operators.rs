@@ -21,6 +21,7 @@ use super::expression_builders::{binary, call, call_parts, cast, take};
 use super::row_comparisons::RowComparisons;
 use super::{function_calls, series_in_select};
 use crate::error::Error;
+use crate::semantics::declared_arrays::mark_array_expressions;
 use crate::semantics::functions::date_time::ArrowText;
 
 /// The maximum nesting of ANY and ALL on arrays. DataFusion repeats their operands, so the plan grows exponentially.
@@ -31,7 +32,9 @@ const ARRAY_COMPARISON_DEPTH_MAX: usize = 3;
 pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
     walk::visit_mut(query, &mut OperatorRewriter::default())
         .break_value()
-        .map_or(Ok(()), Err)
+        .map_or(Ok(()), Err)?;
+    mark_array_expressions(query);
+    Ok(())
 }
 
 /// The visitor that performs the rewrites.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
-use kalam_model::DataType;
+use kalam_model::{DataType, DeclaredType};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
@@ -18,9 +18,9 @@ const ANY_VECTOR: DataType = DataType::Embedding(1);
 pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
 
 impl ParameterTypes {
-    pub(crate) fn set(&mut self, index: usize, data_type: DataType) {
+    pub(crate) fn set(&mut self, index: usize, expected: impl Into<ParameterType>) {
         if let Some(slot) = self.0.get_mut(index) {
-            slot.get_or_insert(ParameterType::Scalar(data_type));
+            slot.get_or_insert(expected.into());
         }
     }
 
@@ -37,8 +37,17 @@ impl ParameterTypes {
     }
 
     /// Records the type of an expression's result, which applies to the parameters that can be that result.
-    pub(super) fn expect(&mut self, expr: &Expr, data_type: DataType) {
+    pub(super) fn expect(&mut self, expr: &Expr, data_type: impl Into<ParameterType>) {
+        let data_type: ParameterType = data_type.into();
         let results = match expr {
+            Expr::Cast {
+                expr,
+                data_type: ast::DataType::JSONB,
+                ..
+            } if data_type == ParameterType::Jsonb => vec![&**expr],
+            Expr::Array(list) if let ParameterType::Array(element) = data_type => {
+                return list.elem.iter().for_each(|item| self.expect(item, element));
+            }
             Expr::Nested(inner) => vec![&**inner],
             Expr::Case {
                 conditions,
@@ -162,6 +171,14 @@ impl ParameterTypes {
             return;
         };
         *slot = match written {
+            other if let Some(element) = kalam_sql::element_type(other) => {
+                let element =
+                    kalam_sql::column_type(element).unwrap_or_else(|_| DataType::Text.into());
+                Some(ParameterType::of(
+                    DataType::Json,
+                    Some(&DeclaredType::array_of(element)),
+                ))
+            }
             ast::DataType::Interval { .. } => Some(ParameterType::Interval),
             other if kalam_sql::is_unsized_vector(other) => Some(ParameterType::Scalar(ANY_VECTOR)),
             other => cast_type(other).ok().map(ParameterType::Scalar),

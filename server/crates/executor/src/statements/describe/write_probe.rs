@@ -4,16 +4,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::Field;
 use kalam_link_core::quote;
-use kalam_model::DataType;
+use kalam_model::{DataType, Field};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem};
 use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
-use kalam_sql::{Limit, fold, highest_parameter, walk};
+use kalam_sql::{Limit, ParameterType, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
 use crate::statements::dml::generated_query::{numbered, quoted, select_of};
@@ -132,7 +131,7 @@ impl<'a> WriteProbe<'a> {
         let mut unresolved = vec![Expr::value(ast::Value::Null)];
         for (cell, column) in cells {
             if let Cell::Expr(expr) = cell {
-                types.expect(expr, self.table.def.columns[column].data_type);
+                types.expect(expr, self.parameter_type(column));
                 unresolved.extend((!types.read_syntax(expr)).then(|| expr.clone()));
             }
         }
@@ -170,10 +169,15 @@ impl<'a> WriteProbe<'a> {
             else {
                 break;
             };
-            types.expect(expr, self.table.def.columns[column].data_type);
+            types.expect(expr, self.parameter_type(column));
         }
         types.infer(env, query).await?;
         Ok(Vec::new())
+    }
+
+    fn parameter_type(&self, column: usize) -> ParameterType {
+        let column = &self.table.def.columns[column];
+        ParameterType::of(column.data_type, column.declared.as_ref())
     }
 
     fn select(

@@ -2,8 +2,8 @@
 
 use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::diagnostics::Notice;
-use kalam_link_core::{Field, SeqId, UserId, Value};
-use kalam_model::{Row, is_provisional};
+use kalam_link_core::{SeqId, UserId, Value};
+use kalam_model::{Field, Row, is_provisional};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, ResultBudget};
 use kalam_query::prepared::row_projection::{RowProjection, RowSeq};

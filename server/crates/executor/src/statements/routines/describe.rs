@@ -1,7 +1,7 @@
 //! Finds the parameter types and the result columns of a call without running it.
 
-use kalam_link_core::Field;
 use kalam_model::routine::ValueType;
+use kalam_model::{DataType, Field};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -31,10 +31,13 @@ pub(crate) async fn parameters(
             for (given, declared) in match_arguments(def, call)?.into_iter().zip(&def.arguments) {
                 match (
                     given.filter(|given| given.kind == FragmentKind::Parameter),
-                    declared.value_type,
+                    declared.value_type.clone(),
                 ) {
                     (Some(given), ValueType::Fixed(data_type)) => {
                         types.set(given.parameters - 1, data_type)
+                    }
+                    (Some(given), ValueType::Enum(_)) => {
+                        types.set(given.parameters - 1, DataType::Text)
                     }
                     (Some(given), ValueType::Numeric) => types.set(
                         given.parameters - 1,

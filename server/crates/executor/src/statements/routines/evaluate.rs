@@ -3,7 +3,8 @@
 use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
-use kalam_link_core::{BytesEncoding, DataType, Field, Value, quote};
+use kalam_link_core::{BytesEncoding, DataType, Value, quote};
+use kalam_model::Field;
 use kalam_model::routine::ValueType;
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
@@ -136,7 +137,13 @@ impl Interpreter<'_, '_> {
                     let email = email.map_or(Value::Null, |email| Value::Text(email.to_owned()));
                     inputs.push(number, email, Some(DataType::Text));
                 }
-                Source::Call(call) => inputs.push_pending(number, self.value_type_of(call)?),
+                Source::Call(call) => {
+                    inputs.push_pending(number, self.value_type_of(call)?);
+                    let shape = &super::calls::find(self.env, call)?.program.result;
+                    if let ([only], false) = (&*shape.columns, shape.is_record) {
+                        inputs.note_declared(only);
+                    }
+                }
                 source => self
                     .frame
                     .read(number, source, &self.env.eval(), &mut inputs)?,
@@ -158,7 +165,9 @@ impl Interpreter<'_, '_> {
         let value = match self.call_for_datum(call).await? {
             Datum::Scalar(value) => value,
             Datum::Record(columns, values) => kalam_sql::row_to_json(
-                columns.iter().map(|column| &*column.name),
+                columns
+                    .iter()
+                    .map(|column| (&*column.name, column.element())),
                 &values,
                 &self.env.eval(),
             )?,

@@ -3,19 +3,18 @@
 
 use std::sync::Arc;
 
-use kalam_link_core::codec::{Cell, ChangeBody, ChangeParts, Frame, batch_frame};
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
 use kalam_link_core::message::{
     BatchControl, ChangeType, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
 };
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{BytesEncoding, SubscriptionId, Value};
-use kalam_model::{OrderColumn, SeqId, Timestamp};
-use kalam_store::arrow_types::SEQ_COLUMN;
-use serde::ser::{Serialize, SerializeMap as _, Serializer};
+use kalam_link_core::{BytesEncoding, SubscriptionId};
+use kalam_model::{Field, OrderColumn, SeqId, Timestamp};
 
-use super::query::{RESULT_ROWS_MAX, ResultLayout};
+use super::query::RESULT_ROWS_MAX;
 use super::result::{DerivedResult, ResultRow, RowChange};
 use crate::feed::row_deltas::{DeltaSlots, HashedDelta};
+use crate::feed::row_object::RowObject;
 
 /// An encoder for the messages about one result to one subscriber.
 pub(crate) struct ResultEncoder<'a> {
@@ -29,7 +28,7 @@ impl ResultEncoder<'_> {
     pub(crate) fn ack(&self, batch_control: BatchControl, now: Timestamp) -> SubscriptionAck {
         let layout = &self.result.layout;
         // Clients take flagged columns for the key, so a table's primary key must not be flagged unless it is that.
-        let mut schema = layout.fields[..layout.selected].to_vec();
+        let mut schema = Field::for_clients(&layout.fields[..layout.selected]);
         let is_key_selected = layout.key.iter().all(|column| *column < layout.selected);
         for (column, field) in schema.iter_mut().enumerate() {
             field.flags.retain(|flag| *flag != FieldFlag::PrimaryKey);
@@ -99,42 +98,19 @@ impl ResultEncoder<'_> {
     }
 
     fn row(&self, row: &ResultRow, seq: SeqId) -> Frame {
+        let layout = &self.result.layout;
+        let columns = layout.fields.iter().zip(&row.row.0).enumerate();
         let object = RowObject {
-            layout: &self.result.layout,
-            values: &row.row.0,
+            columns: columns.map(|(column, (field, value))| {
+                (
+                    field.name.as_str(),
+                    value,
+                    field.is_array() || layout.nested.contains(&column),
+                )
+            }),
             seq,
             bytes: self.bytes,
         };
         Frame::encode(&object, self.protocol.serialization)
-    }
-}
-
-/// A `Serialize` adapter that writes a row as an object. It adds `_seq` unless the query selects such a column.
-struct RowObject<'a> {
-    layout: &'a ResultLayout,
-    values: &'a [Value],
-    seq: SeqId,
-    bytes: BytesEncoding,
-}
-
-impl Serialize for RowObject<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let fields = &self.layout.fields;
-        let adds_seq = fields.iter().all(|field| field.name != SEQ_COLUMN);
-        let mut object = serializer.serialize_map(Some(fields.len() + usize::from(adds_seq)))?;
-        for (column, (field, value)) in fields.iter().zip(self.values).enumerate() {
-            if let Value::Json(text) = value
-                && self.layout.nested.contains(&column)
-                && let Ok(nested) = serde_json::from_str::<serde_json::Value>(text)
-            {
-                object.serialize_entry(&field.name, &nested)?;
-            } else {
-                object.serialize_entry(&field.name, &Cell(&self.bytes.apply(value)))?;
-            }
-        }
-        if adds_seq {
-            object.serialize_entry(SEQ_COLUMN, &self.seq.0.to_string())?;
-        }
-        object.end()
     }
 }

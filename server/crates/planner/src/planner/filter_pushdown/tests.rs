@@ -56,6 +56,7 @@ fn keyed(data_type: DataType) -> TableDef {
         nullable: false,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     });

@@ -5,8 +5,9 @@ use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable};
+use kalam_dialect::declared_type;
 use kalam_model::{DataType, ErrorCode};
-use kalam_sql::{ast, text_search_call};
+use kalam_sql::{ParameterType, ast, text_search_call};
 
 use super::{NameScope, StatementContext, compared, patterns, row_counts, vectors, with_literals};
 use crate::error::Error;
@@ -18,16 +19,16 @@ pub(crate) fn find(
     scope: &NameScope<'_>,
     query: &ast::Query,
     context: &StatementContext,
-) -> Result<Vec<(String, DataType)>, Error> {
+) -> Result<Vec<(String, ParameterType)>, Error> {
     let mut found = Vec::from_iter(
         patterns(query)
             .into_iter()
-            .map(|name| (name, DataType::Text)),
+            .map(|name| (name, DataType::Text.into())),
     );
     found.extend(
         row_counts(query)
             .into_iter()
-            .map(|name| (name, DataType::BigInt)),
+            .map(|name| (name, DataType::BigInt.into())),
     );
     let query = text_search_call::bind_queries(query, &context.eval(&scope.caller.user))?;
     let plan = scope.plan(&query, &context.namespace).or_else(|_| {
@@ -61,7 +62,7 @@ pub(crate) fn find(
 }
 
 /// Gives each placeholder in a group of operands the group's first known type.
-fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) {
+fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, ParameterType)>) {
     let operands: Vec<&Expr> = match expr {
         Expr::Placeholder(_) => vec![expr],
         Expr::BinaryExpr(binary) if binary.op.negate().is_some() => {
@@ -90,8 +91,10 @@ fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) 
     let is_interval = |part: &Expr| Ok(matches!(part.get_type(schema), Ok(ArrowType::Interval(_))));
     let data_type = match operands.iter().find_map(|operand| type_of(operand, schema)) {
         // A date plus an interval becomes a TIMESTAMP only when the plan is finished.
-        Some(DataType::Date) if expr.exists(is_interval).unwrap_or(false) => {
-            Some(DataType::Timestamp)
+        Some(ParameterType::Scalar(DataType::Date))
+            if expr.exists(is_interval).unwrap_or(false) =>
+        {
+            Some(DataType::Timestamp.into())
         }
         other => other,
     };
@@ -102,7 +105,11 @@ fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, DataType)>) 
     }
 }
 
-fn type_of(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
+fn type_of(expr: &Expr, schema: &DFSchema) -> Option<ParameterType> {
     let (_, field) = expr.to_field(schema).ok()?;
-    kalam_type(&field).or_else(|| field.data_type().is_integer().then_some(DataType::BigInt))
+    let data_type = match field.data_type() {
+        ArrowType::List(_) => DataType::Json,
+        own => kalam_type(&field).or_else(|| own.is_integer().then_some(DataType::BigInt))?,
+    };
+    Some(ParameterType::of(data_type, declared_type(&field).as_ref()))
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions, UInt64Array,
 };
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::catalog::Session;
 use datafusion::common::pruning::PruningStatistics;
 use datafusion::common::{Column, DFSchema, DataFusionError, Result, ScalarValue};
@@ -15,7 +15,7 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder};
-use kalam_dialect::short_circuit;
+use kalam_dialect::{planned_column, short_circuit};
 use kalam_segment::{ColumnBounds, NullPresence};
 use kalam_store::{ColumnBatch, PruningBounds, ScanFilter};
 
@@ -74,9 +74,11 @@ pub(super) fn compile(
 
 pub(super) fn batch(schema: &SchemaRef, columns: ColumnBatch) -> Result<RecordBatch> {
     let options = RecordBatchOptions::new().with_row_count(Some(columns.rows));
+    let arrays = columns.arrays.into_iter().zip(schema.fields());
+    let arrays = arrays.map(|(array, field)| planned_column(array, field));
     Ok(RecordBatch::try_new_with_options(
         Arc::clone(schema),
-        columns.arrays,
+        arrays.collect::<Result<_>>()?,
         &options,
     )?)
 }
@@ -124,7 +126,11 @@ struct Statistics<'a> {
 
 impl Statistics<'_> {
     fn of(&self, column: &Column) -> Option<&ColumnBounds> {
-        self.bounds.columns[self.schema.index_of(&column.name).ok()?].as_ref()
+        let (index, field) = self.schema.column_with_name(&column.name)?;
+        // The bounds of an array column are those of its stored text.
+        self.bounds.columns[index]
+            .as_ref()
+            .filter(|_| !matches!(field.data_type(), ArrowType::List(_)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Encodes the result of a query such as `SELECT * FROM todos` straight from the stored rows. Nothing is filtered, sorted
 //! or computed, so no row has to be decoded.
 
-use kalam_model::SeqRange;
+use kalam_model::{Field, SeqRange};
 use kalam_plain_query::Shapes;
 use kalam_planner::output::result::{self, StatementResult};
 
@@ -20,7 +20,8 @@ pub(super) fn try_encode(
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
     let reader = &read.readers[0];
-    let is_simple = read.plain.shapes == Shapes::Simple;
+    let is_simple =
+        read.plain.shapes == Shapes::Simple && !read.plan.fields().iter().any(Field::is_array);
     let Some((columns, limit)) = (is_simple.then(|| read.query.as_column_scan()).flatten())
         // The scan cannot repeat a column.
         .filter(|(columns, _)| columns.len() == read.plain.columns[0].len())

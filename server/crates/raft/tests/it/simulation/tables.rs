@@ -89,6 +89,7 @@ pub fn definition(name: &str, kind: TableKind) -> TableDef {
         nullable: false,
         default: None,
         max_chars: None,
+        declared: None,
         initial: Value::Null,
         comment: None,
     };

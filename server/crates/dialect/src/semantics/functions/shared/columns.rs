@@ -62,7 +62,7 @@ impl Column {
             | ArrowType::FixedSizeList(item, _) => {
                 let lists = strict_cast(array, &ArrowType::List(item.clone()))?;
                 let lists = lists.as_list::<i32>();
-                let items = Self::new(lists.values(), is_json_string(item))?;
+                let items = Self::new(lists.values(), is_json || is_json_string(item))?;
                 Values::List(lists.offsets().clone(), Box::new(items))
             }
             ArrowType::Struct(fields) => {

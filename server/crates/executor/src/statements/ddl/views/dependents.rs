@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
+use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::quote;
-use kalam_link_core::{ErrorCode, Field};
-use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
+use kalam_model::{Field, Namespace, TableBinding, TableDef, TableId, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_planner::output::result::StatementResult;

@@ -1,0 +1,174 @@
+//! Finds the enum type of an expression, and compares labels by their position. The values themselves are TEXT.
+//!
+//! There is no catalog here, so a cast compiles only if a column in scope has its type. Other casts need the planner.
+
+use std::sync::Arc;
+
+use kalam_link_core::{DataType, Value};
+use kalam_model::{ColumnDef, EnumType};
+use sqlparser::ast;
+
+use super::compile::{Compiler, constant, require};
+use super::shared_call::SharedCall;
+use super::{ColumnScope, Node, Ty, TypedNode};
+use crate::enum_names::{inline_type, qualify, stored_type, written_name};
+use crate::error::Error;
+use crate::functions::Function;
+use crate::functions::enums::{ENUM_POSITION, TO_ENUM, find_label};
+use crate::scalar_functions::simple_call;
+use crate::type_names::element_type;
+
+/// Returns the sort key of a value of an enum type.
+pub fn enum_position(value: TypedNode, of: &EnumType, ast: &ast::Expr) -> Result<TypedNode, Error> {
+    call(&ENUM_POSITION, value, of, ast)
+}
+
+impl Compiler<'_> {
+    /// Returns the enum type of an expression, or of its elements.
+    pub(super) fn enum_of(&self, ast: &ast::Expr) -> Option<Arc<EnumType>> {
+        use ast::Expr as E;
+        if let ColumnScope::Resolved(operands) = self.scope
+            && let Some((_, of)) = operands.1.iter().find(|(operand, _)| operand == ast)
+        {
+            return Some(Arc::clone(of));
+        }
+        let column = |name: &ast::Ident| {
+            let mut columns = self.typed_columns().iter();
+            columns
+                .find_map(|own| own.enum_type().filter(|_| own.name == crate::fold(name)))
+                .cloned()
+        };
+        match ast {
+            E::Identifier(name) => column(name),
+            E::CompoundIdentifier(parts) => column(parts.last()?),
+            E::Nested(inner) => self.enum_of(inner),
+            E::CompoundFieldAccess { root, .. } => self.element_enum(root),
+            E::Cast { data_type, .. } => self.named_enum(data_type),
+            E::Array(array) => self.first_enum(&array.elem),
+            E::Case {
+                conditions,
+                else_result,
+                ..
+            } => self.first_enum(
+                conditions
+                    .iter()
+                    .map(|when| &when.result)
+                    .chain(else_result.as_deref()),
+            ),
+            E::Function(function) => match simple_call(function)? {
+                (name, arguments) if matches!(&*name, "coalesce" | "nvl" | "ifnull" | "nullif") => {
+                    self.first_enum(arguments)
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Returns the enum type of the elements of an array, which may be computed.
+    pub(super) fn element_enum(&self, array: &ast::Expr) -> Option<Arc<EnumType>> {
+        let parts = match array {
+            ast::Expr::Nested(inner) => vec![&**inner],
+            ast::Expr::BinaryOp { left, right, .. } => vec![&**left, &**right],
+            ast::Expr::Function(function) => simple_call(function)?.1,
+            _ => return self.enum_of(array),
+        };
+        parts.into_iter().find_map(|part| self.element_enum(part))
+    }
+
+    pub(super) fn first_enum<'e>(
+        &self,
+        written: impl IntoIterator<Item = &'e ast::Expr>,
+    ) -> Option<Arc<EnumType>> {
+        written.into_iter().find_map(|ast| self.enum_of(ast))
+    }
+
+    /// Returns the enum type that a cast names, also as the element type of an array.
+    pub(super) fn named_enum(&self, written: &ast::DataType) -> Option<Arc<EnumType>> {
+        let Some(name) = written_name(element_type(written).unwrap_or(written)) else {
+            return inline_type(written);
+        };
+        let resolved = match self.scope {
+            ColumnScope::Resolved(operands) => &operands.1[..],
+            _ => &[],
+        };
+        let known = self.typed_columns().iter().filter_map(ColumnDef::enum_type);
+        let mut found = known
+            .chain(resolved.iter().map(|(_, of)| of))
+            .filter(|of| qualify(&name, &of.id.namespace) == of.id);
+        found
+            .next()
+            .filter(|first| found.all(|other| other.id == first.id))
+            .cloned()
+    }
+
+    pub(super) fn enum_cast(
+        &mut self,
+        inner: &ast::Expr,
+        written: &ast::DataType,
+        of: &EnumType,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let text = self.cast(&ast::CastKind::Cast, inner, &stored_type(written), ast)?;
+        call(&TO_ENUM, text, of, ast)
+    }
+
+    /// Replaces the operands of `<` or BETWEEN with their positions, if one of them is an enum.
+    pub(super) fn order_enums(
+        &self,
+        operands: &mut [TypedNode],
+        written: &[&ast::Expr],
+    ) -> Result<(), Error> {
+        if let Some(of) = self.first_enum(written.iter().copied()) {
+            for (operand, ast) in operands.iter_mut().zip(written) {
+                *operand = enum_position(operand.clone(), &of, ast)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the constants and parameters that are compared with an enum. Columns stay bare, so that indexes apply.
+    pub(super) fn check_labels(
+        &self,
+        operands: &mut [TypedNode],
+        written: &[&ast::Expr],
+    ) -> Result<(), Error> {
+        if let Some(of) = self.first_enum(written.iter().copied())
+            && operands.iter().all(may_be_label)
+        {
+            for (operand, ast) in operands.iter_mut().zip(written) {
+                if matches!(operand.node, Node::Constant(_) | Node::Parameter { .. }) {
+                    *operand = call(&TO_ENUM, operand.clone(), &of, ast)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn typed_columns(&self) -> &[ColumnDef] {
+        match self.scope {
+            ColumnScope::Table { table, .. } | ColumnScope::TableAndExcluded { table, .. } => {
+                &table.columns
+            }
+            ColumnScope::TypesOf(columns) => columns,
+            ColumnScope::None | ColumnScope::Resolved(_) => &[],
+        }
+    }
+}
+
+const fn may_be_label(value: &TypedNode) -> bool {
+    matches!(value.ty, Ty::Known(DataType::Text) | Ty::Unknown | Ty::Null)
+}
+
+fn call(
+    function: &'static Function,
+    value: TypedNode,
+    of: &EnumType,
+    ast: &ast::Expr,
+) -> Result<TypedNode, Error> {
+    require(may_be_label(&value), ast)?;
+    if let Node::Constant(Value::Text(text)) = &value.node {
+        find_label(of, text)?;
+    }
+    SharedCall::new(function).with_arguments(vec![value, constant(Value::Text(of.encode()))], ast)
+}
