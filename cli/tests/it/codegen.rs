@@ -110,3 +110,28 @@ async fn generated_code_and_dumps_accept_the_alias_public() {
     let dump = |name| node.run(&["dump", "--schema", "-n", name]).ok().stdout;
     assert_eq!(dump("public"), dump("default"));
 }
+
+#[tokio::test]
+async fn enums_and_arrays_survive_a_dump_and_have_types() {
+    let node = Node::start();
+    node.rows(
+        "CREATE NAMESPACE shop; CREATE TYPE shop.\"State\" AS ENUM ('new', 'it''s'); \
+         CREATE TABLE shop.t (id INT PRIMARY KEY, s shop.\"State\" NOT NULL DEFAULT 'new'::shop.\"State\", \
+         past shop.\"State\"[], at TIMESTAMPTZ(3), price DECIMAL(65,30), doc JSONB); \
+         CREATE VIEW shop.v AS SELECT max(s) AS latest FROM shop.t",
+    )
+    .await;
+    let dump = node.run(&["dump", "--schema"]).ok().stdout;
+    node.rows(&format!("DROP NAMESPACE shop CASCADE; {dump}"))
+        .await;
+    assert_eq!(node.run(&["dump", "--schema"]).ok().stdout, dump);
+    let code = node.run(&["gen", "ts", "--namespace", "shop"]).ok().stdout;
+    for line in [
+        r#"  s: "new" | "it's";"#,
+        r#"  latest: "new" | "it's" | null;"#,
+        r#"  past?: readonly ("new" | "it's" | null)[] | null;"#,
+        "  at: Date | null;",
+    ] {
+        assert!(code.contains(line), "{code}");
+    }
+}

@@ -160,3 +160,17 @@ async fn invalid_locations_are_rejected() {
     let message = command(&["--check-config"], &variables).await.unwrap_err();
     assert!(message.contains("backup.directory"), "{message}");
 }
+
+#[tokio::test]
+async fn a_restored_enum_keeps_its_order_and_accepts_new_labels() {
+    let server = ServerProcess::start(&[]).await;
+    let setup = "CREATE TYPE public.level AS ENUM ('low', 'high'); CREATE TABLE t (l public.level PRIMARY KEY); \
+        INSERT INTO t VALUES ('high'), ('low'); STORAGE FLUSH ALL";
+    server.sql_ok(setup).await;
+    let directory = tempfile::tempdir().unwrap();
+    back_up(&server.session(), &quoted(directory.path())).await;
+    let copy = restored(&[directory.path().to_str().unwrap()], &Vec::new()).await;
+    let sql = "ALTER TYPE level ADD VALUE 'mid' AFTER 'low'; INSERT INTO t VALUES ('mid'); \
+        SELECT l FROM t WHERE l > 'low'::public.level ORDER BY l";
+    assert_eq!(rows(&copy.session(), sql).await, json!([["mid"], ["high"]]));
+}

@@ -23,6 +23,10 @@ const SUPPORTED: &[&str] = &[
     "FROM TEXT_SEARCH (",
     "DROP INDEX IF EXISTS _",
     "SHOW INDEXES FOR TABLE _",
+    // Enums.
+    "CREATE TYPE _ AS ENUM",
+    "ALTER TYPE _ ADD VALUE _ BEFORE _",
+    "DROP TYPE IF EXISTS _",
     // Constraints.
     "CREATE … CHECK (",
     "CREATE … CONSTRAINT _ UNIQUE ( _ , _ )",

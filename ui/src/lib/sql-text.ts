@@ -24,7 +24,7 @@ export function quoted(text: string): string {
 }
 
 export function isTextType(type: string): boolean {
-  return /^(TEXT|VARCHAR)/.test(type);
+  return /^(TEXT|VARCHAR)[^[]*$/.test(type);
 }
 
 /** Whether the type has an empty value that is not NULL. */
@@ -33,7 +33,7 @@ export function canBeEmpty(type: string): boolean {
 }
 
 export function isNumberType(type: string): boolean {
-  return /^(SMALLINT|INT|BIGINT|FLOAT|DOUBLE|DECIMAL)/.test(type);
+  return /^(SMALLINT|INT|BIGINT|FLOAT|DOUBLE|DECIMAL)[^[]*$/.test(type);
 }
 
 /**

@@ -112,6 +112,8 @@ pub enum Error {
     /// A value that cannot be converted to the type.
     #[error("'{shown}' is not a valid {data_type}")]
     InvalidValue { shown: String, data_type: DataType },
+    #[error("invalid input value for enum {type_name}: \"{shown}\"")]
+    InvalidLabel { type_name: String, shown: String },
     #[error("value of column '{column}' is longer than {max} characters")]
     TextTooLong { column: String, max: u32 },
     #[error("column '{column}': {source}")]
@@ -179,6 +181,7 @@ impl Error {
             | Self::TextBytes { .. }
             | Self::TooMuchText
             | Self::InvalidValue { .. }
+            | Self::InvalidLabel { .. }
             | Self::Decimal(_) => ErrorCode::SqlExecutionError,
             Self::TextTooLong { .. } => ErrorCode::ConstraintViolation,
             Self::Column { source, .. } => source.code(),
@@ -221,7 +224,9 @@ impl Error {
             Self::OutOfRange { .. } | Self::Overflow => (K::NumericValueOutOfRange, None),
             Self::DivisionByZero => (K::DivisionByZero, None),
             Self::SeveralRows => (K::CardinalityViolation, None),
-            Self::InvalidValue { shown, .. } => (K::InvalidTextRepresentation, Some(shown)),
+            Self::InvalidValue { shown, .. } | Self::InvalidLabel { shown, .. } => {
+                (K::InvalidTextRepresentation, Some(shown))
+            }
             Self::TextTooLong { column, .. } => (K::StringDataRightTruncation, Some(column)),
             _ => return,
         };

@@ -43,6 +43,21 @@ impl RoutineDef {
         self.search_path.as_ref().unwrap_or(&self.id.namespace)
     }
 
+    /// Returns whether an argument or a result column has the enum type `id`.
+    #[must_use]
+    pub fn uses_enum(&self, id: &TableId) -> bool {
+        let is_used = |own: &ValueType| matches!(own, ValueType::Enum(own) if own == id);
+        self.arguments.iter().any(|one| is_used(&one.value_type))
+            || match &self.returns {
+                ReturnType::One(ResultRow::Scalar(own))
+                | ReturnType::Set(ResultRow::Scalar(own)) => is_used(own),
+                ReturnType::Set(ResultRow::Columns(list)) => {
+                    list.iter().any(|(_, own)| is_used(own))
+                }
+                _ => false,
+            }
+    }
+
     /// Returns the table whose rows the routine returns.
     #[must_use]
     pub const fn returned_table(&self) -> Option<&TableId> {
@@ -89,11 +104,12 @@ pub struct RoutineArgument {
 }
 
 /// The type of an argument or a result. As in PostgreSQL, it has no length, precision or scale.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ValueType {
     Fixed(DataType),
     /// A decimal that keeps the scale of its value.
     Numeric,
+    Enum(TableId),
 }
 
 impl fmt::Display for ValueType {
@@ -101,6 +117,7 @@ impl fmt::Display for ValueType {
         match self {
             Self::Fixed(data_type) => write!(f, "{data_type}"),
             Self::Numeric => f.write_str("NUMERIC"),
+            Self::Enum(id) => f.write_str(&id.to_sql()),
         }
     }
 }

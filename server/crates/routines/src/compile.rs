@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_link_core::DataType;
-use kalam_model::routine::{Language, ResultRow, ReturnType};
+use kalam_model::routine::{Language, ResultRow, ReturnType, ValueType};
 use kalam_model::{Namespace, RoutineDef, TableDef, TableId, TriggerDef};
 use kalam_planner::Error;
 use kalam_sql::parse::call::{Call, CallForm, parse_unchecked};
@@ -219,7 +219,7 @@ impl<'a> Compiler<'a> {
         self.scope().label = Some(def.id.name.to_string());
         for (argument, number) in def.arguments.iter().zip(1..) {
             let name = argument.name.clone().unwrap_or_default();
-            let slot = self.declare_scalar(Column::new(name, Some(argument.value_type)));
+            let slot = self.declare_scalar(self.typed_column(&name, &argument.value_type)?);
             self.scope().names.push((format!("${number}"), slot));
         }
         let row = match &def.returns {
@@ -233,13 +233,13 @@ impl<'a> Compiler<'a> {
         };
         let columns: Columns = match row {
             ResultRow::Scalar(value_type) => {
-                Arc::new([Column::new(&*def.id.name, Some(*value_type))])
+                Arc::new([self.typed_column(&def.id.name, value_type)?])
             }
             ResultRow::Table(table) => self.columns_of(table)?,
             ResultRow::Columns(list) => list
                 .iter()
-                .map(|(name, value_type)| Column::new(name, Some(*value_type)))
-                .collect(),
+                .map(|(name, value_type)| self.typed_column(name, value_type))
+                .collect::<Result<_, _>>()?,
         };
         if matches!(row, ResultRow::Columns(_)) && def.language == Language::PlPgSql {
             for column in &*columns {
@@ -253,6 +253,14 @@ impl<'a> Compiler<'a> {
             is_set: matches!(def.returns, ReturnType::Set(_)),
         };
         Ok(())
+    }
+
+    fn typed_column(&self, name: &str, value_type: &ValueType) -> Result<Column, kalam_sql::Error> {
+        let mut column = Column::new(name, Some(value_type.clone()));
+        if let ValueType::Enum(id) = value_type {
+            column.enum_type = Some(self.catalog.resolve_enum(id, &self.program.namespace)?);
+        }
+        Ok(column)
     }
 
     fn declare_trigger_variables(&mut self) {

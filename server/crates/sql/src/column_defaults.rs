@@ -12,7 +12,11 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     let Some(text) = column.default.as_ref().filter(|_| !column.is_serial()) else {
         return Ok(None);
     };
-    compile(&crate::parse_expr(text)?, &ColumnScope::None).map(Some)
+    compile(
+        &crate::parse_expr(text)?,
+        &ColumnScope::TypesOf(std::slice::from_ref(column)),
+    )
+    .map(Some)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::{Location, Span};
 
+use crate::enum_names::written_name;
 use crate::parse::all_users::{is_all_users, name_argument};
 use crate::statement::Statement;
 use crate::text_search_call::is_text_search;
@@ -85,6 +86,18 @@ impl AliasResolver {
     pub fn tree(&mut self, tree: &mut impl VisitMut) {
         if self.public == PublicSchema::Alias {
             let _ = walk::visit_mut(tree, self);
+        }
+    }
+
+    /// Resolves the name of an enum type.
+    pub fn data_type(&mut self, written: &mut ast::DataType) {
+        let is_enum = written_name(written).is_some();
+        match written {
+            ast::DataType::Custom(name, _) if is_enum => self.table(name),
+            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
+                self.data_type(element)
+            }
+            _ => {}
         }
     }
 
@@ -188,6 +201,7 @@ impl VisitorMut for AliasResolver {
         match expr {
             Expr::CompoundIdentifier(parts) if parts.len() > 2 => self.qualifier(&mut parts[0]),
             Expr::QualifiedWildcard(table, _) => self.table(table),
+            Expr::Cast { data_type, .. } => self.data_type(data_type),
             Expr::Function(ast::Function {
                 name,
                 args: FunctionArguments::List(list),

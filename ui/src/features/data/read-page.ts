@@ -124,7 +124,7 @@ function previewOf(
 ): string | undefined {
   const length = PREVIEW_LENGTH + 1;
   if (primary_key) return undefined;
-  if (isTextType(type) || type === "JSON")
+  if (isTextType(type) || /^JSONB?$/.test(type))
     return `left(CAST(${name} AS TEXT), ${length})`;
   if (type === "BYTES")
     return `decode(left(encode(${name}, 'hex'), ${2 * length}), 'hex')`;

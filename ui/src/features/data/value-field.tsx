@@ -44,23 +44,30 @@ const PICKERS: Record<string, Picker> = {
   DATETIME: { ...TIMESTAMP, zone: "Z" },
 };
 
+/** Returns the type that chooses the input: JSON for JSONB, and TIMESTAMP for TIMESTAMP(3). */
+function baseType(type: string): string {
+  return type === "JSONB" ? "JSON" : type.replace(/\(\d\)$/, "");
+}
+
 /** Whether the column's type has an input other than a plain text field. */
 export function hasTypedInput({ data_type }: Column): boolean {
-  return data_type in PICKERS || ["BOOLEAN", "JSON"].includes(data_type);
+  const type = baseType(data_type);
+  return type in PICKERS || ["BOOLEAN", "JSON"].includes(type);
 }
 
 export function ValueField({
-  column: { column_name: label, data_type: type },
+  column: { column_name: label, data_type },
   reference,
   ...rest
 }: Omit<InputProps, "label" | "hint"> & {
   column: Column;
   reference: Reference | undefined;
 }): ReactNode {
+  const type = baseType(data_type);
   const props = {
     ...rest,
     label,
-    hint: type === "DATETIME" ? "DATETIME, UTC" : type,
+    hint: type === "DATETIME" ? "DATETIME, UTC" : data_type,
   };
   const picker = PICKERS[type];
   if (reference)

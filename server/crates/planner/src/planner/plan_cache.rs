@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use kalam_engine::{Catalog, Table};
-use kalam_model::{Caller, Namespace, ViewDef};
+use kalam_model::{Caller, EnumType, Namespace, ViewDef};
 use quick_cache::sync::Cache;
 
 use crate::limits::CACHED_SQL_BYTES_MAX;
@@ -31,6 +31,7 @@ pub(crate) type Key = (Namespace, String);
 pub(crate) struct PlanDependencies {
     pub tables: Vec<Arc<Table>>,
     pub views: Vec<Arc<ViewDef>>,
+    pub enums: Vec<Arc<EnumType>>,
     /// Whether rows were generated during planning, as for system tables and series. Such a plan is only valid for one
     /// statement.
     pub has_rows: bool,
@@ -119,6 +120,10 @@ impl PlanDependencies {
         self.tables
             .iter()
             .all(|table| catalog.is_current(table) && caller.may_read(&table.def).is_ok())
+            && self
+                .enums
+                .iter()
+                .all(|own| catalog.enum_type(&own.id) == Some(own))
             && self
                 .views
                 .iter()

@@ -147,6 +147,7 @@ impl Prepared {
                 statement: part.clone(),
                 range: self.parsed.range.clone(),
                 resolved_text: self.parsed.resolved_text.clone(),
+                notices: Vec::new(),
                 ..self.parsed
             })
         };

@@ -4,6 +4,7 @@ use kalam_link_core::DataType;
 use kalam_model::routine::ValueType;
 use kalam_planner::Error;
 use kalam_sql::ast;
+use kalam_sql::enum_names::written_name;
 
 use super::{Compiler, Scope, VariableConflict};
 use crate::conditions::{OTHERS, error, sqlstate_of};
@@ -221,10 +222,8 @@ impl Compiler<'_> {
         }
         let is_one_name = self.cursor.is_any(&ENDS);
         self.cursor.at = start;
-        match (
-            scalar_type(self.cursor.until(&ENDS)?),
-            self.columns_of(&table),
-        ) {
+        let written = self.cursor.until(&ENDS)?;
+        match (self.scalar_type(written), self.columns_of(&table)) {
             (Ok(column), _) => Ok(Variable::new(column, VariableKind::Scalar)),
             (_, Ok(columns)) if is_one_name => record(VariableKind::Row(columns)),
             (Err(error), _) => Err(self.in_body(error)),
@@ -248,18 +247,21 @@ impl Compiler<'_> {
             .ok_or_else(missing)?;
         Ok(Variable::new(column.clone(), VariableKind::Scalar))
     }
-}
 
-fn scalar_type(text: &str) -> Result<Column, kalam_sql::Error> {
-    let written = kalam_sql::parse::call::parse_type(text)?;
-    let resolved = kalam_sql::column_type(&written)?;
-    let value_type = match written {
-        ast::DataType::Float(ast::ExactNumberInfo::None) => ValueType::Fixed(DataType::Double),
-        _ if kalam_sql::is_unconstrained_decimal(&written) => ValueType::Numeric,
-        _ => ValueType::Fixed(resolved.data_type),
-    };
-    Ok(Column {
-        max_chars: resolved.max_chars,
-        ..Column::new("", Some(value_type))
-    })
+    fn scalar_type(&self, text: &str) -> Result<Column, kalam_sql::Error> {
+        let written = kalam_sql::parse::call::parse_type(text, self.program.public)?;
+        if let Some(name) = written_name(&written) {
+            return self.typed_column("", &ValueType::Enum(name));
+        }
+        let resolved = kalam_sql::column_type(&written)?;
+        let value_type = match written {
+            ast::DataType::Float(ast::ExactNumberInfo::None) => ValueType::Fixed(DataType::Double),
+            _ if kalam_sql::is_unconstrained_decimal(&written) => ValueType::Numeric,
+            _ => ValueType::Fixed(resolved.data_type),
+        };
+        Ok(Column {
+            max_chars: resolved.max_chars,
+            ..Column::new("", Some(value_type))
+        })
+    }
 }

@@ -31,6 +31,9 @@ impl Compiler<'_> {
             ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
         };
         let is_strict = on_failure == OnFailure::Error;
+        if is_strict && let Some(of) = self.named_enum(data_type) {
+            return self.enum_cast(inner, data_type, &of, ast);
+        }
         let is_interval = matches!(
             data_type,
             ast::DataType::Interval {

@@ -35,6 +35,7 @@ impl Compiler<'_> {
                 high,
             } => {
                 let mut operands = self.operands(&[expr, low, high], Purpose::Comparison)?;
+                self.order_enums(&mut operands, &[expr, low, high])?;
                 let input = operands.remove(0);
                 (negated, boolean(between(input, operands, ast)?))
             }
@@ -131,7 +132,10 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let operands = self.comparable(left, right, ast)?;
+        let mut operands = self.comparable(left, right, ast)?;
+        if !matches!(operator, Comparison::Equal | Comparison::NotEqual) {
+            self.order_enums(&mut *operands, &[left, right])?;
+        }
         Ok(boolean(Node::Compare { operator, operands }))
     }
 

@@ -66,6 +66,7 @@ impl Compiler<'_> {
     ) -> Result<(), Error> {
         if purpose == Purpose::Comparison {
             self.read_compared_strings(operands, written)?;
+            self.check_labels(operands, written)?;
         }
         if !operands
             .iter()

@@ -38,6 +38,8 @@ fn show_create(input: &mut TokenReader<'_>) -> Result<ShowCreate, Error> {
         input
             .table("the name of a routine")
             .map(ShowCreate::Routine)
+    } else if input.eat("TYPE") {
+        input.table("the name of a type").map(ShowCreate::Type)
     } else if input.eat("SCHEDULE") {
         input
             .table("the name of a schedule")

@@ -196,6 +196,10 @@ fn check_order(column: SelectedColumn, table: &TableDef) -> Result<(), Error> {
     let column = &table.columns[index];
     match column.data_type {
         // Clients would sort the rows by the text of the values.
+        _ if column.enum_type().is_some() => Err(Error::NotRowByRow(format!(
+            "ORDER BY {} sorts an enum",
+            column.name
+        ))),
         DataType::Json | DataType::File => Err(Error::NotRowByRow(format!(
             "ORDER BY {} sorts JSON values",
             column.name

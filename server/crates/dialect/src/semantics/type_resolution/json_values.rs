@@ -11,6 +11,7 @@ use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
 use kalam_link_core::DataType;
+use kalam_sql::functions::enums::ENUM_POSITION;
 use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
 use super::operand::{Operand, Origin, TypeInfo};
@@ -19,7 +20,7 @@ use crate::semantics::functions::shared::{holds_json, scalar_function};
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
 
-/// Returns whether a resolved plan sorts rows by a JSON value.
+/// Returns whether a resolved plan sorts rows by a JSON value or an enum, whose order is not that of its text.
 #[must_use]
 pub fn sorts_json(plan: &LogicalPlan) -> bool {
     let found = plan.exists(|node| {
@@ -28,7 +29,8 @@ pub fn sorts_json(plan: &LogicalPlan) -> bool {
             LogicalPlan::Distinct(Distinct::On(on)) => on.sort_expr.as_deref().unwrap_or_default(),
             _ => &[],
         };
-        Ok(terms.iter().any(|term| is_order_key(&term.expr)))
+        let is_position = |key: &Expr| matches!(key, Expr::ScalarFunction(call) if call.name() == ENUM_POSITION.name());
+Ok(terms.iter().any(|term| is_order_key(&term.expr) || is_position(&term.expr)))
     });
     found.expect("the visitor does not fail")
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Error::{Conflict, TableNotFound};
 use kalam_engine::{Catalog, Table};
-use kalam_model::{DefinitionChange, Policy, RoutineDef, TableDef, TableId};
+use kalam_model::{DefinitionChange, EnumChange, EnumType, Policy, RoutineDef, TableDef, TableId};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 
@@ -89,8 +89,15 @@ impl<'a> ChangeBuilder<'a> {
         self.change.dropped_routines.insert(id);
     }
 
+    /// Creates, replaces or drops an enum type.
+    pub fn set_enum(&mut self, id: TableId, new: Option<Arc<EnumType>>) {
+        let old = self.catalog.enum_type(&id).cloned();
+        self.change.enums.push(EnumChange { id, old, new });
+    }
+
     async fn commit(mut self) -> Result<(), Error> {
-        let mut needs_atomic_command = !self.change.expected_routines.is_empty();
+        let mut needs_atomic_command =
+            !self.change.expected_routines.is_empty() || !self.change.enums.is_empty();
         for new in &self.change.tables {
             let old = self.catalog.table_by_number(new.number);
             let old = old.filter(|old| old.def.schema_version + 1 == new.schema_version);

@@ -11,8 +11,8 @@ use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::IfExists;
 
-use super::require_permission;
 use super::views::dependents;
+use super::{definition_change, enum_types, require_permission};
 
 pub(crate) async fn create(
     env: &StatementEnv<'_>,
@@ -86,6 +86,15 @@ async fn remove_contents(
     let engine = &env.state.engine;
     let is_dropped = |id: &TableId| id.namespace == *namespace;
     engine.check_routine_dependencies(is_dropped, is_dropped)?;
+    let types = Vec::from_iter(
+        catalog
+            .enums()
+            .map(|own| &own.id)
+            .filter(|id| is_dropped(id)),
+    );
+    for id in &types {
+        enum_types::check_unused(catalog, id, is_dropped)?;
+    }
     super::policies::remove_all(env, catalog, |table| table.id.namespace == *namespace).await?;
     super::constraints::release_tables(env, |table| table.id.namespace == *namespace).await?;
     for connector in engine.connectors()? {
@@ -112,7 +121,13 @@ async fn remove_contents(
         ignore_not_found(engine.drop_table(&table).await)?;
     }
     // The triggers needed their functions as long as the tables could be written.
-    super::routines::remove_all(env, |def| is_dropped(&def.id)).await
+    super::routines::remove_all(env, |def| is_dropped(&def.id)).await?;
+    definition_change::run(env, |builder| {
+        types
+            .iter()
+            .try_for_each(|id| enum_types::remove(builder, id))
+    })
+    .await
 }
 
 fn ignore_not_found(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use kalam_sql::parse::routine::{CreateRoutine, RoutineList, RoutineStatement, Wr
 use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
 
 use super::definition_change::{self, ChangeBuilder};
-use super::{tables, triggers};
+use super::{enum_types, tables, triggers};
 use crate::statements::routines::check_definition;
 
 pub(crate) async fn run(
@@ -85,7 +85,7 @@ const fn not_found(name: String) -> Error {
     }
 }
 
-fn full_name(env: &StatementEnv<'_>, name: &TableRef) -> String {
+pub(super) fn full_name(env: &StatementEnv<'_>, name: &TableRef) -> String {
     format!(
         "{}.{}",
         name.namespace.as_deref().unwrap_or(env.namespace.as_str()),
@@ -126,8 +126,12 @@ fn create(
     new: &CreateRoutine,
 ) -> Result<StatementResult, Error> {
     let id = table_lookup::new_table_id(&builder.catalog, &env.namespace, &new.name)?;
-    let row_of =
-        |name| tables::target_table(env, name).map(|table| ResultRow::Table(table.def.id.clone()));
+    let row_of = |name| match enum_types::find(env, &builder.catalog, name) {
+        Ok(own) => Ok(ResultRow::Scalar(ValueType::Enum(own.id.clone()))),
+        Err(_) => {
+            tables::target_table(env, name).map(|table| ResultRow::Table(table.def.id.clone()))
+        }
+    };
     let mut def = RoutineDef {
         id: id.clone(),
         kind: new.kind,
@@ -146,6 +150,13 @@ fn create(
         grantees: BTreeSet::new(),
         created_at: env.now,
     };
+    let mut types = Vec::from_iter(def.arguments.iter_mut().map(|one| &mut one.value_type));
+    if let ReturnType::Set(ResultRow::Columns(columns)) = &mut def.returns {
+        types.extend(columns.iter_mut().map(|(_, own)| own));
+    }
+    for own in types {
+        *own = enum_types::qualified(env, own);
+    }
     let mut verb = "created";
     if let Some(old) = builder.routine(&id) {
         if !new.replaces && argument_types(&old) == argument_types(&def) {
@@ -160,7 +171,10 @@ fn create(
 }
 
 fn argument_types(def: &RoutineDef) -> Vec<ValueType> {
-    def.arguments.iter().map(|one| one.value_type).collect()
+    def.arguments
+        .iter()
+        .map(|one| one.value_type.clone())
+        .collect()
 }
 
 /// Rejects a new definition that would break the existing calls.
@@ -194,8 +208,11 @@ fn listed(
 ) -> Result<Vec<RoutineDef>, Error> {
     let mut found = Vec::new();
     for (name, types) in &list.signatures {
+        let types = types
+            .as_ref()
+            .map(|types| Vec::from_iter(types.iter().map(|own| enum_types::qualified(env, own))));
         let routine = find(env, catalog, name).and_then(|def| match types {
-            Some(types) if *types != argument_types(def) => {
+            Some(types) if types != argument_types(def) => {
                 let types = Vec::from_iter(types.iter().map(ValueType::to_string)).join(", ");
                 Err(not_found(format!("{}({types})", def.id)))
             }

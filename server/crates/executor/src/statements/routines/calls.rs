@@ -123,7 +123,7 @@ impl Interpreter<'_, '_> {
         for (index, given) in match_arguments(&routine.def, call)?.into_iter().enumerate() {
             let value = match (given, &program.defaults[index]) {
                 (Some(given), _) if given.kind == FragmentKind::Parameter => {
-                    self.request_param(given, routine.def.arguments[index].value_type)?
+                    self.request_param(given, &routine.def.arguments[index].value_type)?
                 }
                 (Some(given), _) => self.datum(given).await?.into_scalar()?,
                 (None, Some(default)) => Interpreter::new(env, Frame::new(program), self.host)
@@ -143,7 +143,7 @@ impl Interpreter<'_, '_> {
     }
 
     /// Decodes a parameter of the request as the declared type of its argument.
-    fn request_param(&self, argument: &Fragment, value_type: ValueType) -> Result<Value, Error> {
+    fn request_param(&self, argument: &Fragment, value_type: &ValueType) -> Result<Value, Error> {
         let index = argument.parameters;
         let json = &self.request_params(argument)?[index - 1];
         let exact = self
@@ -152,7 +152,8 @@ impl Interpreter<'_, '_> {
             .rounded
             .and_then(|rounded| rounded.written(index - 1));
         let value = match (value_type, exact) {
-            (ValueType::Fixed(data_type), _) => kalam_sql::typed_param(json, data_type),
+            (ValueType::Fixed(data_type), _) => kalam_sql::typed_param(json, *data_type),
+            (ValueType::Enum(_), _) => kalam_sql::typed_param(json, DataType::Text),
             (ValueType::Numeric, Some(digits)) => Ok(Value::Text(digits.to_owned())),
             (ValueType::Numeric, None) => kalam_sql::decimal_param(json),
         };
@@ -282,9 +283,10 @@ pub(super) fn result_columns(routine: &Routine, call: &RoutineCall) -> Columns {
     let name = call.column_name.as_deref().unwrap_or(&call.routine.name);
     match &*shape.columns {
         [] if call.site != CallSite::CallStatement => Arc::new([Column::new(name, None)]),
-        [only] if !shape.is_record && only.name != name => {
-            Arc::new([Column::new(name, only.value_type)])
-        }
+        [only] if !shape.is_record && only.name != name => Arc::new([Column {
+            name: name.to_owned(),
+            ..only.clone()
+        }]),
         _ => Arc::clone(&shape.columns),
     }
 }

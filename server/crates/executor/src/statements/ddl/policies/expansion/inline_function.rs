@@ -37,11 +37,11 @@ impl Rewriter<'_, '_> {
                 (None, Some(default)) => parse_expr(default)?,
                 (None, None) => return Err(wrong_arguments(def)),
             };
-            arguments.push(expander.converted(value, declared.value_type)?);
+            arguments.push(expander.converted(value, &declared.value_type)?);
         }
         let body = expander.rewrite(body, mode, Vec::new(), Some((def, &arguments)))?;
         arguments.retain(|value| def.is_strict && expander.may_be_null(value));
-        match def.returns {
+        match &def.returns {
             ReturnType::One(ResultRow::Scalar(result)) => {
                 null_if_any_is(&arguments, expander.converted(body, result)?, result).map(Some)
             }
@@ -98,15 +98,19 @@ impl Rewriter<'_, '_> {
 
 impl Expander<'_> {
     /// Converts a value to a declared type. A needless cast would hide a column, the user or a subquery from the compiler.
-    fn converted(&self, value: Expr, target: ValueType) -> Result<Expr, Error> {
+    fn converted(&self, value: Expr, target: &ValueType) -> Result<Expr, Error> {
         use DataType::{BigInt, Boolean, Decimal, Int, SmallInt, Text};
         let source = self.column_of(&value).map(|(_, column)| column.data_type);
+        let of = self
+            .column_of(&value)
+            .and_then(|(_, column)| column.enum_type());
         let fits = match (source, target) {
+            _ if let Some(of) = of => *target == ValueType::Enum(of.id.clone()),
             (Some(Decimal { .. }), ValueType::Numeric)
             | (Some(SmallInt | Int | BigInt), ValueType::Fixed(SmallInt | Int | BigInt)) => true,
-            (Some(source), _) => ValueType::Fixed(source) == target,
+            (Some(source), _) => ValueType::Fixed(source) == *target,
             (None, ValueType::Fixed(Boolean)) => !matches!(bare(&value), Expr::Value(_)),
-            (None, _) => target == ValueType::Fixed(Text) && is_current_user(&value),
+            (None, _) => *target == ValueType::Fixed(Text) && is_current_user(&value),
         };
         // Parsing also applies the limits on nesting to the growing expression.
         let text = canonical(bare(&value));
@@ -184,7 +188,7 @@ fn given_arguments<'a>(
 }
 
 /// Returns the result of a STRICT function. A boolean uses only AND and OR, because a subquery cannot be inside CASE.
-fn null_if_any_is(arguments: &[Expr], body: Expr, result: ValueType) -> Result<Expr, Error> {
+fn null_if_any_is(arguments: &[Expr], body: Expr, result: &ValueType) -> Result<Expr, Error> {
     if arguments.is_empty() {
         return Ok(body);
     }
@@ -192,7 +196,7 @@ fn null_if_any_is(arguments: &[Expr], body: Expr, result: ValueType) -> Result<E
         Vec::from_iter(arguments.iter().map(|value| canonical(value) + " IS NULL")).join(" OR ");
     let body = canonical(&body);
     Ok(parse_expr(
-        &if result == ValueType::Fixed(DataType::Boolean) {
+        &if *result == ValueType::Fixed(DataType::Boolean) {
             format!("(({body} OR {has_null}) AND CASE WHEN NOT ({has_null}) THEN true END)")
         } else {
             format!("CASE WHEN NOT ({has_null}) THEN {body} END")
