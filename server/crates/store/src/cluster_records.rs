@@ -43,7 +43,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         8 => batch.use_format_13(),
         9 => batch.use_format_14(),
         10..=12 => batch.use_format_15(),
-        13.. => batch.use_format_16(),
+        13 => batch.use_format_16(),
+        14.. => batch.use_format_17(),
     }
 }
 

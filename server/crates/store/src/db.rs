@@ -45,7 +45,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 16;
+pub(crate) const FORMAT_VERSION: u32 = 17;
+
+/// A directory with a routine has this version until it stores a record of version 17.
+pub(crate) const FORMAT_WITH_ROUTINES: u32 = 16;
 
 /// A directory with a record of version 15 has this version until its first routine or policy with `security_invoker`.
 pub(crate) const FORMAT_WITHOUT_ROUTINES: u32 = 15;

@@ -1,6 +1,8 @@
 //! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
 //! by the `content*.sql` files next to them.
 
+mod postgres_schemas;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

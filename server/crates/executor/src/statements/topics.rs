@@ -174,6 +174,9 @@ async fn try_to_alter(
             if !source.rules.is_original() {
                 engine.require_level(9, "this expression in the condition of a source")?;
             }
+            if condition.as_deref().is_some_and(kalam_sql::needs_level_14) {
+                engine.require_level(14, "this expression in the condition of a source")?;
+            }
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {

@@ -54,13 +54,12 @@ impl Applier {
         if def.sources.iter().any(|source| self.is_extended(source)) {
             batch.use_format_8()?;
         }
-        if def
-            .sources
-            .iter()
-            .filter_map(|source| source.condition.as_deref())
-            .any(kalam_sql::calls_text_search)
-        {
-            batch.use_format_10()?;
+        for condition in def.sources.iter().flat_map(|source| &source.condition) {
+            if kalam_sql::needs_level_14(condition) {
+                batch.use_format_17()?;
+            } else if kalam_sql::calls_text_search(condition) {
+                batch.use_format_10()?;
+            }
         }
         if def.sources.iter().any(|source| !source.rules.is_original()) {
             batch.use_format_14()?;

@@ -11,7 +11,7 @@ link         | link-core | futures reqwest tokio tokio-tungstenite
 link-wasm    | link-core | futures js-sys wasm-bindgen web-sys
 link-npm     | link-wasm |
 rust-browser | link-wasm | wasm-bindgen web-sys
-cli-common   | | clap
+cli-common   | | clap tokio
 cli          | link cli-common | arrow clap futures parquet tokio
 bench        | link-core cli-common | axum clap futures hyper tokio
 search       | |
