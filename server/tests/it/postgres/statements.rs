@@ -15,7 +15,7 @@ async fn statements_are_described_without_running() {
     for (sql, parameters, columns) in [
         (
             "INSERT INTO v VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)",
-            "int4 bool int8 float8 numeric text timestamp date bytea uuid json",
+            "int4 bool int8 float8 numeric text timestamp date bytea uuid jsonb",
             "",
         ),
         (

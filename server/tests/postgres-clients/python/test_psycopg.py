@@ -121,9 +121,10 @@ def test_a_parameter_can_declare_an_enum_type(db, p):
 
 
 @each_format
-def test_a_list_parameter_is_an_array(db, p):
-    for value in [[1, None], [date(2026, 1, 31)], [b"\x00"]]:
-        assert column(db, f"SELECT {p}", value) == [value]
+def test_a_list_parameter_takes_the_type_of_its_context(db, p):
+    for element, value in [("int", [1, None]), ("date", [date(2026, 1, 31)]), ("bytea", [b"\x00"])]:
+        assert column(db, f"SELECT {p}::{element}[]", value) == [value]
+    assert column(db, f"SELECT '[1,2]'::json @> {p}", [1]) == [True]
     create(db, "TEXT")
     db.execute(f"INSERT INTO t VALUES (1, {p})", [[1, 2]])
     assert column(db, "SELECT v FROM t") == ["{1,2}"]

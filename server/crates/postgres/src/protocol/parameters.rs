@@ -123,14 +123,11 @@ impl Parameter {
                 value.is_string()
                     || matches!(self.expected, Some(Type::INT2 | Type::INT4 | Type::INT8))
             }
-            _ => plain_element(&self.read_as).is_some() && self.expected.is_none(),
+            _ => false,
         }
     }
 
     fn cast(&self, placeholder: &str, value: &Json) -> String {
-        if let Some(element) = plain_element(&self.read_as) {
-            return format!("CAST({placeholder} AS {element}[])");
-        }
         match self.read_as {
             Type::BYTEA => format!("decode({placeholder}::TEXT, 'base64')"),
             Type::NUMERIC => {
@@ -153,15 +150,6 @@ fn plain_type(pg_type: &Type) -> Option<DataType> {
     DataType::PLAIN
         .into_iter()
         .find(|plain| types::pg_type(*plain) == *pg_type)
-}
-
-/// Returns the element type of an array type, if a cast can name it without a size.
-fn plain_element(pg_type: &Type) -> Option<DataType> {
-    match pg_type.kind() {
-        Kind::Array(element) if is_string(element) => Some(DataType::Text),
-        Kind::Array(element) => plain_type(element),
-        _ => None,
-    }
 }
 
 /// Returns the values of a Bind message in the text format.
