@@ -48,7 +48,6 @@ impl Tokens {
         for token in &mut list {
             parameters = parameters.max(normalize(token)?);
         }
-        rename_uuid_function(&mut list);
         routine_syntax::rewrite(&mut list);
         standard_syntax::rewrite(&mut list)?;
         dialect.set_has_insert_alias(standard_syntax::has_insert_alias(&list));
@@ -67,40 +66,6 @@ fn join_vector_operator(next: &mut TokenWithSpan, previous: &mut TokenWithSpan) 
         previous.span.end = next.span.end;
     }
     joins
-}
-
-/// Replaces calls of uuid-ossp's `uuid_generate_v4()` with `gen_random_uuid()`, which every release can evaluate.
-fn rename_uuid_function(list: &mut Vec<TokenWithSpan>) {
-    let is = |token: &TokenWithSpan, names: &[&str]| matches!(&token.token, Token::Word(word) if names.iter().any(|name| word.value.eq_ignore_ascii_case(name)));
-    let mut has_gaps = false;
-    for at in 0..list.len().saturating_sub(2) {
-        if list[at + 1].token != Token::LParen
-            || list[at + 2].token != Token::RParen
-            || !is(&list[at], &["uuid_generate_v4"])
-        {
-            continue;
-        }
-        let start = match &list[..at] {
-            [.., schema, dot]
-                if dot.token == Token::Period && is(schema, &["public", "extensions"]) =>
-            {
-                at - 2
-            }
-            _ => at,
-        };
-        // A routine can have the same name.
-        if !list[..start].last().is_some_and(|before| {
-            before.token == Token::Period || is(before, &["FUNCTION", "EXISTS", "CALL"])
-        }) {
-            list[at].token = Token::make_word("gen_random_uuid", None);
-            for qualifier in &mut list[start..at] {
-                (qualifier.token, has_gaps) = (Token::EOF, true);
-            }
-        }
-    }
-    if has_gaps {
-        list.retain(|token| token.token != Token::EOF);
-    }
 }
 
 /// Lower-cases the first letter, unless the text starts with an upper-case keyword.

@@ -17,7 +17,7 @@ pub const EXTENSIONS: [(&str, &str, &str); 4] = [
         "the type vector, its indexes, and the operators <->, <=> and <#>",
     ),
     ("pgcrypto", "1.3", "gen_random_uuid()"),
-    ("uuid-ossp", "1.1", "uuid_generate_v4()"),
+    ("uuid-ossp", "1.1", "uuid_generate_v4() as a default"),
 ];
 
 /// A statement that changes the list of extensions.

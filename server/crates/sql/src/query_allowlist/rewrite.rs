@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use kalam_functions::PARAMETERS_MAX;
 use kalam_functions::array_literal::parse_array_literal;
+use kalam_functions::result_types::is_numeric;
 use sqlparser::ast::{
     self, AccessExpr, BinaryOperator, Expr, Ident, Query, SelectItem, SetExpr, TableAlias,
     TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
@@ -14,6 +15,7 @@ use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::scalar_functions::plain_argument;
 use crate::token_reader::fold;
+use crate::type_names::{cast_type, element_type};
 use crate::walk;
 
 /// Applies the rewrites. Applying them again changes nothing.
@@ -48,6 +50,7 @@ impl VisitorMut for Rewriter {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         deparsed::restore(expr);
         normalize_subscripts(expr);
+        cast_numeric_elements(expr);
         flow(self.array_literal_to_list(expr))
     }
 }
@@ -230,4 +233,36 @@ fn numbered_elements(array: &Expr) -> Result<Box<Query>, Error> {
         ];
     }
     Ok(query)
+}
+
+/// Rewrites `ARRAY[x]::INT[]` to `ARRAY[CAST(x AS INT)]::INT[]`, because the conversion of an array never drops digits.
+fn cast_numeric_elements(expr: &mut Expr) {
+    if let Expr::Cast {
+        expr, data_type, ..
+    } = expr
+        && let Expr::Array(array) = &mut **expr
+        && let Some(element) = element_type(data_type)
+        && cast_type(element).is_ok_and(is_numeric)
+    {
+        for item in &mut array.elem {
+            let needs_cast = match &*item {
+                Expr::Array(_) => false,
+                Expr::Cast { data_type, .. } => data_type != element,
+                Expr::Value(literal) => match &literal.value {
+                    ast::Value::Number(digits, _) => digits.contains('.'),
+                    other => matches!(other, ast::Value::Boolean(_)),
+                },
+                _ => true,
+            };
+            if needs_cast {
+                *item = Expr::Cast {
+                    kind: ast::CastKind::Cast,
+                    expr: Box::new(std::mem::replace(item, Expr::value(ast::Value::Null))),
+                    data_type: element.clone(),
+                    array: false,
+                    format: None,
+                };
+            }
+        }
+    }
 }

@@ -123,12 +123,9 @@ async fn derive_columns(
             name: name.clone(),
             data_type: field.data_type,
             max_chars: None,
-            declared: field.declared.clone().filter(|own| match own.element() {
-                Some(element) => !matches!(
-                    element.declared,
-                    Some(DeclaredType::Array(_) | DeclaredType::Interval)
-                ),
-                None => *own != DeclaredType::Interval,
+            declared: field.declared.clone().filter(|own| match own {
+                DeclaredType::Array(_) => reads_type(env, query, own),
+                _ => *own != DeclaredType::Interval,
             }),
             nullable: true,
             default: None,
@@ -143,6 +140,16 @@ async fn derive_columns(
         create.primary_key = key.into_iter().map(key_name).collect();
     }
     Ok(())
+}
+
+/// Returns whether a table of the query has a column of this type. Other arrays become JSON, which existing programs expect.
+fn reads_type(env: &StatementEnv<'_>, query: &Query, declared: &DeclaredType) -> bool {
+    let catalog = env.catalog();
+    visibility::named_relations(query, &env.namespace)
+        .iter()
+        .filter_map(|id| catalog.table(id))
+        .flat_map(|table| &table.def.columns)
+        .any(|column| column.declared.as_ref() == Some(declared))
 }
 
 /// Returns whether a result column is named after its expression, such as `count(*)`. Such a name is not stable.

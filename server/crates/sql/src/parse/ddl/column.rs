@@ -225,7 +225,7 @@ pub(crate) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
     // A dump qualifies these functions with the schema of their extension.
     if matches!(expr, Expr::Function(_))
         && let Some("uuid_generate_v4()" | "gen_random_uuid()") =
-            expr.to_string().rsplit('.').next()
+            expr.to_string().to_lowercase().rsplit('.').next()
     {
         expr = function("gen_random_uuid");
     }
