@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use kalam_model::{Namespace, TableId};
+use kalam_model::check_identifier;
 use lettre::message::Mailbox;
 use lettre::{AsyncSmtpTransport, Tokio1Executor};
 use reqwest_of_object_store::Url;
@@ -42,11 +42,11 @@ impl Config {
             (&accounts.on_sign_in, "accounts.on_sign_in"),
             (&accounts.on_delete, "accounts.on_delete"),
         ] {
-            let id = routine.split_once('.').and_then(|(namespace, name)| {
-                TableId::new(Namespace::new(namespace).ok()?, name).ok()
+            let is_name = routine.split_once('.').is_some_and(|(namespace, name)| {
+                check_identifier(namespace).is_ok() && check_identifier(name).is_ok()
             });
             reject_if(
-                !routine.is_empty() && id.is_none(),
+                !routine.is_empty() && !is_name,
                 path,
                 "must be `namespace.name`, without parentheses",
             )?;
