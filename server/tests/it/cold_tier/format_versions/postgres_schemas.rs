@@ -69,7 +69,7 @@ async fn i11_format_17_is_readable() {
             "INSERT INTO mapped VALUES (3, 'ADA', 1, NULL)",
             "mapped_emails",
         ),
-        ("INSERT INTO keyed_later VALUES (1, 'z')", "DUPLICATE_KEY"),
+        ("INSERT INTO keyed_later VALUES (1, 'z')", "PRIMARY_KEY"),
         (
             "UPDATE enum_tickets SET state = 'lost' WHERE id = 1",
             "ticket_state",
