@@ -71,8 +71,16 @@ impl Parameter {
         }
     }
 
-    /// Converts a value in the text format.
+    /// Returns whether [`decode`] produces the executor's base64, which saves converting the bytes to hex and back.
+    fn is_base64(&self) -> bool {
+        self.pg_type == Type::BYTEA && self.expected == Some(Type::BYTEA)
+    }
+
+    /// Converts a value that [`decode`] has returned.
     pub(crate) fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
+        if self.is_base64() {
+            return Ok(text.into());
+        }
         match to_json(
             text,
             if self.pg_type == Type::BOOL {
@@ -152,7 +160,7 @@ fn plain_type(pg_type: &Type) -> Option<DataType> {
         .find(|plain| types::pg_type(*plain) == *pg_type)
 }
 
-/// Returns the values of a Bind message in the text format.
+/// Returns the values of a Bind message in the text format, or [in base64](Parameter::is_base64).
 pub(crate) fn decode(
     parameters: &[Parameter],
     values: &[Option<Bytes>],
@@ -167,8 +175,15 @@ pub(crate) fn decode(
     }
     formats.check(values.len())?;
     let text = |index: usize, bytes: &[u8]| {
-        if !formats.is_binary(index) {
-            return utf8(bytes).map(str::to_owned);
+        match (parameters[index].is_base64(), formats.is_binary(index)) {
+            (true, true) => return Ok(BASE64.encode(bytes)),
+            (true, false) => {
+                let text = utf8(bytes)?;
+                let parsed = bytea::parse(text).ok_or_else(|| invalid(text, &Type::BYTEA))?;
+                return Ok(BASE64.encode(parsed));
+            }
+            (false, false) => return utf8(bytes).map(str::to_owned),
+            (false, true) => {}
         }
         let pg_type = &parameters[index].pg_type;
         binary::to_text(bytes, pg_type).ok_or_else(|| {
@@ -212,12 +227,6 @@ pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error>
     let Some(text) = text else {
         return Ok(Json::Null);
     };
-    let invalid = || {
-        Error::new(
-            sqlstate::INVALID_TEXT_REPRESENTATION,
-            format!("invalid input syntax for type {pg_type}: \"{text:.60}\""),
-        )
-    };
     if let Kind::Array(element_type) = pg_type.kind() {
         return array::parse(text)?
             .iter()
@@ -241,7 +250,14 @@ pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error>
         }
         _ => Some(text.into()),
     };
-    json.ok_or_else(invalid)
+    json.ok_or_else(|| invalid(text, pg_type))
+}
+
+fn invalid(text: &str, pg_type: &Type) -> Error {
+    Error::new(
+        sqlstate::INVALID_TEXT_REPRESENTATION,
+        format!("invalid input syntax for type {pg_type}: \"{text:.60}\""),
+    )
 }
 
 fn float(text: &str) -> Option<Json> {

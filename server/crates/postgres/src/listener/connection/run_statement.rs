@@ -37,7 +37,7 @@ pub(super) enum Fetch {
 }
 
 impl Connection {
-    /// Runs a statement with parameter values in the text format.
+    /// Runs a statement with the decoded values of its parameters.
     pub(super) async fn run(
         &mut self,
         statement: &Statement,
