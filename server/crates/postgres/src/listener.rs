@@ -20,6 +20,7 @@ mod transport;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI32;
 use std::time::Duration;
 
 use kalam_engine::Engine;
@@ -63,6 +64,8 @@ pub struct Context {
     cancel_keys: Arc<CancelKeys>,
     catalog: CatalogRunner,
     locks: Arc<AdvisoryLocks>,
+    /// The process id of the connection that has most recently completed a request.
+    last_active_pid: AtomicI32,
 }
 
 impl Context {
@@ -84,6 +87,7 @@ impl Context {
             cancel_keys: Arc::default(),
             catalog: CatalogRunner::new(),
             locks: AdvisoryLocks::start(engine),
+            last_active_pid: AtomicI32::default(),
         })
     }
 }

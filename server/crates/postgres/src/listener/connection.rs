@@ -11,6 +11,7 @@ mod transaction;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kalam_engine::Presence;
 use kalam_executor::Freshness;
@@ -138,8 +139,11 @@ impl Connection {
             }
             if ends_request {
                 // A write wakes the client, which can preempt this thread. Running the other ready statements first keeps their
-                // code in the CPU caches.
-                tokio::task::yield_now().await;
+                // code in the CPU caches. A lone client skips this, because yielding costs several system calls.
+                let pid = self.client.cancel_key.pid;
+                if self.context.last_active_pid.swap(pid, Ordering::Relaxed) != pid {
+                    tokio::task::yield_now().await;
+                }
                 let _ = self.ready().await;
             } else if self.is_skipping || self.client.transport.is_output_full() {
                 let _ = self.client.flush().await;

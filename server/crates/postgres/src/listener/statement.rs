@@ -9,12 +9,13 @@ use kalam_model::{Field, Role};
 use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
+use serde_json::Value as Json;
 
 use super::client::Client;
 use super::query_error;
 use crate::catalog::CatalogQuery;
 use crate::protocol::command::{Action, Command};
-use crate::protocol::parameters::Parameter;
+use crate::protocol::parameters::{Parameter, with_casts};
 use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::Column;
 use crate::protocol::{ColumnNames, Error, Oid, rewrite, time_zone};
@@ -23,6 +24,8 @@ use crate::protocol::{ColumnNames, Error, Oid, rewrite, time_zone};
 const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
 /// The estimated size of a statement without its text and parameters.
 const STATEMENT_BYTES: usize = 1 << 10;
+/// The longest text with casts that a statement keeps. It counts as part of the estimated size.
+const CAST_SQL_BYTES_MAX: usize = STATEMENT_BYTES / 2;
 
 /// One classified statement. It holds no user or session state.
 pub(super) struct Statement {
@@ -34,6 +37,8 @@ pub(super) struct Statement {
     pub command: Command,
     pub catalog_query: Option<Arc<CatalogQuery>>,
     pub parameters: Vec<Parameter>,
+    /// The text with the casts of its parameters, if all executions need the same casts.
+    cast_sql: OnceLock<String>,
     names: ColumnNames,
     /// The fields of the first result with their columns, which later results usually repeat.
     first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
@@ -92,6 +97,7 @@ impl Statement {
             command,
             catalog_query,
             parameters: Vec::new(),
+            cast_sql: OnceLock::new(),
             names: ColumnNames::default(),
             first_result: OnceLock::new(),
             has_zone_dependent_syntax: OnceLock::new(),
@@ -101,6 +107,22 @@ impl Statement {
 
     pub const fn is_for_executor(&self) -> bool {
         matches!(self.command.action, Action::Execute(_)) && self.catalog_query.is_none()
+    }
+
+    /// Returns the text that the executor runs with these parameter values.
+    pub fn sql_for(&self, values: &[Json]) -> String {
+        if let Some(text) = self.cast_sql.get() {
+            return text.clone();
+        }
+        let Some(text) = with_casts(&self.sql, &self.parameters, values) else {
+            return self.sql.clone();
+        };
+        if text.len() <= CAST_SQL_BYTES_MAX
+            && !self.parameters.iter().any(Parameter::has_variable_cast)
+        {
+            self.cast_sql.get_or_init(|| text.clone());
+        }
+        text
     }
 
     /// Adds the client's position to an error in `parsed`, which is a rewritten form of the statement.

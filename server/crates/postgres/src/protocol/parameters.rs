@@ -114,6 +114,11 @@ impl Parameter {
         }
     }
 
+    /// Returns whether the parameter's cast can differ between executions.
+    pub(crate) fn has_variable_cast(&self) -> bool {
+        matches!(self.read_as, Type::NUMERIC | Type::FLOAT4 | Type::FLOAT8)
+    }
+
     fn needs_cast(&self, value: &Json) -> bool {
         match self.read_as {
             // A cast in the statement would return the bytes of the base64 string.
@@ -201,14 +206,14 @@ pub(crate) fn decode(
         .collect()
 }
 
-/// Returns a query or write with the casts that its parameters need.
-pub(crate) fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -> String {
+/// Returns a query or write with the casts that its parameters need, or `None` if they need none.
+pub(crate) fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -> Option<String> {
     if !parameters
         .iter()
         .zip(values)
         .any(|(parameter, value)| parameter.needs_cast(value))
     {
-        return sql.to_owned();
+        return None;
     }
     let cast = |piece: &str| {
         let index = parameter_number(piece)?.checked_sub(1)?;
@@ -217,9 +222,9 @@ pub(crate) fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -
             .needs_cast(value)
             .then(|| parameter.cast(piece, value))
     };
-    pieces(sql).fold(String::new(), |text, (_, piece)| {
+    Some(pieces(sql).fold(String::new(), |text, (_, piece)| {
         text + cast(piece).as_deref().unwrap_or(piece)
-    })
+    }))
 }
 
 /// Converts a value in the text format. The executor checks the strings, such as those of dates.

@@ -24,7 +24,7 @@ use crate::listener::{internal_error, query_error};
 use crate::protocol::command::Effect;
 use crate::protocol::error::sqlstate;
 use crate::protocol::rows::ResultStyle;
-use crate::protocol::{Error, parameters, rewrite};
+use crate::protocol::{Error, rewrite};
 
 /// The unit of work in which the executor runs a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Connection {
             "CREATE TABLE" | "DO" if self.settings.table_type() == Some("shared") => {
                 rewrite::shared_by_default(&statement.sql)
             }
-            _ => parameters::with_casts(&statement.sql, &statement.parameters, &params),
+            _ => statement.sql_for(&params),
         };
         self.request(sql, params)
     }
