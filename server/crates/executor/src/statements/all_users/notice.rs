@@ -35,7 +35,7 @@ pub(crate) fn add(
     let is_use = |one: &Prepared| matches!(one.parsed.statement, Statement::UseNamespace { .. });
     let first = statements.iter().rposition(is_use).unwrap_or(0);
     for (prepared, result) in statements.iter().zip(results).skip(first) {
-        if result.row_count <= 1 && has_plan_without_user_tables(env, prepared) {
+        if result.row_count <= 1 && plan_rules_out_notice(env, prepared, result.row_count) {
             continue;
         }
         match notice(env, &prepared.parsed.statement, result.row_count) {
@@ -48,10 +48,22 @@ pub(crate) fn add(
 }
 
 /// Returns whether the plan of a query shows that it needs no notice, which saves resolving its names again.
-fn has_plan_without_user_tables(env: &StatementEnv<'_>, prepared: &Prepared) -> bool {
-    matches!(prepared.parsed.statement, Statement::Select(_))
-        && (prepared.cached_direct(&env.state.engine.catalog())).is_some_and(|plan| {
-            plan.query.is_ok() && plan.tables.iter().all(|table| table.def.has_one_scope())
+fn plan_rules_out_notice(env: &StatementEnv<'_>, prepared: &Prepared, row_count: u64) -> bool {
+    let Statement::Select(query) = &prepared.parsed.statement else {
+        return false;
+    };
+    prepared
+        .cached_direct(&env.state.engine.catalog())
+        .is_some_and(|plan| {
+            plan.query.is_ok()
+                && plan.tables.iter().all(|table| {
+                    table.def.has_one_scope()
+                        || !may_be_empty(query, row_count)
+                        || matches!(
+                            has_missed_rows(env, &table.def.id, row_count > 0),
+                            Ok(false)
+                        )
+                })
         })
 }
 
@@ -122,7 +134,7 @@ impl<'a> AccessedTables<'a> {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn add(&mut self, statement: &Statement) {
         if let Statement::Select(query) = statement
-            && (self.row_count == 0 || (self.row_count == 1 && calls_function(query)))
+            && may_be_empty(query, self.row_count)
         {
             self.add_reads(query);
         }
@@ -206,7 +218,12 @@ impl<'a> AccessedTables<'a> {
     }
 }
 
-/// Returns whether the select list calls a function. A single row may then be an aggregate of nothing.
+/// Returns whether a result has no rows, or a single row that may be an aggregate of nothing.
+fn may_be_empty(query: &ast::Query, row_count: u64) -> bool {
+    row_count == 0 || (row_count == 1 && calls_function(query))
+}
+
+/// Returns whether the select list calls a function.
 fn calls_function(query: &ast::Query) -> bool {
     let ast::SetExpr::Select(select) = query.body.as_ref() else {
         return false;
