@@ -6,7 +6,11 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
+use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
+use datafusion::optimizer::eliminate_join::EliminateJoin;
+use datafusion::optimizer::optimize_projections::OptimizeProjections;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggregate;
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
@@ -15,13 +19,14 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
+use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to_join};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
-/// Returns DataFusion's logical optimizer rules in their default order, four of them wrapped in workarounds.
+/// Returns DataFusion's logical optimizer rules in their default order, some of them wrapped in workarounds.
 pub fn optimizer_rules() -> Vec<Rule> {
     let mut rules = Optimizer::new().rules;
     wrap_rule(
@@ -43,6 +48,22 @@ pub fn optimizer_rules() -> Vec<Rule> {
         &mut rules,
         ScalarSubqueryToJoin::new(),
         non_equi_scalar_to_join::join_scalar_subqueries,
+    );
+    wrap_rule(
+        &mut rules,
+        ReplaceDistinctWithAggregate::new(),
+        with_correct_dependencies,
+    );
+    wrap_rule(&mut rules, EliminateJoin::new(), with_correct_dependencies);
+    wrap_rule(
+        &mut rules,
+        EliminateDuplicatedExpr::new(),
+        with_correct_dependencies,
+    );
+    wrap_rule(
+        &mut rules,
+        OptimizeProjections::new(),
+        with_correct_dependencies,
     );
     rules
 }

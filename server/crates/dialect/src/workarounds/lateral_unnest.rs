@@ -17,7 +17,6 @@ pub fn flatten_lateral_unnests(plan: LogicalPlan) -> Result<LogicalPlan> {
             && let LogicalPlan::SubqueryAlias(right) = &*join.right
             && let LogicalPlan::Subquery(lateral) = &*right.input
             && only_unnests(&lateral.subquery, join.left.schema())?
-            && !may_have_unique_columns(&join.left)?
         {
             let mut rows = over(&lateral.subquery, &join.left, Some(&right.alias))?;
             if let Some(condition) = &join.filter {
@@ -28,17 +27,6 @@ pub fn flatten_lateral_unnests(plan: LogicalPlan) -> Result<LogicalPlan> {
         Ok(Transformed::no(node))
     };
     Ok(plan.transform_up_with_subqueries(flatten)?.data)
-}
-
-/// Returns whether DataFusion may know that columns are unique. It assumes that they still are after an `unnest`, and would
-/// drop the DISTINCT of `SELECT DISTINCT a FROM (SELECT a FROM t GROUP BY a) g, unnest(ARRAY[a, a]) n`.
-fn may_have_unique_columns(plan: &LogicalPlan) -> Result<bool> {
-    plan.exists(|node| {
-        Ok(matches!(
-            node,
-            LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_)
-        ))
-    })
 }
 
 /// Returns whether a subquery does nothing but unnest values that it computes from the columns of `left`.

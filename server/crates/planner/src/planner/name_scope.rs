@@ -17,7 +17,9 @@ use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::datasource::provider_as_source;
 use datafusion::execution::context::SessionState;
-use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
+use datafusion::logical_expr::planner::{
+    ContextProvider, ExprPlanner, RelationPlanner, TypePlanner,
+};
 use datafusion::logical_expr::{
     AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
     TableSource as LogicalSource, WindowUDF, ident,
@@ -25,7 +27,7 @@ use datafusion::logical_expr::{
 use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
-    CastTypePlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
+    CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
     align_recursive_cte_metadata, check_clauses, enum_cast, flatten_lateral_unnests,
     inherit_subquery_order, normalize_literals, number_duplicates, order_enums,
     remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
@@ -190,6 +192,7 @@ impl<'a> NameScope<'a> {
             seq: SeqColumn::Hidden,
             depth,
             searches: Vec::new(),
+            relation_planners: [Arc::new(DependencyPlanner::default())],
         };
         let mut query = query.clone();
         if view.is_none() {
@@ -365,6 +368,7 @@ struct NameResolver<'a> {
     depth: usize,
     /// The query's calls of `text_search`.
     searches: Vec<TextSearch>,
+    relation_planners: [Arc<dyn RelationPlanner>; 1],
 }
 
 impl NameResolver<'_> {
@@ -578,6 +582,10 @@ impl ContextProvider for NameResolver<'_> {
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
         self.scope.state.expr_planners()
+    }
+
+    fn get_relation_planners(&self) -> &[Arc<dyn RelationPlanner>] {
+        &self.relation_planners
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {

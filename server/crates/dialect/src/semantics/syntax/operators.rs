@@ -18,6 +18,7 @@ use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
 
 use super::expression_builders::{binary, call, call_parts, cast, take};
+use super::generated_names::contains_subquery;
 use super::row_comparisons::RowComparisons;
 use super::{function_calls, series_in_select};
 use crate::error::Error;
@@ -34,6 +35,7 @@ pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
         .break_value()
         .map_or(Ok(()), Err)?;
     mark_array_expressions(query);
+    array_constructors_to_calls(query);
     Ok(())
 }
 
@@ -89,6 +91,20 @@ impl VisitorMut for OperatorRewriter {
             .and_then(|()| self.rows.expand(expr))
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
+}
+
+/// Rewrites an `ARRAY[…]` that contains names as `make_array(…)`. DataFusion 55 plans its elements without the outer columns
+/// and the CTEs, so `SELECT x FROM t, unnest(ARRAY[t.id]) x` would fail.
+fn array_constructors_to_calls(query: &mut Query) {
+    let is_name = |part: &Expr| matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+    let _ = walk::expressions_mut(query, |expr| {
+        if let Expr::Array(array) = expr
+            && (walk::any_expression(&array.elem, is_name) || contains_subquery(&array.elem))
+        {
+            *expr = call("make_array", std::mem::take(&mut array.elem));
+        }
+        ControlFlow::<()>::Continue(())
+    });
 }
 
 fn is_array_comparison(expr: &Expr) -> bool {
