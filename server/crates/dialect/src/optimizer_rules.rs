@@ -21,6 +21,7 @@ use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
+use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
 use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to_join};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
@@ -108,13 +109,12 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
     }
 }
 
-/// Returns DataFusion's physical optimizer rules. The workaround for outer joins runs first, so that all other rules
-/// see the corrected joins.
+/// Returns DataFusion's physical optimizer rules. The workarounds run first, so that all other rules see their barriers.
 pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
-    let mut rules = PhysicalOptimizer::new().rules;
-    rules.insert(
-        0,
+    let mut rules = vec![
         physical_rule("optional_sides", hide_outer_join_constants),
-    );
+        physical_rule("keep_sort_above_offset", keep_sort_above_offset),
+    ];
+    rules.extend(PhysicalOptimizer::new().rules);
     rules
 }

@@ -10,7 +10,13 @@ use super::subqueries::exists_and_in_as_values::is_subquery;
 use crate::common::plan_inspection::any_expr;
 
 pub fn flatten_lateral_unnests(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let flatten = |node: LogicalPlan| {
+    let mut has_flattened = false;
+    let flatten = |mut node: LogicalPlan| {
+        // DataFusion has also listed the lateral references as outer columns of the enclosing subqueries.
+        if has_flattened && let LogicalPlan::Subquery(enclosing) = &mut node {
+            enclosing.outer_ref_columns = enclosing.subquery.all_out_ref_exprs();
+            return Ok(Transformed::yes(node));
+        }
         if let LogicalPlan::Join(join) = &node
             && join.join_type == JoinType::Inner
             && join.on.is_empty()
@@ -22,6 +28,7 @@ pub fn flatten_lateral_unnests(plan: LogicalPlan) -> Result<LogicalPlan> {
             if let Some(condition) = &join.filter {
                 rows = rows.filter(condition.clone())?;
             }
+            has_flattened = true;
             return rows.build().map(Transformed::yes);
         }
         Ok(Transformed::no(node))
