@@ -174,3 +174,22 @@ async fn a_restored_enum_keeps_its_order_and_accepts_new_labels() {
         SELECT l FROM t WHERE l > 'low'::public.level ORDER BY l";
     assert_eq!(rows(&copy.session(), sql).await, json!([["mid"], ["high"]]));
 }
+
+#[tokio::test]
+async fn a_restored_table_without_a_key_keeps_its_arrays_and_its_partial_index() {
+    let server = ServerProcess::start(&[]).await;
+    let setup = "CREATE TABLE t (email TEXT, tags TEXT[], is_active BOOLEAN); \
+        CREATE UNIQUE INDEX ON t (lower(email)) WHERE is_active; \
+        INSERT INTO t VALUES ('A', '{x,y}', true); STORAGE FLUSH ALL";
+    server.sql_ok(setup).await;
+    let directory = tempfile::tempdir().unwrap();
+    back_up(&server.session(), &quoted(directory.path())).await;
+    let copy = restored(&[directory.path().to_str().unwrap()], &Vec::new()).await;
+    let duplicate = "INSERT INTO t VALUES ('a', NULL, true)";
+    failure(&copy.session(), duplicate, "CONSTRAINT_VIOLATION").await;
+    let sql = "INSERT INTO t VALUES ('a', '{y}', false); SELECT tags FROM t WHERE 'y' = ANY(tags) ORDER BY email";
+    assert_eq!(
+        rows(&copy.session(), sql).await,
+        json!([[["x", "y"]], [["y"]]])
+    );
+}

@@ -2,7 +2,7 @@
 
 use futures::StreamExt as _;
 use kalam_link::{Auth, Client, Live, Row};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::prepared;
 use super::raw_client::HANG_TIMEOUT;
@@ -92,5 +92,24 @@ async fn live_queries_follow_duplicate_rows_and_an_added_key() {
             wait_for(live, &response["results"][0]["rows"]).await;
         }
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_live_query_orders_hot_and_cold_enums() {
+    let node = prepared(&[
+        "CREATE TYPE app.level AS ENUM ('low', 'mid', 'high')",
+        "CREATE TABLE app.alerts (level app.level)",
+        "INSERT INTO app.alerts VALUES ('high'), ('low'); STORAGE FLUSH TABLE app.alerts",
+    ])
+    .await;
+    let auth = Auth::jwt(node.token("root").await);
+    let client = Client::connect(node.url(), auth).await.unwrap();
+    let sql = "SELECT level FROM app.alerts WHERE level > $1 ORDER BY level";
+    let mut live = client.live(sql, &[json!("low")]).await.unwrap();
+    wait_for(&mut live, &json!([["high"]])).await;
+    node.sql_ok("root", "INSERT INTO app.alerts VALUES ('mid')")
+        .await;
+    wait_for(&mut live, &json!([["mid"], ["high"]])).await;
     node.stop().await;
 }
