@@ -10,7 +10,9 @@ const directory = join(import.meta.dirname, "frameworks");
 const programs = readdirSync(directory).filter((name) =>
   (isLong ? /^run.*\.(py|mjs)$/ : /^run_lang.*\.py$/).test(name),
 );
-const controlUrl = process.env.KALAMDB_CONTROL_URL ?? "";
+// SQLAlchemy accepts only the longer name of the scheme.
+const controlUrl =
+  process.env.KALAMDB_CONTROL_URL?.replace(/^postgres:/, "postgresql:") ?? "";
 
 describe.each(programs)("%s", { timeout: 900_000 }, (name) => {
   const { url, run } = useListener();
