@@ -44,7 +44,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         9 => batch.use_format_14(),
         10..=12 => batch.use_format_15(),
         13 => batch.use_format_16(),
-        14.. => batch.use_format_17(),
+        14 => batch.use_format_17(),
+        15.. => batch.use_format_18(),
     }
 }
 

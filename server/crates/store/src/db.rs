@@ -45,7 +45,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 17;
+pub(crate) const FORMAT_VERSION: u32 = 18;
+
+/// A directory with a declared type or a hidden key has this version until it stores a record of version 18.
+pub(crate) const FORMAT_WITH_DECLARED_TYPES: u32 = 17;
 
 /// A directory with a routine has this version until it stores a record of version 17.
 pub(crate) const FORMAT_WITH_ROUTINES: u32 = 16;

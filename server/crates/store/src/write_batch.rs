@@ -19,10 +19,10 @@ use crate::db::reclaim::garbage::{
 };
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONNECTORS, FORMAT_WITH_CONSTRAINTS,
-    FORMAT_WITH_FILES, FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
-    FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_ROUTINES, FORMAT_WITH_SEARCH,
-    FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_ROUTINES,
-    Family, Reader, StoreState, Visit,
+    FORMAT_WITH_DECLARED_TYPES, FORMAT_WITH_FILES, FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES,
+    FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_ROUTINES,
+    FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, FORMAT_WITHOUT_PACKS,
+    FORMAT_WITHOUT_ROUTINES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -343,6 +343,11 @@ impl Batch {
 
     /// Raises the storage format to 17, so that servers without declared types and hidden keys reject the directory.
     pub fn use_format_17(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_DECLARED_TYPES)
+    }
+
+    /// Raises the storage format to 18, so that servers below cluster level 15 reject the directory.
+    pub fn use_format_18(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 
