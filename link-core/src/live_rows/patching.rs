@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::sort_key::{Term, row_seq};
 use super::{LiveRows, LiveStatus, Position};
 use crate::codec::append_schema;
-use crate::json::{Object, array, fields};
+use crate::json::{Object, array, field, fields};
 use crate::message::{KeyField, Row};
 use crate::value::Field;
 
@@ -62,6 +62,31 @@ impl LiveRows {
         let identity = layout.identity(row, row_seq(row).unwrap_or_default());
         let mut bytes = layout.position(row, &identity).0.to_vec();
         bytes.extend(suffix.to_be_bytes());
+        Position(bytes.into())
+    }
+
+    /// Returns the position of a row that the server does not have yet. `written` is the row as the application wrote it.
+    ///
+    /// Ties are broken by `serial`, the order of the writes. A sort column that was not written ends the comparison, because
+    /// the server fills it in, usually with an increasing value.
+    pub(crate) fn position_for_new(&self, row: &Row, written: &str, serial: u64) -> Position {
+        let (mut bytes, mut is_descending) = (Vec::new(), false);
+        for term in &self.rows.layout().order {
+            term.append(row, &mut bytes);
+            is_descending = term.descending;
+            if field(written, &term.column).is_none() {
+                break;
+            }
+        }
+        if bytes.is_empty() {
+            return self.position_for(row, serial);
+        }
+        // The first byte places the row before or after the server's rows with the same values.
+        let rank = match is_descending {
+            true => (u64::MAX >> 8) - serial,
+            false => (1 << 63) | serial,
+        };
+        bytes.extend(rank.to_be_bytes());
         Position(bytes.into())
     }
 

@@ -93,8 +93,11 @@ impl PatchedRows {
         let basis = (rows.version(), !rows.schema().is_empty());
         let earlier_basis = std::mem::replace(&mut self.basis, basis);
         let mut earlier = std::mem::take(&mut self.keys);
+        // `map` sees the rows in the order of their writes, because it may stamp them with the time.
+        let mut signatures = Vec::new();
         for patch in patches {
             if !self.keys.contains_key(&patch.signature) {
+                signatures.push(&patch.signature);
                 self.serial += 1;
                 let serial = earlier
                     .get(&patch.signature)
@@ -111,7 +114,10 @@ impl PatchedRows {
                 key.patches.push(Arc::clone(patch));
             }
         }
-        for (signature, key) in self.keys.iter_mut() {
+        for signature in signatures {
+            let Some(key) = self.keys.get_mut(signature) else {
+                continue;
+            };
             let is_same = |known: &&mut PatchedKey| {
                 let addresses =
                     |key: &PatchedKey| Vec::from_iter(key.patches.iter().map(Arc::as_ptr));
@@ -150,13 +156,18 @@ impl PatchedKey {
                     Operation::Delete => None,
                 };
             }
-            if let Some(map) = map {
-                text = text.and_then(|text| map(&text));
-            }
-            let marked = text.map(|text| merged(&text, r#"{"\u0000":true}"#));
+            let Some(written) = text else { continue };
+            let mapped = match map {
+                Some(map) => map(&written),
+                None => Some(written.clone()),
+            };
+            let marked = mapped.map(|text| merged(&text, r#"{"\u0000":true}"#));
             if let Some(row) = marked.and_then(|text| Row::from_json(&text).ok()) {
                 // A row that has not moved keeps its position, so that the application sees it replaced.
-                let position = rows.position_for(&row, self.serial);
+                let position = match base {
+                    Some(_) => rows.position_for(&row, self.serial),
+                    None => rows.position_for_new(&row, &written, self.serial),
+                };
                 let kept = base.filter(|(_, old)| rows.position_for(old, self.serial) == position);
                 self.shown
                     .push((kept.map_or(position, |(old, _)| old.clone()), Arc::new(row)));
