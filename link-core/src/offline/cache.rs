@@ -4,9 +4,6 @@ use super::storage::{Commit, INDEX, RESULT, StorageRequest, StorageResponse};
 use super::{Now, OfflineOptions};
 use crate::json::{Object, number_field};
 
-/// The size of the largest result that is stored.
-const RESULT_BYTES_MAX: usize = 5_000_000;
-
 /// The waiting work on stored results.
 #[derive(Debug)]
 pub(super) struct Cache {
@@ -47,10 +44,14 @@ impl Cache {
         self.loads.push(key);
     }
 
-    /// Stores a result, or deletes it if there is none or it is too large.
+    /// Returns whether a result would fit if it were the only one.
+    pub const fn can_hold(&self, key: &str, saved: &str) -> bool {
+        (saved.len() + key.len()) as u64 <= self.bytes_max
+    }
+
+    /// Stores a result, or deletes it if there is none.
     pub fn put(&mut self, key: &str, saved: Option<String>) {
         self.changes.retain(|change| change.0 != key);
-        let saved = saved.filter(|saved| saved.len() <= RESULT_BYTES_MAX);
         self.changes.push((key.to_owned(), saved));
     }
 

@@ -5,17 +5,21 @@ use std::collections::VecDeque;
 use super::cache::Cache;
 use super::outbox::Outbox;
 use super::patched_rows::{MapRow, PatchedRows, RowEdit};
+use super::storage::error;
 use super::{Now, OfflineOutput, ViewOptions};
 use crate::ids::SubscriptionId;
 use crate::json::{Object, field, number_field};
 use crate::live_rows::{LiveRows, LiveStatus};
 use crate::message::LiveErrorCode;
-use crate::session::{Session, Subscribe, SubscriptionError, SubscriptionEvent};
+use crate::session::{LinkState, Session, Subscribe, SubscriptionError, SubscriptionEvent};
 use crate::statements::{Piece, pieces};
 use crate::time::Millis;
 
 /// The minimum time between two saves of a result.
 const SAVE_PAUSE_MS: u64 = 1_000;
+
+/// The pause grows with the size of a result, because each save rewrites all of it.
+const SAVED_BYTES_PER_MS: u64 = 1_000;
 
 /// The open queries.
 #[derive(Debug, Default)]
@@ -40,6 +44,8 @@ struct View {
     /// The version and status of the server's rows at the last check.
     seen: (u64, LiveStatus),
     is_unsaved: bool,
+    /// Whether the result was too large to be stored, until the server has sent it or the application has been told.
+    is_missing: bool,
     save_after: Millis,
     optimistic: Option<Optimistic>,
 }
@@ -84,6 +90,7 @@ impl Views {
             covered: settled,
             seen: (0, LiveStatus::Loading),
             is_unsaved: false,
+            is_missing: false,
             save_after: Millis(0),
             optimistic: options.optimistic_table.map(|table| Optimistic {
                 table,
@@ -103,6 +110,7 @@ impl Views {
                 let stored = stored.unwrap_or_default();
                 view.covered = number_field(stored, "covered").unwrap_or(view.covered);
                 let saved = field(stored, "result").unwrap_or_default();
+                view.is_missing = saved.is_empty() && !stored.is_empty();
                 view.stage = Stage::Loaded(request.clone(), saved.to_owned());
             }
         }
@@ -193,6 +201,10 @@ impl Views {
                 continue;
             }
             let has_changed = view.check(session, self.synced);
+            if view.is_missing && session.state() == LinkState::Backoff {
+                view.is_missing = false;
+                outputs.push_back(view.missing_result());
+            }
             if view.is_unsaved && view.save_after <= now.monotonic {
                 view.save(session, cache, now);
             }
@@ -237,6 +249,7 @@ impl View {
         match rows.status() {
             // The `sync` has waited for the query, unless the query's snapshot is newer anyway.
             LiveStatus::Live => {
+                self.is_missing = false;
                 // Without the new number, the stored rows would be shown with patches that they already have.
                 let covers_more = self.optimistic.is_some() && synced > self.covered;
                 self.covered = self.covered.max(synced);
@@ -247,6 +260,15 @@ impl View {
             _ => {}
         }
         before != current
+    }
+
+    /// Returns the error for a query that has no rows without the server. Its `subject` is the query's id.
+    fn missing_result(&self) -> OfflineOutput {
+        let message =
+            "the result is not available offline, because it exceeds the size of the cache";
+        let mut missing = Object::extending(&error("LOCAL_STORAGE", message));
+        missing.text("subject", self.id.as_str());
+        OfflineOutput::Error(missing.end())
     }
 
     fn save(&mut self, session: &Session, cache: &mut Cache, now: Now) {
@@ -260,11 +282,18 @@ impl View {
             self.is_unsaved = self.seen.1 == LiveStatus::Live;
             return;
         };
-        let mut stored = Object::new();
-        stored.number("at", Some(now.unix_ms));
+        let pause_ms = SAVE_PAUSE_MS.max(saved.len() as u64 / SAVED_BYTES_PER_MS);
+        self.save_after = now.monotonic.plus_ms(pause_ms);
+        // An entry with only the time stands for a result that is too large.
+        let mut marker = Object::new();
+        marker.number("at", Some(now.unix_ms));
+        let marker = marker.end();
+        let mut stored = Object::extending(&marker);
         stored.number("covered", Some(self.covered));
         stored.raw("result", &saved);
-        cache.put(key, Some(stored.end()));
+        let stored = stored.end();
+        let fits = cache.can_hold(key, &stored);
+        cache.put(key, Some(if fits { stored } else { marker }));
         self.is_unsaved = false;
     }
 }
