@@ -145,6 +145,17 @@ impl Offline {
         self.outbox.dismiss(id);
     }
 
+    /// Cancels a pending write in all tabs. It is rejected with `CANCELLED` once the server confirms that it has not committed.
+    pub fn cancel(&mut self, id: &str) {
+        self.outbox.cancel(id);
+        self.batches.retry();
+    }
+
+    /// Atomically replaces the rejected write `id` with a new write, whose events have `new_id`.
+    pub fn resubmit(&mut self, id: &str, new_id: &str, now: Now) {
+        self.outbox.resubmit(id, new_id, now);
+    }
+
     /// Starts a live query with [`Delivery::Rows`](crate::session::Delivery::Rows), from its stored result if there is one.
     pub fn subscribe(&mut self, request: Subscribe, options: ViewOptions) {
         self.views

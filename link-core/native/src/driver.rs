@@ -40,7 +40,7 @@ use crate::subscription::MailboxWriter;
 use auth_recovery::Recovery;
 use backpressure::Feed;
 use offline::Completion;
-pub(crate) use offline::{OfflineDriver, OutboxCommand};
+pub(crate) use offline::{NewWrite, OfflineDriver, OutboxCommand};
 use open_socket::Dialled;
 pub(crate) use response::SocketResponse;
 use response::parse_response;

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{oneshot, watch};
 
 use crate::client::Shared;
-use crate::driver::{Command, OutboxCommand};
+use crate::driver::{Command, NewWrite, OutboxCommand};
 use crate::error::Error;
 
 /// The writes that are stored on the device. Each commits exactly once and in order, or is listed as rejected.
@@ -129,6 +129,16 @@ impl Outbox {
         self.send(OutboxCommand::Dismiss(id.to_owned())).await
     }
 
+    /// Cancels a pending write. It is rejected with `CANCELLED` once the server confirms that it has not committed.
+    pub async fn cancel(&self, id: &str) -> Result<(), Error> {
+        self.send(OutboxCommand::Cancel(id.to_owned())).await
+    }
+
+    /// Moves a rejected write to the end of the outbox, with a new id.
+    pub async fn retry(&self, id: &str) -> Result<OutboxWrite, Error> {
+        self.store(NewWrite::CopyOf(id.to_owned())).await
+    }
+
     /// Waits until no write is pending.
     pub async fn flush(&self) -> Result<(), Error> {
         let mut state = self.state();
@@ -148,11 +158,15 @@ impl Outbox {
     }
 
     async fn add(&self, write: Json) -> Result<OutboxWrite, Error> {
+        self.store(NewWrite::Json(write.to_string())).await
+    }
+
+    async fn store(&self, write: NewWrite) -> Result<OutboxWrite, Error> {
         let id = self.shared.http.new_request_id();
         let ((stored, is_stored), (settled, outcome)) = (oneshot::channel(), oneshot::channel());
         self.send(OutboxCommand::Write {
             id: id.clone(),
-            write: write.to_string(),
+            write,
             stored,
             settled,
         })

@@ -25,7 +25,7 @@ pub(super) struct Batches {
     /// The highest number that is sent alone, because its batch was rejected as a whole.
     last_suspect: u64,
     /// A write whose request was rejected as a whole, and the error. An earlier attempt may have committed, so its number is
-    /// sent with invalid SQL, to which the server responds with the stored outcome or a rejection.
+    /// sent with invalid SQL, to which the server responds with the stored outcome or a rejection. So is a cancelled write.
     unsendable: Option<(u64, String)>,
     failures: u32,
     not_before: Millis,
@@ -120,7 +120,7 @@ impl Batches {
         let mut writes = writes.map(|write| {
             let request = write
                 .request()
-                .filter(|_| self.error_of(write.number).is_none());
+                .filter(|_| self.error_of(write.number).is_none() && !outbox.is_cancelled(write));
             (write.number, &*write.id, request.unwrap_or(r#"{"sql":""}"#))
         });
         let (body, count) = batch_body(Some(&writer.end()), &mut writes);
@@ -176,7 +176,8 @@ impl Batches {
                 outbox.mark_stale();
                 self.conflict = Some(batch);
             }
-            (400 | 413, _) if batch.first < batch.last => self.last_suspect = batch.last,
+            // A proxy's 403 may be about one write's content. The writes before that one can still commit.
+            (400 | 403 | 413, _) if batch.first < batch.last => self.last_suspect = batch.last,
             (400, Some(failure)) if is_sendable => {
                 self.unsendable = Some((batch.first, failure.to_owned()))
             }
@@ -238,6 +239,9 @@ impl Batches {
                 ))
             }
             "committed" => Ok(field(outcome, "results")?.to_owned()),
+            "rejected" if outbox.is_cancelled(&outbox.pending[index]) => {
+                Err(error("CANCELLED", "the write was cancelled"))
+            }
             "rejected" => Err(self
                 .error_of(number)
                 .or(field(outcome, "error"))?

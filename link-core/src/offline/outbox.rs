@@ -15,7 +15,7 @@ use super::storage::{
 use super::stored_write::{Patch, StoredWrite, WriteState};
 use super::{Now, OfflineOutput};
 use crate::http::write_queue::BATCH_BYTES_MAX;
-use crate::json::{Object, number_field, one_value, text_field};
+use crate::json::{Object, field, number_field, one_value, text_field};
 
 /// The limits on the committed writes whose patches are kept for closed queries.
 const COMMITTED_MAX: usize = 1_000;
@@ -33,7 +33,7 @@ pub(super) struct Head {
     pub settled: u64,
     /// The highest number that the server has reported as committed by `writer`.
     pub confirmed: u64,
-    /// A counter of the changes to rejected writes.
+    /// A counter of the changes to rejected writes, and of cancellations.
     rejections: u64,
 }
 
@@ -61,6 +61,9 @@ pub(super) struct Outbox {
     /// Whether the next commit replaces the writer.
     pub needs_new_writer: bool,
     dismissed: Vec<String>,
+    /// The ids of the writes whose cancellation is requested, and of those whose cancellation is stored.
+    cancelling: Vec<String>,
+    cancelled: Vec<String>,
     /// The keys that the next commit deletes too.
     obsolete: Vec<String>,
     /// `Some` while an erasure is requested, with whether it may discard pending writes.
@@ -139,10 +142,13 @@ impl Outbox {
     /// Returns whether the copy is as recent as this tab knows, and has every outcome that this tab has received.
     pub fn is_current(&self) -> bool {
         let is_reading = !matches!(self.step, Step::Idle | Step::Change { .. });
+        let awaits_cancellation =
+            |write: &StoredWrite| self.cancelling.contains(&write.id) && !self.is_cancelled(write);
         self.is_open
             && !self.is_stale
             && !is_reading
             && self.outcomes.is_empty()
+            && !self.pending.iter().any(awaits_cancellation)
             && self.erasure.is_none()
     }
 
@@ -154,7 +160,7 @@ impl Outbox {
             .chain(&self.pending)
             .chain(&self.unstored);
         writes
-            .filter(move |write| write.number > covered)
+            .filter(move |write| write.number > covered && !self.is_cancelled(write))
             .flat_map(|write| &write.patches)
     }
 
@@ -182,6 +188,38 @@ impl Outbox {
 
     pub fn dismiss(&mut self, id: &str) {
         self.dismissed.push(id.to_owned());
+    }
+
+    pub fn cancel(&mut self, id: &str) {
+        self.cancelling.push(id.to_owned());
+    }
+
+    pub fn is_cancelled(&self, write: &StoredWrite) -> bool {
+        self.cancelled.contains(&write.id)
+    }
+
+    /// Adds a copy of the rejected write `id`.
+    pub fn resubmit(&mut self, id: &str, new_id: &str, now: Now) {
+        let rejected = self.undismissed(id).map_or("{}", |write| &write.text);
+        let mut text = Object::new();
+        for name in ["request", "patches", "needs_row"] {
+            if let Some(value) = field(rejected, name) {
+                text.raw(name, value);
+            }
+        }
+        text.text("id", new_id);
+        text.number("at", Some(now.unix_ms));
+        let mut write = StoredWrite::parse(u64::MAX, text.end(), now.monotonic);
+        // Without a request, the write fails before it is stored.
+        write.replaces = Some(id.to_owned());
+        self.unstored.push(write);
+        self.version += 1;
+    }
+
+    fn undismissed(&self, id: &str) -> Option<&StoredWrite> {
+        self.rejected
+            .iter()
+            .find(|write| write.id == id && write.request().is_some())
     }
 
     pub const fn mark_stale(&mut self) {
@@ -285,7 +323,9 @@ impl Outbox {
         if self.erasure.take().is_some() {
             outputs.push_back(OfflineOutput::EraseFailed(failure.clone()));
         }
-        if !std::mem::take(&mut self.dismissed).is_empty() {
+        if !self.dismissed.is_empty() || !self.cancelling.is_empty() {
+            self.dismissed.clear();
+            self.cancelling.clear();
             outputs.push_back(OfflineOutput::Error(failure.clone()));
         }
         (self.outcomes, self.obsolete, self.needs_new_writer) = (Vec::new(), Vec::new(), false);

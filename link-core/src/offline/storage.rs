@@ -5,12 +5,14 @@ use crate::json::Object;
 /// The version of the keys and values. A client never modifies a storage of another version.
 pub(super) const FORMAT: u64 = 1;
 
-/// The prefix of [`IDENTITY`] and [`HEAD`].
+/// The prefix of [`IDENTITY`], [`HEAD`] and [`CANCELLED`].
 pub(super) const OUTBOX: &str = "outbox/";
 /// The format and a random id. Every commit expects this value, so that a late tab cannot undo an erasure.
 pub(super) const IDENTITY: &str = "outbox/identity";
 /// The writer and its numbers. Every commit of the outbox expects and changes this value.
 pub(super) const HEAD: &str = "outbox/head";
+/// The prefix of the ids of pending writes that the application has cancelled. They are read together with [`HEAD`].
+pub(super) const CANCELLED: &str = "outbox/cancelled/";
 
 /// The prefixes of writes, which are followed by their numbers.
 pub(super) const PENDING: &str = "pending/";

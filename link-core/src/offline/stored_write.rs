@@ -43,6 +43,8 @@ pub(super) struct StoredWrite {
     pub patches: Vec<Arc<Patch>>,
     /// The time from which this tab sends the write.
     pub due: Millis,
+    /// The id of the rejected write that this one repeats. One commit stores this write and dismisses that one.
+    pub replaces: Option<String>,
 }
 
 /// The optimistic change of one row.
@@ -75,6 +77,7 @@ impl StoredWrite {
             patches: patches.map(Arc::new).collect(),
             text,
             due,
+            replaces: None,
         }
     }
 

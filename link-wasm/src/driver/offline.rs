@@ -95,6 +95,14 @@ impl Link {
         self.call(|offline, _| offline.dismiss(id));
     }
 
+    pub fn cancel(&mut self, id: &str) {
+        self.call(|offline, _| offline.cancel(id));
+    }
+
+    pub fn resubmit(&mut self, id: &str, new_id: &str) {
+        self.call(|offline, now| offline.resubmit(id, new_id, now));
+    }
+
     pub fn retry(&mut self) {
         self.call(|offline, _| offline.retry());
     }

@@ -30,15 +30,24 @@ type Reply<T> = oneshot::Sender<Result<T, Error>>;
 pub(crate) enum OutboxCommand {
     Write {
         id: String,
-        write: String,
+        write: NewWrite,
         stored: Reply<()>,
         settled: Reply<Vec<QueryResult>>,
     },
     Dismiss(String),
+    Cancel(String),
     Erase {
         discards_pending: bool,
         reply: Reply<()>,
     },
+}
+
+/// The content of a new write.
+#[derive(Debug)]
+pub(crate) enum NewWrite {
+    Json(String),
+    /// That of the rejected write with this id.
+    CopyOf(String),
 }
 
 /// The response to a storage request or to a batch.
@@ -101,11 +110,15 @@ impl OfflineDriver {
                 stored,
                 settled,
             } => {
-                self.core.write(&id, &write, now(time));
+                match write {
+                    NewWrite::Json(write) => self.core.write(&id, &write, now(time)),
+                    NewWrite::CopyOf(rejected) => self.core.resubmit(&rejected, &id, now(time)),
+                }
                 self.unstored.insert(id.clone(), stored);
                 self.unsettled.insert(id, settled);
             }
             OutboxCommand::Dismiss(id) => self.core.dismiss(&id),
+            OutboxCommand::Cancel(id) => self.core.cancel(&id),
             OutboxCommand::Erase {
                 discards_pending,
                 reply,

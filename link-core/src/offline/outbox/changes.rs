@@ -1,20 +1,49 @@
-//! Builds the commits that add writes, store outcomes, dismiss rejections and erase the storage.
+//! Builds the commits that add writes, store outcomes, cancel writes, dismiss rejections and erase the storage.
 
-use super::{Outbox, Outputs, Step, close};
+use super::{Head, Outbox, Outputs, Step, close};
 use crate::json::Object;
 use crate::offline::OfflineOutput;
 use crate::offline::storage::{
-    COMMITTED, Commit, HEAD, IDENTITY, PENDING, REJECTED, error, write_key,
+    CANCELLED, COMMITTED, Commit, HEAD, IDENTITY, PENDING, REJECTED, error, write_key,
 };
+use crate::offline::stored_write::{StoredWrite, WriteState};
 
 impl Outbox {
     /// Returns the step for all waiting work, or `None` if there is none.
     pub(super) fn next_change(&mut self, outputs: &mut Outputs) -> Option<Step> {
         let has_writes = !self.outcomes.is_empty() || !self.unstored.is_empty();
-        if !has_writes && self.dismissed.is_empty() && self.obsolete.is_empty() {
+        let has_requests = !self.dismissed.is_empty() || !self.cancelling.is_empty();
+        if !has_writes && !has_requests && self.obsolete.is_empty() {
             return self.start_erasure(outputs);
         }
         let (mut commit, mut head) = (self.commit(), self.head.clone());
+        self.store_outcomes(&mut commit, &mut head);
+        if self.needs_new_writer {
+            (head.writer, head.confirmed) = (format!("{}-{}", self.random, head.last), 0);
+        }
+        self.store_cancellations(&mut commit, &mut head);
+        self.store_dismissals(&mut commit, &mut head, outputs);
+        for write in &self.unstored {
+            head.last += 1;
+            commit
+                .puts
+                .push((write_key(PENDING, head.last), write.text.clone()));
+        }
+        if head == self.head && (self.obsolete.is_empty() || self.erasure.is_some()) {
+            self.outcomes.clear();
+            return self.start_erasure(outputs);
+        }
+        commit.deletes.append(&mut self.obsolete);
+        commit.puts.push((HEAD.to_owned(), head.encode()));
+        let added = self.unstored.len();
+        Some(Step::Change {
+            commit,
+            head,
+            added,
+        })
+    }
+
+    fn store_outcomes(&self, commit: &mut Commit, head: &mut Head) {
         for (write, (_, outcome)) in self
             .pending
             .iter()
@@ -29,6 +58,9 @@ impl Outbox {
             .take(self.outcomes.len())
         {
             commit.deletes.push(write_key(PENDING, write.number));
+            if self.is_cancelled(write) {
+                commit.deletes.push(format!("{CANCELLED}{}", write.id));
+            }
             head.settled = write.number;
             match outcome {
                 Ok(_) => {
@@ -51,39 +83,50 @@ impl Outbox {
                 }
             }
         }
-        if self.needs_new_writer {
-            (head.writer, head.confirmed) = (format!("{}-{}", self.random, head.last), 0);
+    }
+
+    /// Marks the cancelled writes that are still pending. A request stays until its mark has been read back.
+    fn store_cancellations(&mut self, commit: &mut Commit, head: &mut Head) {
+        for id in std::mem::take(&mut self.cancelling) {
+            let is_pending = |write: &StoredWrite| write.id == id && write.number > head.settled;
+            if self.pending.iter().any(is_pending) && !self.cancelled.contains(&id) {
+                head.rejections += 1;
+                commit
+                    .puts
+                    .push((format!("{CANCELLED}{id}"), "{}".to_owned()));
+                self.cancelling.push(id);
+                self.is_stale = true;
+            }
         }
-        let find = |id: &String| {
-            self.rejected
-                .iter()
-                .find(|write| write.id == *id && write.request().is_some())
-        };
-        self.dismissed.retain(|id| find(id).is_some());
-        for write in self.dismissed.iter().filter_map(find) {
+    }
+
+    /// Dismisses rejected writes, including those that new writes replace. Each can be replaced once, by one tab.
+    fn store_dismissals(&mut self, commit: &mut Commit, head: &mut Head, outputs: &mut Outputs) {
+        let mut ids = Vec::new();
+        for write in std::mem::take(&mut self.unstored) {
+            if let Some(id) = &write.replaces {
+                if write.request().is_none() || self.undismissed(id).is_none() || ids.contains(id) {
+                    let missing = error("NOT_FOUND", "the outbox has no such rejected write");
+                    outputs.push_back(write.event(WriteState::Failed, &missing));
+                    self.version += 1;
+                    continue;
+                }
+                ids.push(id.clone());
+            }
+            self.unstored.push(write);
+        }
+        for id in std::mem::take(&mut self.dismissed) {
+            if self.undismissed(&id).is_some() {
+                ids.push(id.clone());
+                self.dismissed.push(id);
+            }
+        }
+        for write in ids.iter().filter_map(|id| self.undismissed(id)) {
             head.rejections += 1;
             commit
                 .puts
                 .push((write_key(REJECTED, write.number), write.reduced_to("error")));
         }
-        for write in &self.unstored {
-            head.last += 1;
-            commit
-                .puts
-                .push((write_key(PENDING, head.last), write.text.clone()));
-        }
-        if head == self.head && (self.obsolete.is_empty() || self.erasure.is_some()) {
-            self.outcomes.clear();
-            return self.start_erasure(outputs);
-        }
-        commit.deletes.append(&mut self.obsolete);
-        commit.puts.push((HEAD.to_owned(), head.encode()));
-        let added = self.unstored.len();
-        Some(Step::Change {
-            commit,
-            head,
-            added,
-        })
     }
 
     /// Starts a commit that fails if another tab has changed the outbox.

@@ -3,7 +3,7 @@
 use super::{Head, Outbox, Outputs, Step, close};
 use crate::json::{Object, number_field};
 use crate::offline::storage::{
-    COMMITTED, Commit, FORMAT, HEAD, IDENTITY, PENDING, REJECTED, error, write_key,
+    CANCELLED, COMMITTED, Commit, FORMAT, HEAD, IDENTITY, PENDING, REJECTED, error, write_key,
 };
 use crate::offline::stored_write::{StoredWrite, WriteState};
 use crate::offline::{Now, OfflineOutput};
@@ -37,6 +37,12 @@ impl Outbox {
             return close(Some(error("LOCAL_STORAGE", message)), outputs);
         }
         self.identity = Some(identity.clone());
+        self.cancelled.clear();
+        for (key, _) in &entries {
+            if let Some(id) = key.strip_prefix(CANCELLED) {
+                self.cancelled.push(id.to_owned());
+            }
+        }
         let head = Head::parse(value(HEAD).map_or("", String::as_str));
         let mut prefixes = Vec::new();
         if !self.is_open {

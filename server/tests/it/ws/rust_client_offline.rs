@@ -142,6 +142,45 @@ async fn results_and_writes_survive_restarts_of_a_client_without_a_network() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_is_cancelled_while_offline_and_can_be_retried_once() {
+    let node = TestNode::start().await;
+    let schema = "CREATE NAMESPACE app; CREATE TABLE app.tasks (id BIGINT PRIMARY KEY, title TEXT)";
+    node.sql_ok("root", schema).await;
+    let (token, storage) = (node.token("root").await, Memory::default());
+    let (client, _live) = open(&format!("http://{}", unused_address()), &token, &storage).await;
+    let outbox = client.outbox().unwrap();
+    let first = outbox
+        .insert("app.tasks", json!({"id": 1, "title": "a"}))
+        .await
+        .unwrap();
+    outbox
+        .insert("app.tasks", json!({"id": 2, "title": "b"}))
+        .await
+        .unwrap();
+    outbox.cancel(&first.id).await.unwrap();
+    client.close().await;
+
+    let (client, mut live) = open(&node.url(), &token, &storage).await;
+    let outbox = client.outbox().unwrap();
+    outbox.flush().await.unwrap();
+    shows(&mut live, LiveStatus::Live, "b").await;
+    let [(write, error)] = outbox.state().borrow().rejected.clone().try_into().unwrap();
+    assert_eq!((&write.id, error.code()), (&first.id, Some("CANCELLED")));
+    outbox
+        .retry(&write.id)
+        .await
+        .unwrap()
+        .committed()
+        .await
+        .unwrap();
+    let again = outbox.retry(&write.id).await;
+    assert_eq!(again.unwrap_err().code(), Some("NOT_FOUND"));
+    shows(&mut live, LiveStatus::Live, "a,b").await;
+    client.close().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_its_outbox_and_a_transaction_call_routines() {
     let node = TestNode::start().await;
     let schema = "CREATE NAMESPACE app; CREATE TABLE app.tasks (id BIGSERIAL PRIMARY KEY, title TEXT);

@@ -17,8 +17,9 @@ use world::{Bug, World};
 const SEEDS_PER_BUG: u64 = 100;
 
 /// The events that the runs must contain, or their checks would prove little.
-const REQUIRED_EVENTS: [&str; 15] = [
+const REQUIRED_EVENTS: [&str; 16] = [
     "BODY_TOO_LARGE",
+    "CANCELLED",
     "COMMIT_UNKNOWN",
     "LOCAL_STORAGE",
     "NOT_FOUND",

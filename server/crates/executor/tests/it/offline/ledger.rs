@@ -43,6 +43,8 @@ pub struct Write {
     pub order: Option<usize>,
     pub is_settled: bool,
     pub is_rejected: bool,
+    /// Whether a tab has tried to cancel the write, which hides its patches even if it commits.
+    pub is_cancelled: bool,
     /// Whether a restore may have undone the write.
     pub may_be_lost: bool,
     /// Whether the write may commit at any time or never, because the device or the server has lost its state.

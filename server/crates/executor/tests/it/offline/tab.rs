@@ -227,6 +227,16 @@ impl Tab {
             {
                 self.offline.dismiss(&write.id)
             }
+            // The previous write can be unsent, in flight or settled.
+            OfflineOutput::Write(write)
+                if write.state == WriteState::Pending && write.id.ends_with('7') =>
+            {
+                let previous = write.id.parse::<u64>().unwrap() - 1;
+                if let Some(write) = ledger.writes.get_mut(&previous) {
+                    write.is_cancelled = true;
+                    self.offline.cancel(&previous.to_string());
+                }
+            }
             OfflineOutput::Rows(id) => return self.update_view(&id, ledger),
             _ => {}
         }
@@ -266,7 +276,11 @@ impl Tab {
         view.expected.extend(rows.keys().filter(|id| **id > 1));
         let must_stay = |token: &&u64| {
             let write = &ledger.writes[token];
-            !(write.is_rejected || write.is_uncertain || write.may_be_lost || view.may_lose_rows)
+            !(write.is_rejected
+                || write.is_cancelled
+                || write.is_uncertain
+                || write.may_be_lost
+                || view.may_lose_rows)
         };
         match view
             .expected
