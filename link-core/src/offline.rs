@@ -244,6 +244,13 @@ impl Offline {
         self.views.save_soon();
     }
 
+    /// Deletes the stored results and the patches of committed writes, because the user's session has ended.
+    pub fn forget_results(&mut self) {
+        self.views.discard_unsaved();
+        self.cache.clear();
+        self.outbox.forget_patches(u64::MAX, u64::MAX);
+    }
+
     /// Finishes the storage's work, and then closes. Unsubscribe all queries first.
     pub fn close(&mut self) {
         self.is_closing = true;

@@ -14,6 +14,8 @@ pub(super) struct Cache {
     changes: Vec<(String, Option<String>)>,
     /// Whether the limits are due to be enforced.
     needs_sweep: bool,
+    /// Whether all results are to be evicted once the current step has finished.
+    needs_clearing: bool,
     evicts_all: bool,
     step: Option<Step>,
 }
@@ -35,6 +37,7 @@ impl Cache {
             loads: Vec::new(),
             changes: Vec::new(),
             needs_sweep: true,
+            needs_clearing: false,
             evicts_all: false,
             step: None,
         }
@@ -60,12 +63,21 @@ impl Cache {
         (self.evicts_all, self.step) = (true, Some(Step::ReadIndex));
     }
 
+    /// Deletes all results. Unlike `evict_all`, it may be called while a request is in flight.
+    pub fn clear(&mut self) {
+        self.changes.clear();
+        self.needs_clearing = true;
+    }
+
     pub const fn is_evicting(&self) -> bool {
         self.evicts_all
     }
 
     /// `identity` is `None` unless the storage is open.
     pub fn next_request(&mut self, identity: Option<&str>) -> Option<StorageRequest> {
+        if self.step.is_none() && identity.is_some() && std::mem::take(&mut self.needs_clearing) {
+            self.evict_all();
+        }
         if self.step.is_none() {
             identity?;
             // A result that is loaded after the changes cannot be one that they delete.

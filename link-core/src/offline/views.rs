@@ -167,6 +167,13 @@ impl Views {
         }
     }
 
+    /// Keeps the current rows from being saved.
+    pub fn discard_unsaved(&mut self) {
+        for view in &mut self.views {
+            view.is_unsaved = false;
+        }
+    }
+
     pub fn save_soon(&mut self) {
         for view in &mut self.views {
             view.save_after = Millis(0);

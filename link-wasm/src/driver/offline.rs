@@ -138,6 +138,11 @@ impl Link {
         self.call(|offline, _| offline.save());
     }
 
+    #[wasm_bindgen(js_name = forgetResults)]
+    pub fn forget_results(&mut self) {
+        self.call(|offline, _| offline.forget_results());
+    }
+
     #[wasm_bindgen(js_name = closeOffline)]
     pub fn close_offline(&mut self) {
         self.call(|offline, _| offline.close());
