@@ -246,7 +246,7 @@ impl Accounts {
     }
 
     fn require_action(&self, action: LinkAction) -> Result<(), RequestError> {
-        if matches!(action, LinkAction::Upgrade | LinkAction::ChangeEmail) {
+        if action == LinkAction::ChangeEmail {
             self.require(self.config.self_service, "self_service")?;
         }
         if matches!(action, LinkAction::Upgrade | LinkAction::SignUp) {
