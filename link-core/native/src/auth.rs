@@ -336,10 +336,10 @@ impl Tokens {
                     TokenStep::Ready
                 }
                 Err(error) => {
-                    let status = if let Error::SignIn { status, .. } = error {
-                        status
-                    } else {
-                        0
+                    // A gateway's own 401 says nothing about the session.
+                    let status = match &error {
+                        Error::SignIn { status, reason, .. } if reason == "unauthorized" => *status,
+                        _ => 0,
                     };
                     state.error = error;
                     state.machine.failed(status, unix_ms())

@@ -104,6 +104,24 @@ async fn an_expired_refresh_token_falls_back_to_the_password() {
 }
 
 #[tokio::test]
+async fn a_401_of_a_gateway_keeps_the_refresh_token() {
+    let mut server = Server::start().await;
+    let client = signing_in(&server);
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
+        log_in(&mut server, "first").await;
+        reject_sql(&mut server, "first").await;
+        server.request().await.reject_sign_in(401, "Unauthorized");
+    });
+    response.unwrap_err();
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
+        let request = server.request().await;
+        assert_eq!(request.path, "/v1/api/auth/refresh");
+        request.reject_sign_in(401, "Unauthorized");
+    });
+    response.unwrap_err();
+}
+
+#[tokio::test]
 async fn a_wrong_password_is_reported() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
