@@ -18,7 +18,7 @@ use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
 use kalam_live::{Live, seq_gaps};
 use kalam_model::{
-    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, SnowflakeGenerator, Timestamp,
+    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator, TableWrite, Timestamp,
     UserId, WriteCommand,
 };
 use kalam_state::cluster::{Availability, Cluster, UserRows};
@@ -304,12 +304,25 @@ impl Engine {
         self.write_as(command, Command::Write).await
     }
 
+    /// Returns false if a write of the table's current version is shared although the table is per-user, or the reverse.
+    fn fits_table_type(&self, write: &TableWrite) -> bool {
+        let catalog = self.catalog();
+        catalog.table_by_number(write.table).is_none_or(|table| {
+            table.def.schema_version != write.schema_version
+                || table.def.has_one_scope() == (write.scope == Scope::Shared)
+        })
+    }
+
     /// Works like [`write`](Self::write), but proposes the command that `wrap` returns.
     pub(crate) async fn write_as(
         &self,
         mut command: WriteCommand,
         wrap: impl FnOnce(WriteCommand) -> Command,
     ) -> Result<ApplyResult, Error> {
+        debug_assert!(
+            command.writes.iter().all(|write| self.fits_table_type(write)),
+            "I8: a write has a scope that its table cannot have"
+        );
         command.packs_rows = self.is_bulk_append(&command)?;
         if command.packs_rows {
             Box::pin(self.pace_append(command.row_count())).await;

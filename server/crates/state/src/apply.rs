@@ -278,7 +278,15 @@ impl Applier {
         if self.changes_owners(&command) {
             self.effects.usage_changes.push(UsageChange::Owners);
         }
-        self.dispatch(batch, command).or_else(|refusal| {
+        let (seq_before, had_changed_catalog) = (self.last_seq, self.catalog_changed);
+        let result = self.dispatch(batch, command);
+        debug_assert!(self.last_seq >= seq_before, "I1: the last seq has decreased");
+        debug_assert!(
+            !matches!(result, Err(ApplyError::Rejected(_)))
+                || (self.last_seq, self.catalog_changed) == (seq_before, had_changed_catalog),
+            "I3: a rejected command has changed the state"
+        );
+        result.or_else(|refusal| {
             batch.rollback_to_savepoint();
             self.effects.changes.truncate(changes_before);
             self.outgoing.truncate(outgoing_before);
@@ -387,6 +395,11 @@ impl Applier {
             self.last_seq_stored = self.last_seq;
         }
         let mut effects = std::mem::take(&mut self.effects);
+        debug_assert!(
+            effects.changes.is_sorted_by(|one, next| one.seq < next.seq)
+                && effects.changes.iter().all(|one| one.seq <= self.last_seq),
+            "I6: the changes of a commit are not in the order of their seqs"
+        );
         effects.durable = std::mem::take(&mut self.durable);
         effects.last_seq = self.last_seq;
         effects.group = self.group;

@@ -56,6 +56,10 @@ impl Outbox {
     }
 
     pub fn write(&self, batch: &mut Batch) {
+        debug_assert!(
+            self.confirmed.iter().all(|count| *count <= self.end),
+            "I21: a peer has confirmed a record that does not exist"
+        );
         STATE.in_group(self.group).put(batch, &EmptyKey, self);
     }
 

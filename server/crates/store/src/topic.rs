@@ -70,6 +70,10 @@ pub fn append_all(
     let mut extent = extent(batch, partition)?;
     for mut message in messages {
         let offset = extent.end;
+        debug_assert!(
+            MESSAGES.get(batch, &(partition, offset))?.is_none(),
+            "I17: a message overwrites another"
+        );
         message.offset = offset;
         MESSAGES.put(batch, &(partition, offset), &message);
         USER_OFFSETS.put(batch, &(partition.topic, message.user, offset), &offset);

@@ -540,6 +540,10 @@ impl Conn {
                 );
                 if let Some(registration) = &sub.registration {
                     let (feed, subscriber) = (&registration.feed, &registration.subscriber);
+                    debug_assert!(
+                        subscriber.last_seq() < change.seq(),
+                        "I6: a change is sent twice or out of order"
+                    );
                     subscriber.sent(change.seq());
                     subscriber.changed(now);
                     subscriber.sent_rows.record_change(feed, &change, now);

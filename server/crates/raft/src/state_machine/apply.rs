@@ -144,6 +144,10 @@ impl<E: Environment> Worker<E> {
         draft: Option<Draft>,
     ) -> io::Result<Option<OwnResults>> {
         let position = Position::from(entry.log_id);
+        debug_assert!(
+            self.state.last.is_none_or(|last| last.index < position.index),
+            "I18: a log entry is applied again"
+        );
         self.state.last = Some(position);
         match entry.payload {
             Payload::Blank => Ok(None),

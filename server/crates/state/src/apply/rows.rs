@@ -190,6 +190,7 @@ impl<'a> SliceWriter<'a> {
         } else {
             None
         };
+        debug_assert!(old_seq < seq, "I1: a version precedes the one that it replaces");
         hot_tier::replace(batch, self.slice, old_seq, seq, &key, bytes);
         self.write_attachments(batch, &key, Some(&row))?;
         self.indexes.add(batch, &key, seq, &row)?;
@@ -221,6 +222,10 @@ impl<'a> SliceWriter<'a> {
                 key
             }
         };
+        debug_assert!(
+            hot_tier::live_seq(batch, self.slice, &key)? == Some(old_seq),
+            "I5: a hot row is not the live version of its key"
+        );
         let old = self.retire_version(batch, &key, old_seq, stored, cold_row)?;
         hot_tier::remove(batch, self.slice, old_seq, seq, &key);
         self.write_attachments(batch, &key, None)?;

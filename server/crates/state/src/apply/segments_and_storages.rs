@@ -78,6 +78,10 @@ impl Applier {
             }
             .into());
         }
+        debug_assert!(
+            is_valid_segment_range(batch, &slice, pending.seqs)?,
+            "I14: the slice has changed below a pending segment"
+        );
         let old = cold_tier::replace(batch, &slice, pending.seqs, segment)?;
         if segment.is_none() {
             self.request_manifest_update(batch, directory.table);

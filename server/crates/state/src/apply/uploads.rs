@@ -218,6 +218,10 @@ impl<'a> AttachmentWriter<'a> {
         let Some(upload) = uploads::get(batch, self.slice, id)?.filter(is_usable) else {
             return Ok(false);
         };
+        debug_assert!(
+            uploads::attachment(batch, self.slice, key, column)?.is_none(),
+            "I20: a value has two files"
+        );
         uploads::delete(batch, &upload)?;
         uploads::attach(batch, upload.place, info, key.clone(), column);
         Ok(true)

@@ -162,6 +162,10 @@ impl Applier {
             authors,
             ..
         } = write;
+        debug_assert!(
+            self.layout.group_of(&scope) == self.group,
+            "I2: a group writes the rows of another group"
+        );
         let slice = Slice::new(table, &scope);
         let indexes = self.indexes.get(&table).map_or(&[][..], Vec::as_slice);
         let watched = self.watched.contains(&table) || self.member_queries.contains_key(&table);

@@ -39,9 +39,11 @@ pub fn advance(
     let key = key_encoding::writer_key(step.slot, &request.user, &step.key.id);
     let (old_time, record) = read(batch, &key)?.unzip();
     let mut record = record.unwrap_or_default();
+    let last = record.last;
     if !record.advance(step, (request.slot, request.id.clone())) {
         return Ok(false);
     }
+    debug_assert!(record.last >= last, "I24: a writer's number has decreased");
     let time = match old_time {
         _ if step.key.is_durable => NEVER,
         Some(time) if time > now => time,

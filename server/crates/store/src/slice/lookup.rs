@@ -57,6 +57,13 @@ impl Lookup {
             }
             row = Box::pin(self.fetch(seq, &seqs)).await?;
         }
+        debug_assert!(
+            match row.as_ref().zip(self.reader.policy_filter()) {
+                Some((row, filter)) if self.reader.columns.is_none() => filter.allows(&row.0)?,
+                _ => true,
+            },
+            "I16: a lookup has returned a hidden row"
+        );
         match row {
             Some(row) => Ok(Some((seq, row))),
             None if may_be_hidden => Ok(None),

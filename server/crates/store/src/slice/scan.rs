@@ -68,6 +68,10 @@ impl BatchScan {
             None => SeqSelection::Range(range),
         };
         let segments = cold_tier::segments(&reader.snapshot, &reader.slice, seqs.span())?;
+        debug_assert!(
+            segments.is_sorted_by(|one, next| one.seqs.last < next.seqs.first),
+            "I14: segments overlap"
+        );
         let mut hot = cold_tier::hot_part(seqs.span(), &segments);
         if let Some([first, ..]) = seqs.listed_in(hot) {
             hot.first = *first;
