@@ -18,6 +18,7 @@ pub const KEYWORDS: &[&str] = &[
     "CASCADE",
     "CASE",
     "CAST",
+    "CHECK",
     "CLUSTER",
     "COLUMN",
     "COMMIT",

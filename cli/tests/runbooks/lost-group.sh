@@ -35,6 +35,7 @@ eventually has_voters $survivors
 eventually is_balanced
 follow "Check the result"
 printed mismatch && false
+printed "Found 0 violation"
 eventually kalam doctor
 has_messages alice 200
 has_messages bob 200

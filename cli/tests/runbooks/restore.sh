@@ -25,3 +25,4 @@ has_messages bob 200
 follow "Check the result"
 printed 'messages.* 400'
 printed healthy
+printed "Found 0 violation"

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
-use crate::harness::ServerProcess;
+use crate::harness::{ServerProcess, assert_no_violations};
 use crate::text_generator::SeededRng;
 
 const WRITERS: u64 = 8;
@@ -49,6 +49,7 @@ async fn kill_while_writing(durability: &str) {
         server = server.start_again().await;
         last_seq = check(&server, &mut ledgers, last_seq).await;
     }
+    assert_no_violations(&server.sql("CHECK DATABASE").await);
     server.stop().await;
 }
 

@@ -36,6 +36,12 @@ pub const USER_PASSWORD: &str = "user-password-of-tests";
 /// The name of the data directory inside a test's temporary directory.
 const DATA: &str = "data";
 
+/// Asserts that a response to `CHECK DATABASE` has no violation.
+#[track_caller]
+pub fn assert_no_violations(response: &Value) {
+    assert_eq!(response["results"][0]["rows"], json!([]), "{response}");
+}
+
 /// An in-process server.
 pub struct TestNode {
     node: Node,

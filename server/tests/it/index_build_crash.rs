@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::harness::{ServerProcess, Session};
+use crate::harness::{ServerProcess, Session, assert_no_violations};
 use crate::text_generator::SeededRng;
 
 const ROWS_PER_INSERT: u64 = 10_000;
@@ -130,6 +130,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
             "room {room}"
         );
     }
+    assert_no_violations(&server.sql("CHECK DATABASE").await);
     server.stop().await;
 }
 
@@ -145,5 +146,6 @@ async fn a_build_that_is_killed_leaves_no_index() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     server.sql_ok("CREATE INDEX by_room ON t (room)").await;
+    assert_no_violations(&server.sql("CHECK DATABASE").await);
     server.stop().await;
 }

@@ -284,6 +284,8 @@ const SUPPORTED: &[&str] = &[
     "SHOW BACKUPS",
     "SYSTEM . JOBS",
     "SYSTEM . MANIFEST",
+    "CHECK DATABASE",
+    "CHECK TABLE _",
     // The cluster.
     "CLUSTER STATUS",
     "CLUSTER LIST",

@@ -23,7 +23,9 @@ use kalam_testkit::{by_form, is_long, short_or_long};
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
-use crate::harness::{PgClient, Protocol, RESULT_CACHE, TestNode, eventually};
+use crate::harness::{
+    PgClient, Protocol, RESULT_CACHE, TestNode, assert_no_violations, eventually,
+};
 use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
@@ -215,6 +217,7 @@ async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
         failures.len(),
         failures.join("\n\n")
     );
+    assert_no_violations(&node.sql(ROOT, "CHECK DATABASE").await);
     if let Ok(node) = Arc::try_unwrap(node) {
         node.stop().await;
     }

@@ -18,8 +18,8 @@ use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
 use kalam_live::{Live, seq_gaps};
 use kalam_model::{
-    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator, TableWrite, Timestamp,
-    UserId, WriteCommand,
+    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator,
+    TableWrite, Timestamp, UserId, WriteCommand,
 };
 use kalam_state::cluster::{Availability, Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
@@ -320,7 +320,10 @@ impl Engine {
         wrap: impl FnOnce(WriteCommand) -> Command,
     ) -> Result<ApplyResult, Error> {
         debug_assert!(
-            command.writes.iter().all(|write| self.fits_table_type(write)),
+            command
+                .writes
+                .iter()
+                .all(|write| self.fits_table_type(write)),
             "I8: a write has a scope that its table cannot have"
         );
         command.packs_rows = self.is_bulk_append(&command)?;

@@ -3,6 +3,7 @@
 pub(crate) mod all_users;
 pub(crate) mod api_keys;
 pub(crate) mod backups;
+pub(crate) mod check_database;
 pub(crate) mod cluster;
 pub(crate) mod cold_tier;
 pub(crate) mod commit;

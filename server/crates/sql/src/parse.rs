@@ -328,6 +328,10 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "KILL" if input.eat("KILL SESSION") => Ok(Statement::KillSession {
             id: input.string("the id of a session")?,
         }),
+        "CHECK" if input.eat("CHECK DATABASE") => Ok(Statement::CheckDatabase { table: None }),
+        "CHECK" if input.eat("CHECK TABLE") => Ok(Statement::CheckDatabase {
+            table: Some(input.table("the name of a table")?),
+        }),
         "DESCRIBE" | "DESC" => {
             input.parser.advance_token();
             show_and_describe::describe(input)

@@ -99,6 +99,10 @@ pub enum Statement {
         if_exists: IfExists,
         cascade: bool,
     },
+    /// CHECK DATABASE, or CHECK TABLE.
+    CheckDatabase {
+        table: Option<TableRef>,
+    },
     ShowNamespaces,
     UseNamespace {
         name: String,

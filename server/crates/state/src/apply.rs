@@ -280,7 +280,10 @@ impl Applier {
         }
         let (seq_before, had_changed_catalog) = (self.last_seq, self.catalog_changed);
         let result = self.dispatch(batch, command);
-        debug_assert!(self.last_seq >= seq_before, "I1: the last seq has decreased");
+        debug_assert!(
+            self.last_seq >= seq_before,
+            "I1: the last seq has decreased"
+        );
         debug_assert!(
             !matches!(result, Err(ApplyError::Rejected(_)))
                 || (self.last_seq, self.catalog_changed) == (seq_before, had_changed_catalog),

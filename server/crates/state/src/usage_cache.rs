@@ -57,6 +57,20 @@ impl UsageCache {
         usage
     }
 
+    /// Returns the cached users.
+    pub fn users(&self) -> Vec<UserId> {
+        let entries = self.users.get().into_iter().flat_map(|users| users.iter());
+        entries.map(|(user, _)| user).collect()
+    }
+
+    /// Returns a user's cached usage, if every change since its measurement has been counted.
+    pub fn exact_bytes(&self, user: &UserId) -> Option<u64> {
+        let usage = self.users.get()?.peek(user)?;
+        let counts = usage.counts.lock();
+        let is_exact = counts.is_exact && counts.removals == self.removals.load(Ordering::Relaxed);
+        (is_exact && counts.valid_until.is_some()).then(|| counts.used_bytes.max(0) as u64)
+    }
+
     pub(crate) fn is_used(&self) -> bool {
         self.users.get().is_some()
     }

@@ -177,7 +177,7 @@ impl<'a> IndexEntries<'a> {
         Ok(page)
     }
 
-    fn stored_key(&self, values: &IndexValues, key: &RowKey) -> Vec<u8> {
+    pub(crate) fn stored_key(&self, values: &IndexValues, key: &RowKey) -> Vec<u8> {
         [&self.prefix[..], &values.bytes, &key.0].concat()
     }
 

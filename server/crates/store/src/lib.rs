@@ -19,6 +19,7 @@ pub mod hot_tier;
 pub mod idempotent_requests;
 pub mod index;
 mod inspect_wal;
+pub mod integrity;
 pub mod key_encoding;
 pub mod list_slices;
 mod outbox;

@@ -147,6 +147,6 @@ async fn i3_a_backup_of_a_cluster_becomes_a_new_cluster() {
             .await,
         json!([[3]])
     );
-    nodes[1].sql_ok("CLUSTER CHECK").await;
+    nodes[1].assert_replicas_agree(3).await;
     assert_eq!(s3.requests(), requests);
 }

@@ -1,6 +1,7 @@
 //! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
 //! by the `content*.sql` files next to them.
 
+mod integrity;
 mod postgres_schemas;
 
 use std::fs;

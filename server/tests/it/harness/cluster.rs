@@ -327,6 +327,7 @@ impl ClusterProcess {
     }
 
     /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes, and on up to three of them in each user group.
+    /// That data must pass `CHECK DATABASE`.
     pub async fn assert_replicas_agree(&self, count: usize) {
         let statuses = eventually("a response from every replica", async || {
             let response = self.sql("CLUSTER CHECK").await;
@@ -344,6 +345,12 @@ impl ClusterProcess {
             statuses,
             vec![Value::from("ok"); count + count.min(3) * (groups as usize - 1)]
         );
+        let checked = eventually("a check of every group", async || {
+            let response = self.sql("CHECK DATABASE").await;
+            (response["error"]["code"] != "CLUSTER_UNAVAILABLE").then_some(response)
+        })
+        .await;
+        super::assert_no_violations(&checked);
     }
 }
 

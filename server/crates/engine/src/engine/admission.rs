@@ -110,6 +110,11 @@ impl Engine {
         &self.rejected_writes
     }
 
+    #[must_use]
+    pub fn usage_cache(&self) -> &UsageCache {
+        &self.state.usage
+    }
+
     /// Returns the storage quota of an account, or `None` if it has none.
     #[must_use]
     pub fn quota_bytes(&self, user: &UserRecord) -> Option<u64> {

@@ -12,8 +12,9 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
 
 use crate::statements::{
-    all_users, api_keys, backups, cluster, cold_tier, connectors, ddl, dml, forwarding, kill_query,
-    live_queries, routines, routing, saved_queries, topics, user_data, users,
+    all_users, api_keys, backups, check_database, cluster, cold_tier, connectors, ddl, dml,
+    forwarding, kill_query, live_queries, routines, routing, saved_queries, topics, user_data,
+    users,
 };
 
 /// Runs one statement that is not USE and not part of a transaction.
@@ -169,6 +170,9 @@ async fn run_utility(
         Statement::Storage(statement) => cold_tier::run(env, statement).await,
         Statement::Cluster(statement) => Box::pin(cluster::run(env, statement)).await,
         Statement::Backup(statement) => Box::pin(backups::run(env, statement)).await,
+        Statement::CheckDatabase { table } => {
+            Box::pin(check_database::run(env, table.as_ref())).await
+        }
         Statement::CreateUser(create) => users::create(env, create).await,
         Statement::AlterUser { user, change } => users::alter(env, user, change).await,
         Statement::DropUser {

@@ -4,7 +4,7 @@
 
 pub(crate) mod alter_table;
 mod column_definition;
-mod constraints;
+pub(crate) mod constraints;
 pub(crate) mod create_table_from;
 mod definition_change;
 pub(crate) mod drop_relations;

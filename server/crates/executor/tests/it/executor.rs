@@ -1,5 +1,6 @@
 //! Tests of statement execution: DDL, writes, transactions, permissions and limits.
 
+mod check_database;
 mod concurrent_writes;
 mod covering_indexes;
 mod ddl;

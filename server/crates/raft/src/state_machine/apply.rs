@@ -145,7 +145,9 @@ impl<E: Environment> Worker<E> {
     ) -> io::Result<Option<OwnResults>> {
         let position = Position::from(entry.log_id);
         debug_assert!(
-            self.state.last.is_none_or(|last| last.index < position.index),
+            self.state
+                .last
+                .is_none_or(|last| last.index < position.index),
             "I18: a log entry is applied again"
         );
         self.state.last = Some(position);

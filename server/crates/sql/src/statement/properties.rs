@@ -88,6 +88,7 @@ pub enum ResultColumns {
     Membership,
     ClusterCheck,
     GroupActions,
+    Violations,
 }
 
 /// The node of a cluster that must run a statement.
@@ -180,6 +181,7 @@ impl Statement {
             }
             Self::Storage(statement) => of_storage(statement).secret(),
             Self::Cluster(statement) => of_cluster(statement).after(ReadBarrier::Cluster),
+            Self::CheckDatabase { .. } => returns(C::Violations).top_level(),
             Self::Topic(statement) => of_topic(statement),
             Self::Connector(statement) => of_connector(&statement.action),
         }

@@ -190,7 +190,10 @@ impl<'a> SliceWriter<'a> {
         } else {
             None
         };
-        debug_assert!(old_seq < seq, "I1: a version precedes the one that it replaces");
+        debug_assert!(
+            old_seq < seq,
+            "I1: a version precedes the one that it replaces"
+        );
         hot_tier::replace(batch, self.slice, old_seq, seq, &key, bytes);
         self.write_attachments(batch, &key, Some(&row))?;
         self.indexes.add(batch, &key, seq, &row)?;

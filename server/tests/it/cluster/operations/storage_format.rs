@@ -8,7 +8,9 @@ use kalam_store::{Family, Reader as _, Sync};
 use serde_json::{Value, json};
 
 use super::{assert_start_fails, open_database, recover_single, set, single_node};
-use crate::harness::{CLUSTER_SECRET, ClusterProcess, eventually, unused_address};
+use crate::harness::{
+    CLUSTER_SECRET, ClusterProcess, assert_no_violations, eventually, unused_address,
+};
 use crate::package_dir;
 
 fn unpack(node: &ClusterProcess, format: impl Display) {
@@ -41,6 +43,7 @@ async fn start_and_check_content(node: &mut ClusterProcess) {
     let response = request.bearer_auth(&session.token).send().await.unwrap();
     let response: Value = response.json().await.unwrap();
     assert_eq!(response["status"], "success", "{response}");
+    assert_no_violations(&node.sql("CHECK DATABASE").await);
 }
 
 /// Prepares the member of a fixture, which must have these members and records in these spaces.
@@ -121,6 +124,7 @@ async fn i11_a_split_member_of_format_12_starts_and_is_recovered() {
         node.sql_ok("INSERT INTO notes VALUES (4, 'new', 0)").await;
         let consumed = node.sql_ok("CONSUME FROM inserts FROM 6").await;
         assert_eq!(consumed["results"][0]["row_count"], 1, "{consumed}");
+        assert_no_violations(&node.sql("CHECK DATABASE").await);
     }
 }
 

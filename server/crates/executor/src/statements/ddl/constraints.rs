@@ -8,7 +8,7 @@
 mod add;
 mod column_changes;
 mod definition;
-mod existing_rows;
+pub(crate) mod existing_rows;
 mod names;
 mod new_column;
 pub(super) mod owner_column;

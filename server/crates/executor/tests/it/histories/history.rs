@@ -82,6 +82,8 @@ pub async fn run(seed: u64, variant: Variant) -> Result<Transcript, String> {
             return Err(format!("{lines}\nseed {seed}: {violation}"));
         }
     }
+    let violations = history.db.rows(&root(), "CHECK DATABASE").await;
+    assert_eq!(violations, "[]", "seed {seed}");
     Ok(history.transcript)
 }
 

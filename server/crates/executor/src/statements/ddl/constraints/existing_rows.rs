@@ -53,13 +53,13 @@ pub(super) async fn check(
 }
 
 /// The test that each row must pass.
-enum RowTest {
+pub(crate) enum RowTest {
     Check(CheckCondition),
     HasParent(TableNumber, ParentLookup),
 }
 
 impl RowTest {
-    fn of(rule: &ConstraintRule, def: &TableDef, catalog: &Catalog) -> Result<Self, Error> {
+    pub fn of(rule: &ConstraintRule, def: &TableDef, catalog: &Catalog) -> Result<Self, Error> {
         match rule {
             ConstraintRule::Check { sql, .. } => {
                 Ok(Self::Check(CheckCondition::compile(sql, def)?))
@@ -73,7 +73,7 @@ impl RowTest {
         }
     }
 
-    fn passes(
+    pub fn passes(
         &self,
         snapshot: &Snapshot,
         scope: Option<&Scope>,
