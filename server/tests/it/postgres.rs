@@ -1,6 +1,7 @@
 //! The PostgreSQL listener. The SQL files and the isolation tests run through it too.
 
 mod authentication;
+mod calendar_range;
 mod catalog;
 mod checkpoints;
 mod cluster;

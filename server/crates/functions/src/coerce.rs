@@ -44,7 +44,24 @@ pub fn coerce(value: Value, column: &ColumnDef) -> Result<Value, Error> {
         Some(declared) if !value.is_null() => to_declared(value, declared, column),
         _ => to_type(value, column.data_type).and_then(|value| check_length(value, column)),
     }
+    .and_then(|value| check_calendar_range(value, column))
     .map_err(|error| in_column(error, column))
+}
+
+/// Rejects a date or timestamp that has no calendar day, because it could not be returned as text. A column without a
+/// name stands for an operand, which is not stored.
+pub fn check_calendar_range(value: Value, column: &ColumnDef) -> Result<Value, Error> {
+    let days = match value {
+        // These stand for "always" and "never".
+        Value::Date(i32::MIN | i32::MAX) => return Ok(value),
+        Value::Date(days) => i64::from(days),
+        Value::Timestamp(micros) | Value::DateTime(micros) => micros.div_euclid(DAY_MICROS),
+        _ => return Ok(value),
+    };
+    if time::CALENDAR_DAYS.contains(&days) || column.name.is_empty() {
+        return Ok(value);
+    }
+    Err(Error::out_of_range(column.data_type))
 }
 
 /// Checks a value against the declared type of its column, and returns its stored form.

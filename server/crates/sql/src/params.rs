@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 
 use kalam_functions::cast::invalid;
 use kalam_functions::coerce::{
-    check_length, coerce, in_column, normalize_f32, normalize_f64, time_from_text,
+    check_calendar_range, check_length, coerce, in_column, normalize_f32, normalize_f64,
+    time_from_text,
 };
 use kalam_functions::result_types::{is_integer, is_numeric};
 use kalam_link_core::cell::value_from_cell;
@@ -84,6 +85,7 @@ pub fn bind_param(json: &Json, column: &ColumnDef) -> Result<Value, Error> {
         Some(DeclaredType::Array(element)) => array_param(json, column, element.data_type),
         Some(_) => typed_param(json, column.data_type).and_then(|value| coerce(value, column)),
     }
+    .and_then(|value| check_calendar_range(value, column))
     .map_err(|error| in_column(error, column))
 }
 

@@ -151,6 +151,16 @@ async fn values_are_stored_and_rejected_like_those_of_insert() {
         ),
         (
             "at",
+            array(TimestampMicrosecondArray::from(vec![i64::MAX])),
+            "'never'",
+        ),
+        (
+            "day",
+            array(Date32Array::from(vec![i32::MAX - 1])),
+            "'never'",
+        ),
+        (
+            "at",
             array(Int64Array::from(vec![1_700_000_000])),
             "1700000000",
         ),
@@ -206,7 +216,7 @@ async fn values_are_stored_and_rejected_like_those_of_insert() {
             &mut accepted
         }) += 1;
     }
-    assert_eq!((accepted, rejected), (13, 16));
+    assert_eq!((accepted, rejected), (13, 18));
 
     let binary = FixedSizeBinaryArray::try_from_iter([7_u128.to_be_bytes()].into_iter());
     let binary = array(binary.unwrap());

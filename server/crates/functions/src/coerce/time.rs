@@ -6,6 +6,9 @@ pub(crate) const EPOCH_DAYS_FROM_CE: i32 = 719_163;
 pub(crate) const SECOND_MICROS: i64 = 1_000_000;
 pub const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
 
+/// The days since 1970 that chrono can format: the years -262143 to 262142.
+pub(super) const CALENDAR_DAYS: std::ops::RangeInclusive<i64> = -96_465_292..=95_026_236;
+
 /// The number of fractional second digits that are stored.
 const FRACTION_DIGITS: usize = 6;
 

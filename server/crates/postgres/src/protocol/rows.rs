@@ -122,7 +122,11 @@ fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, 
         DataType::Boolean => cell.get(..1)?.into(),
         DataType::Float | DataType::Double => cell.strip_suffix(".0").map_or(text, Cow::from),
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
-            time::format(text.parse().ok()?, &types::pg_type(data_type))?.into()
+            let (number, pg_type) = (text.parse().ok()?, types::pg_type(data_type));
+            match time::infinity(number, &pg_type) {
+                Some(word) => word.into(),
+                None => time::format(number, &pg_type)?.into(),
+            }
         }
         DataType::Bytes if cell.starts_with('[') => {
             bytea::format(&serde_json::from_str::<Vec<u8>>(cell).ok()?).into()

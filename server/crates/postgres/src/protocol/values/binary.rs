@@ -83,6 +83,10 @@ pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Optio
         Type::NUMERIC => numeric::write(text, out)?,
         Type::BYTEA => out.put_slice(&bytea::parse(text)?),
         Type::UUID => out.put_slice(&parse_uuid(text)?),
+        Type::DATE if text == "infinity" => out.put_i32(i32::MAX),
+        Type::DATE if text == "-infinity" => out.put_i32(i32::MIN),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ if text == "infinity" => out.put_i64(i64::MAX),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ if text == "-infinity" => out.put_i64(i64::MIN),
         Type::DATE => {
             let midnight = time::parse_timestamp(text).filter(|micros| micros % DAY_MICROS == 0)?;
             out.put_i32(i32::try_from(midnight / DAY_MICROS - EPOCH_DAYS).ok()?);

@@ -42,6 +42,15 @@ pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
     Some(text)
 }
 
+/// Returns PostgreSQL's name for the lowest or highest number of a type, which has no calendar day.
+pub(crate) fn infinity(number: i64, pg_type: &Type) -> Option<&'static str> {
+    let max = match *pg_type {
+        Type::DATE => i64::from(i32::MAX),
+        _ => i64::MAX,
+    };
+    ((number == max).then_some("infinity")).or((number == -max - 1).then_some("-infinity"))
+}
+
 /// Appends a separator, and a number with at least `width` digits. It is several times as fast as `write!`.
 #[inline]
 fn push_digits(text: &mut String, separator: &str, number: u32, width: u32) {
