@@ -15,8 +15,8 @@ use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
 use crate::params;
 
-/// The longest IN list that is looked up by key. Longer lists cause a scan.
-const KEYS_MAX: usize = 1_000;
+/// The longest IN list that is looked up by key, which any array parameter fits into. Longer lists cause a scan.
+const KEYS_MAX: usize = kalam_functions::PARAMETERS_MAX;
 
 /// A filter of the form `pk = constant [AND pk2 = constant …] [AND rest]` or `pk IN (constants) [AND rest]`.
 #[derive(Clone, Debug)]

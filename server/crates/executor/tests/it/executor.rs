@@ -7,6 +7,7 @@ mod ddl;
 mod extended_functions;
 mod idempotency;
 mod indexes;
+mod key_lists;
 mod limits;
 mod literals_and_params;
 pub mod live_queries;

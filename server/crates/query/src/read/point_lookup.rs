@@ -20,8 +20,12 @@ use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
 use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::{RowProjection, RowSeq, mentions_seq};
 use crate::prepared::statement_cache::Prepared;
+use crate::request::long_polls;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::FoundRow;
+
+/// The amount of SQL text that takes as long to parse as one key takes to look up.
+const KEY_COST_BYTES: usize = 32;
 
 /// A primary key lookup whose table and keys are resolved.
 struct PointRead {
@@ -124,11 +128,15 @@ impl PointRead {
         let reader = env.read_with_deadline(reader).await?;
         // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
         // read.
-        self.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
+        let keys = &mut self.keys;
+        long_polls::parse(keys.len() * KEY_COST_BYTES, || {
+            keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
+        });
         let mut lookup = Lookup::new(reader);
         // All rows share one small budget, because they are evaluated on a thread that all requests share.
         let context = env.eval_within(ScanBudget::SMALL);
         for (index, key) in self.keys.iter().enumerate() {
+            long_polls::yield_between_keys(index).await;
             let Some(found) = env
                 .read_with_deadline(lookup.by_key(key, &self.keys[index + 1..]))
                 .await?

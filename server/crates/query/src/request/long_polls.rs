@@ -40,6 +40,15 @@ pub async fn write<T>(input_bytes: usize, mut write: BoxFuture<'_, T>) -> T {
     .await
 }
 
+/// Lets other requests run if a loop over keys has reached the end of a batch at `index`.
+#[inline]
+pub async fn yield_between_keys(index: usize) {
+    const BATCH_KEYS: usize = 1_024;
+    if (index + 1).is_multiple_of(BATCH_KEYS) {
+        tokio::task::yield_now().await;
+    }
+}
+
 fn outside_workers<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

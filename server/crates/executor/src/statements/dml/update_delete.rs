@@ -9,6 +9,7 @@ use kalam_planner::Error;
 use kalam_query::prepared::dml_plan::{Delete, Update, ValueSource};
 use kalam_query::prepared::primary_key_filter::KeyFilter;
 use kalam_query::prepared::row_projection::RowProjection;
+use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::policy_checks::{
     NewRow, RequiredPolicies, UpdatePolicies, check_updatable,
@@ -157,7 +158,8 @@ async fn changes_by_key(
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<Option<Vec<Change>>, Error> {
-    let mut budget = write_set.budget();
+    let (mut budget, mut old_bytes) = (write_set.budget(), 0);
+    let keeps_old_rows = can_fire(env, table, TriggerEvent::Update);
     by_key(
         env,
         plan.key.as_ref(),
@@ -176,12 +178,15 @@ async fn changes_by_key(
                 ComputedValues::None,
                 &mut budget,
             )?;
+            if keeps_old_rows {
+                count_kept_row(env, &found.row, &mut old_bytes)?;
+            }
             Ok(Change {
                 key,
                 base: found.seq,
                 old_owner: OwnerColumn::of(env, &table.def)
                     .map(|owner| owner.value(&found.row).clone()),
-                old: can_fire(env, table, TriggerEvent::Update).then_some(found.row),
+                old: keeps_old_rows.then_some(found.row),
                 new,
                 joined: Vec::new(),
             })
@@ -293,11 +298,7 @@ pub(crate) async fn delete(
             if !needs_rows {
                 found.row = Row::default();
             }
-            bytes += found.row.encoded_bytes() as u64;
-            let bytes_max = env.state.limits.query_memory_bytes;
-            if bytes > bytes_max {
-                return Err(Error::QueryMemory { bytes_max });
-            }
+            count_kept_row(env, &found.row, &mut bytes)?;
             Ok((key, found))
         },
     )
@@ -379,6 +380,16 @@ async fn delete_by_scan(
     Ok(pending)
 }
 
+/// Adds a row to the `bytes` that a statement keeps of the rows that it has looked up. Fails if they are too many.
+fn count_kept_row(env: &StatementEnv<'_>, row: &Row, bytes: &mut u64) -> Result<(), Error> {
+    *bytes += row.encoded_bytes() as u64;
+    let bytes_max = env.state.limits.query_memory_bytes;
+    if *bytes > bytes_max {
+        return Err(Error::QueryMemory { bytes_max });
+    }
+    Ok(())
+}
+
 /// Looks up the rows that a filter selects by primary key, and maps them with `each`. Returns `None` if a scan is
 /// required.
 async fn by_key<T>(
@@ -403,6 +414,7 @@ async fn by_key<T>(
     while limit.is_none_or(|limit| (rows.len() as u64) < limit.rows)
         && let Some(key) = keys.next()
     {
+        long_polls::yield_between_keys(keys.len()).await;
         env.check_time()?;
         let found = env
             .read_with_deadline(write_set.find(id, &key, keys.as_slice()))
