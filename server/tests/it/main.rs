@@ -23,6 +23,8 @@ mod large_writes;
 mod malformed_input;
 mod many_users;
 mod monitoring;
+#[cfg(target_os = "linux")]
+mod nesting;
 mod owner_columns;
 mod postgres;
 mod postgres_comparison;

@@ -10,7 +10,7 @@
 pub mod connection;
 mod coverage;
 mod differences;
-mod generator;
+pub mod generator;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

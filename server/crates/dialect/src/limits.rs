@@ -6,11 +6,16 @@
 
 pub(crate) mod batch_bytes;
 pub mod cancellation;
+pub(crate) mod filter_growth;
 pub(crate) mod function_result_size;
 pub mod memory;
+pub(crate) mod nested_types;
+pub(crate) mod plan_size;
 pub(crate) mod reduce_batch_rows;
 mod regex_search_time;
+pub(crate) mod repeated_operands;
 pub mod spilling;
+pub(crate) mod syntax_size;
 mod window_aggregate_size;
 pub(crate) mod yield_after_batch;
 

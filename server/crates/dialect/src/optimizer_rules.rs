@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
@@ -14,11 +15,14 @@ use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggreg
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
+use datafusion::physical_plan::ExecutionPlan;
 
 use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
+use crate::limits::filter_growth::allows_physical_pushdown;
+use crate::limits::plan_size::check_plan;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
@@ -26,6 +30,7 @@ use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
+type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 /// Returns DataFusion's logical optimizer rules in their default order, some of them wrapped in workarounds.
 pub fn optimizer_rules() -> Vec<Rule> {
@@ -66,7 +71,11 @@ pub fn optimizer_rules() -> Vec<Rule> {
         OptimizeProjections::new(),
         with_correct_dependencies,
     );
-    rules
+    Vec::from_iter(
+        rules
+            .into_iter()
+            .map(|rule| Arc::new(Bounded(rule)) as Rule),
+    )
 }
 
 /// A function that runs instead of a rule. It receives the original rule, so that it can call it.
@@ -83,7 +92,7 @@ fn wrap_rule<R: OptimizerRule + Send + Sync + 'static>(
         Arc::new(WrappedRule { inner, rewrite });
 }
 
-/// A DataFusion rule together with the workaround that runs in its place. It also checks for cancellation.
+/// A DataFusion rule together with the workaround that runs in its place.
 #[derive(Debug)]
 struct WrappedRule<R> {
     inner: R,
@@ -104,17 +113,83 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
         plan: LogicalPlan,
         config: &dyn OptimizerConfig,
     ) -> Result<Transformed<LogicalPlan>> {
-        cancellation::check()?;
         (self.rewrite)(&self.inner, plan, config)
     }
 }
 
 /// Returns DataFusion's physical optimizer rules. The workarounds run first, so that all other rules see their barriers.
-pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+pub fn physical_optimizer_rules() -> Vec<PhysicalRule> {
     let mut rules = vec![
         physical_rule("optional_sides", hide_outer_join_constants),
         physical_rule("keep_sort_above_offset", keep_sort_above_offset),
     ];
     rules.extend(PhysicalOptimizer::new().rules);
-    rules
+    let bounded = |rule: PhysicalRule| Arc::new(Bounded(rule)) as PhysicalRule;
+    rules.into_iter().map(bounded).collect()
+}
+
+/// A rule that does not start after its query was cancelled. A logical rule also fails if its result is too large.
+#[derive(Debug)]
+struct Bounded<R>(R);
+
+impl OptimizerRule for Bounded<Rule> {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        cancellation::check()?;
+        let rewritten = self.0.rewrite(plan, config)?;
+        if rewritten.transformed {
+            check_plan(&rewritten.data)?;
+        }
+        Ok(rewritten)
+    }
+}
+
+impl Bounded<PhysicalRule> {
+    fn may_run(&self, plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+        cancellation::check()?;
+        Ok(!self.0.name().starts_with("FilterPushdown") || allows_physical_pushdown(plan)?)
+    }
+}
+
+impl PhysicalOptimizerRule for Bounded<PhysicalRule> {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.0.schema_check()
+    }
+
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        config: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        if !self.may_run(&plan)? {
+            return Ok(plan);
+        }
+        self.0.optimize(plan, config)
+    }
+
+    fn optimize_with_context(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        context: &dyn PhysicalOptimizerContext,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        if !self.may_run(&plan)? {
+            return Ok(plan);
+        }
+        self.0.optimize_with_context(plan, context)
+    }
 }

@@ -111,6 +111,12 @@ impl ServerProcess {
         Self::start_in(Arc::clone(&self.dir), self.settings.clone(), arguments).await
     }
 
+    /// Restarts as `start_again` does, with further settings.
+    pub async fn start_again_with_settings(mut self, settings: Vec<(String, String)>) -> Self {
+        self.settings.extend(settings);
+        self.start_again().await
+    }
+
     /// Kills the process, starts a new one that must fail to start, and returns its standard error.
     pub fn failed_start(&mut self) -> String {
         self.kill();

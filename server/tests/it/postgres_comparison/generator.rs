@@ -81,6 +81,30 @@ impl Generator {
         self.fill(&form.replace("$expression", template), operands, rng)
     }
 
+    /// Returns an expression in which the operand at a random position is `hole`, with that operand's type. Returns `None`
+    /// if the template is a query, or if the expression has no operand of a column type.
+    pub fn with_hole(
+        &self,
+        template: &str,
+        hole: &str,
+        rng: &mut SeededRng,
+    ) -> Option<(String, &str)> {
+        if template.starts_with("SELECT ") || template.starts_with("WITH ") {
+            return None;
+        }
+        let mut sql = self.fill(template, Operands::Columns, rng);
+        let mut columns = Vec::new();
+        for (name, domain) in &self.domains {
+            let column = format!("{name}_a");
+            let starts = sql.match_indices(&column).map(|(start, _)| start);
+            let starts = starts.filter(|start| !sql[..*start].ends_with(char::is_alphabetic));
+            columns.extend(starts.map(|start| (start, column.len(), domain.r#type.as_str())));
+        }
+        let (start, length, data_type) = (!columns.is_empty()).then(|| rng.pick(&columns))?;
+        sql.replace_range(start..start + length, hole);
+        Some((sql, data_type))
+    }
+
     fn row(&self, id: usize, rng: &mut SeededRng) -> String {
         let columns = self.domains.values().flat_map(|domain| [domain, domain]);
         let values = Vec::from_iter(columns.map(|domain| domain.value(rng)));
@@ -107,7 +131,9 @@ impl Generator {
             let fragments = fragments.unwrap_or_else(|| panic!("unknown placeholder ${name}"));
             return self.fill(pick(fragments, rng), operands, rng);
         };
-        if operands == Operands::Any && rng.below(5) < 3 {
+        if operands == Operands::Columns {
+            format!("{name}_a")
+        } else if operands == Operands::Any && rng.below(5) < 3 {
             format!("{name}_{}", rng.pick(&["a", "b"]))
         } else if domain.bare && !rng.one_in(3) {
             domain.value(rng).to_owned()
@@ -121,6 +147,7 @@ impl Generator {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operands {
     Constants,
+    Columns,
     Any,
 }
 

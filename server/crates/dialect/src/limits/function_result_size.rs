@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 use std::sync::Arc;
 
 use super::regex_search_time::{RegexSearch, STEPS_MAX};
-use super::{VALUES_BYTES_MAX, cancellation, memory};
+use super::{VALUES_BYTES_MAX, cancellation, memory, nested_types};
 use crate::common::udf::forward_to_inner;
 
 /// The number of computation steps that count as one byte of result.
@@ -82,6 +82,7 @@ impl Growth {
             | "array_intersect" | "array_pop_back" | "array_pop_front" | "array_remove"
             | "array_remove_all" | "array_remove_n" | "array_reverse" | "array_slice"
             | "array_sort" | "array_union" | "arrays_zip" | "string_to_array" => Self::Copy,
+            "map" | "named_struct" | "struct" => Self::Copy,
             "array_to_string" => Self::Join,
             "range" | "generate_series" => Self::Series,
             "levenshtein" => Self::Quadratic,
@@ -311,7 +312,9 @@ impl ScalarUDFImpl for SizeLimitedFunction {
     forward_to_inner!(name, aliases, signature, return_type, coerce_types);
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        self.inner.return_field_from_args(args)
+        cancellation::check()?;
+        let field = self.inner.return_field_from_args(args)?;
+        nested_types::check_type(field.data_type()).map(|()| field)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

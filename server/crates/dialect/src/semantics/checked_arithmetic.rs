@@ -33,7 +33,7 @@ use super::numeric_casts::cast_as_call;
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::udf::{all_scalars, shaped_like};
-use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
+use crate::limits::{VALUES_BYTES_MAX, bounded_call, cancellation, memory};
 use crate::workarounds::strip_comparison_metadata::strip_operand_metadata;
 
 /// The analyzer rule that performs these replacements.
@@ -84,6 +84,7 @@ pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 
 /// Rewrites one expression whose children have already been rewritten.
 fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    cancellation::check()?;
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let unchanged = |left, right| {

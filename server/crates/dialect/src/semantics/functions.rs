@@ -30,6 +30,7 @@ use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
 use crate::limits::function_result_size;
+use crate::limits::nested_types::BoundedConstructors;
 use json_operators::JsonOperators;
 use scalar_function::Kernel as _;
 
@@ -96,6 +97,7 @@ pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     planners.insert(0, Arc::new(super::implicit_casts::ImplicitCasts));
     planners.push(Arc::new(super::scope_operators::ScopeOperators));
     planners.insert(0, Arc::new(array_operators::ArrayOperators));
+    planners.insert(0, Arc::new(BoundedConstructors));
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(shared::SharedOperators));
     planners.push(Arc::new(vectors::CosineOperator));

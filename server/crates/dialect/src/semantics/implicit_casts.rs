@@ -16,6 +16,7 @@ use super::functions::date_time::INTERVAL;
 use super::functions::scalar_function::{Kernel, strict_cast};
 use crate::common::scalar_values::decimal_scalar;
 use crate::common::wire_types::wire_type_of;
+use crate::limits::cancellation;
 
 /// The expression planner that adds the casts. It must precede DataFusion's planners.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ impl ExprPlanner for ImplicitCasts {
         mut expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        // DataFusion calls this for every operator, and does not check for cancellation itself.
+        cancellation::check()?;
         if let Some(typed) = typed_literal(&expr.left, &expr.op, &expr.right, schema) {
             expr.left = typed;
         } else if let Some(typed) = typed_literal(&expr.right, &expr.op, &expr.left, schema) {

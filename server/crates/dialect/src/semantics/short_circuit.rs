@@ -1,13 +1,14 @@
 //! Lets one condition protect another from errors, as in `views > 0 AND clicks / views > 2`.
 //!
 //! DataFusion evaluates each operand of AND and OR for a whole batch, and its optimizer reorders the operands. This pass
-//! runs after the optimizer. An operand then fails only on a row whose result the other operands leave open.
+//! runs after the optimizer. An operand then fails only on a row whose result the other operands leave open. The same
+//! applies to the arguments of a `coalesce` that the optimizer has not rewritten to CASE.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
-use arrow::compute::{and_kleene, or_kleene};
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::compute::{and_kleene, is_null, or_kleene};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Schema};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::config::ConfigOptions;
@@ -26,6 +27,7 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
+use crate::limits::repeated_operands::FirstNonNull;
 
 /// Applies [`short_circuit`] to an optimized plan. Table scans do so themselves, after they have chosen an index.
 pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<LogicalPlan> {
@@ -39,17 +41,15 @@ pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<L
     Ok(plan?.data)
 }
 
-/// Rewrites each AND and OR in `expr` whose operands can fail.
+/// Rewrites each AND, OR and `coalesce` in `expr` whose operands can fail.
 pub fn short_circuit(
     expr: Expr,
     schema: &DFSchema,
     props: &ExecutionProps,
 ) -> Result<Transformed<Expr>> {
-    expr.transform_down(|part| match part {
-        Expr::BinaryExpr(BinaryExpr { op, .. }) if needs_protection(&part) => {
-            Junction::call(part, op, schema, props).map(Transformed::yes)
-        }
-        _ => Ok(Transformed::no(part)),
+    expr.transform_down(|part| match needs_protection(&part) {
+        true => Junction::call(part, schema, props).map(Transformed::yes),
+        false => Ok(Transformed::no(part)),
     })
 }
 
@@ -103,8 +103,15 @@ fn filter_argument(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr
 }
 
 fn needs_protection(expr: &Expr) -> bool {
-    matches!(expr, Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or))
-        && can_fail(expr)
+    match expr {
+        Expr::BinaryExpr(binary) => {
+            matches!(binary.op, Operator::And | Operator::Or) && can_fail(expr)
+        }
+        Expr::ScalarFunction(call) if call.func.inner().is::<FirstNonNull>() => {
+            call.args[1..].iter().any(can_fail)
+        }
+        _ => false,
+    }
 }
 
 fn can_fail(expr: &Expr) -> bool {
@@ -117,13 +124,15 @@ fn can_fail(expr: &Expr) -> bool {
     found.unwrap_or(true)
 }
 
-/// The function that replaces a chain of ANDs or of ORs. Its arguments are the columns and subqueries of the chain.
+/// The function that replaces a chain of ANDs or of ORs, or a `coalesce`. Its arguments are the columns and subqueries
+/// of the chain.
 #[derive(Debug, PartialEq, Eq)]
 struct Junction {
     /// The text of the chain, for EXPLAIN.
     name: String,
-    /// The value of an operand that decides the result: false for AND, true for OR.
-    decisive: bool,
+    /// The value of an operand that decides the result: false for AND, true for OR. For `coalesce`, any value does.
+    decisive: Option<bool>,
+    data_type: ArrowType,
     is_nullable: bool,
     operands: Vec<Arc<dyn PhysicalExpr>>,
     inputs: Arc<Schema>,
@@ -137,7 +146,11 @@ impl Hash for Junction {
 }
 
 impl Junction {
-    fn call(chain: Expr, op: Operator, schema: &DFSchema, props: &ExecutionProps) -> Result<Expr> {
+    fn call(chain: Expr, schema: &DFSchema, props: &ExecutionProps) -> Result<Expr> {
+        let (op, data_type) = match &chain {
+            Expr::BinaryExpr(BinaryExpr { op, .. }) => (Some(*op), ArrowType::Boolean),
+            other => (None, other.get_type(schema)?),
+        };
         let (name, is_nullable) = (format!("({chain})"), chain.nullable(schema)?);
         let volatility = if chain.is_volatile() {
             Volatility::Volatile
@@ -170,15 +183,14 @@ impl Junction {
         arguments.push(largest_constant);
         let inputs = Arc::new(Schema::new(fields));
         let names = DFSchema::try_from(Arc::clone(&inputs))?;
-        let operands = split_binary_owned(chain.data, op)
-            .into_iter()
-            .map(|operand| {
-                let operand = short_circuit(operand, &names, props)?.data;
-                create_physical_expr(&operand, &names, props, &PhysicalPlanningContext::default())
-            });
+        let operands = operands_of(chain.data).into_iter().map(|operand| {
+            let operand = short_circuit(operand, &names, props)?.data;
+            create_physical_expr(&operand, &names, props, &PhysicalPlanningContext::default())
+        });
         let junction = Self {
             name,
-            decisive: op == Operator::Or,
+            decisive: op.map(|op| op == Operator::Or),
+            data_type,
             is_nullable,
             operands: operands.collect::<Result<_>>()?,
             inputs,
@@ -189,15 +201,15 @@ impl Junction {
 
     /// Evaluates each operand for the rows that are still open. An operand that fails runs again if a later operand
     /// decides more rows.
-    fn evaluate(&self, batch: &RecordBatch) -> Result<BooleanArray> {
-        let combine = if self.decisive { or_kleene } else { and_kleene };
-        let mut result = BooleanArray::from(vec![!self.decisive; batch.num_rows()]);
+    fn evaluate(&self, batch: &RecordBatch, decisive: bool) -> Result<BooleanArray> {
+        let combine = if decisive { or_kleene } else { and_kleene };
+        let mut result = BooleanArray::from(vec![!decisive; batch.num_rows()]);
         let mut pending = Vec::from_iter(&self.operands);
         loop {
             let mut first_failure = None;
             for operand in std::mem::take(&mut pending) {
                 cancellation::check()?;
-                let open = self.open_rows(&result);
+                let open = Self::open_rows(&result, decisive);
                 match operand.evaluate_selection(batch, &open) {
                     Ok(values) => {
                         result =
@@ -211,19 +223,44 @@ impl Junction {
             }
             match first_failure {
                 None => return Ok(result),
-                Some((error, open)) if open == self.open_rows(&result) => return Err(error),
+                Some((error, open)) if open == Self::open_rows(&result, decisive) => {
+                    return Err(error);
+                }
                 Some(_) => {}
             }
         }
     }
 
-    fn open_rows(&self, result: &BooleanArray) -> BooleanArray {
+    /// Evaluates each operand for the rows in which all earlier ones are NULL.
+    fn coalesce(&self, batch: &RecordBatch) -> Result<ArrayRef> {
+        let mut result = new_null_array(&self.data_type, batch.num_rows());
+        for operand in &self.operands {
+            cancellation::check()?;
+            let open = is_null(result.as_ref())?;
+            if open.true_count() == 0 {
+                break;
+            }
+            let values = operand.evaluate_selection(batch, &open)?;
+            result = FirstNonNull::merge(&result, &values.into_array(open.len())?)?;
+        }
+        Ok(result)
+    }
+
+    fn open_rows(result: &BooleanArray, decisive: bool) -> BooleanArray {
         let (values, nulls) = result.clone().into_parts();
-        let decided = if self.decisive { values } else { !&values };
+        let decided = if decisive { values } else { !&values };
         BooleanArray::new(
             nulls.map_or_else(|| !&decided, |valid| !&(&decided & valid.inner())),
             None,
         )
+    }
+}
+
+fn operands_of(chain: Expr) -> Vec<Expr> {
+    match chain {
+        Expr::BinaryExpr(BinaryExpr { op, .. }) => split_binary_owned(chain, op),
+        Expr::ScalarFunction(call) => call.args,
+        other => vec![other],
     }
 }
 
@@ -237,13 +274,13 @@ impl ScalarUDFImpl for Junction {
     }
 
     fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(ArrowType::Boolean)
+        Ok(self.data_type.clone())
     }
 
     fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         Ok(Arc::new(Field::new(
             "",
-            ArrowType::Boolean,
+            self.data_type.clone(),
             self.is_nullable,
         )))
     }
@@ -258,6 +295,10 @@ impl ScalarUDFImpl for Junction {
             .with_row_count(Some(rows))
             .with_match_field_names(false);
         let batch = RecordBatch::try_new_with_options(Arc::clone(&self.inputs), columns, &options)?;
-        Ok(ColumnarValue::Array(Arc::new(self.evaluate(&batch)?)))
+        let result: ArrayRef = match self.decisive {
+            Some(decisive) => Arc::new(self.evaluate(&batch, decisive)?),
+            None => self.coalesce(&batch)?,
+        };
+        Ok(ColumnarValue::Array(result))
     }
 }

@@ -45,6 +45,7 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 use crate::common::identifiers::folded_name;
 use crate::common::plan_inspection::contains_expr;
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
 use crate::workarounds::values_with_subqueries::values_to_union;
@@ -94,6 +95,7 @@ pub fn rewrite_names<R: RelationLookup>(
     let mut selects = SelectRewriter {
         relations,
         scopes: CteScopes::default(),
+        copies: CopyBudget::default(),
         exposes_seq: seq == SeqColumn::Exposed,
     };
     match walk::visit_mut(&mut query, &mut selects) {
@@ -106,6 +108,7 @@ pub fn rewrite_names<R: RelationLookup>(
 struct SelectRewriter<'a, R> {
     relations: &'a R,
     scopes: CteScopes,
+    copies: CopyBudget,
     exposes_seq: bool,
 }
 
@@ -159,8 +162,8 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
     }
 
     fn rewrite(&self, select: &mut Select, order_by: &mut Option<OrderBy>) -> Result<(), R::Error> {
-        named_windows::inline_windows(select, order_by)?;
-        order_by_names::resolve_distinct_positions(select)?;
+        named_windows::inline_windows(select, order_by, &self.copies)?;
+        order_by_names::resolve_distinct_positions(select, &self.copies)?;
         function_aliases::name_function_columns(select, order_by, self.relations, &self.scopes)?;
         set_functions::calls_to_subqueries(select)?;
         self.resolve_columns(select, order_by)?;
@@ -186,6 +189,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         let mut from = FromReader {
             relations: self.relations,
             scopes: &self.scopes,
+            copies: &self.copies,
             exposes_seq: self.exposes_seq,
             by_name,
             has_outer: false,
@@ -197,7 +201,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         }
         let has_outer = from.has_outer;
         if by_name {
-            using_columns::resolve_select(select, order_by, &parts)?;
+            using_columns::resolve_select(select, order_by, &parts, &self.copies)?;
         }
         Ok(wildcard_expansion::expand_wildcards(
             select, &parts, has_outer,

@@ -21,6 +21,7 @@ use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
 use crate::error::Error;
+use crate::limits::repeated_operands::limit_repetition;
 
 /// The name of the only column of a series.
 const VALUE: &str = "value";
@@ -85,7 +86,7 @@ fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
     let schema = DFSchema::empty();
     let constant = |arg| {
         let arg = simplifier.coerce(resolve_constant(arg)?, &schema)?;
-        simplifier.simplify(checked_expr(arg, &schema)?)
+        simplifier.simplify(limit_repetition(checked_expr(arg, &schema)?)?.data)
     };
     args.into_iter().map(constant).collect()
 }

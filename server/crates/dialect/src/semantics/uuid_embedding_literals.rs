@@ -24,12 +24,17 @@ use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::scalar_values::embedding_scalar;
 use crate::common::wire_types::wire_type;
+use crate::limits::cancellation;
 
 /// Functions that return one of their arguments.
 pub const CHOICE_FUNCTIONS: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
 
 /// The maximum number of characters of a malformed string that an error quotes.
 const SHOWN_CHARS_MAX: usize = 60;
+
+/// The longest IN list whose parameters are compared one by one, each in its own type. A longer list becomes a list of
+/// literals when its parameters are bound.
+const COMPARED_PARAMETERS_MAX: usize = 100;
 
 /// Rewrites the literals of a plan whose types are not resolved yet.
 pub fn normalize_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -52,6 +57,7 @@ fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    cancellation::check()?;
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(op) => {
             let (mut left, mut right) = (left, right);
@@ -69,7 +75,11 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             for item in &mut list {
                 changed |= normalize_literal(item, &expr, schema)?;
             }
-            if list.iter().any(|item| !matches!(item, Expr::Literal(..))) {
+            let is_constant = |item: &Expr| match item {
+                Expr::Placeholder(_) => list.len() > COMPARED_PARAMETERS_MAX,
+                other => matches!(other, Expr::Literal(..)),
+            };
+            if !list.iter().all(is_constant) {
                 return Ok(Transformed::yes(one_of(&expr, list, negated)));
             }
             Ok(Transformed::new_transformed(
@@ -173,10 +183,16 @@ fn needs_normalization(data_type: DataType) -> bool {
 
 /// Rewrites an `IN` list with non-literal items into comparisons, because DataFusion can overlook that an item is NULL.
 fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
-    let any = list
-        .into_iter()
-        .map(|item| expr.clone().eq(item))
-        .reduce(Expr::or)
+    let mut tests = Vec::from_iter(list.into_iter().map(|item| expr.clone().eq(item)));
+    // The tree is balanced, because planning a chain takes quadratic time.
+    while tests.len() > 1 {
+        let mut rest = std::mem::take(&mut tests).into_iter();
+        while let Some(left) = rest.next() {
+            tests.push(rest.next().into_iter().fold(left, Expr::or));
+        }
+    }
+    let any = tests
+        .pop()
         .unwrap_or_else(|| datafusion::prelude::lit(false));
     if negated { !any } else { any }
 }

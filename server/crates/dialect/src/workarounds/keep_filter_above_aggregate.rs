@@ -12,7 +12,9 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-/// Runs DataFusion's filter pushdown on any node other than a filter above such an aggregate.
+use crate::limits::filter_growth::keep_growing_conditions;
+
+/// Runs DataFusion's filter pushdown on any node other than a filter above such an aggregate, or one that would grow too much.
 pub(crate) fn push_down(
     rule: &PushDownFilter,
     plan: LogicalPlan,
@@ -20,6 +22,11 @@ pub(crate) fn push_down(
 ) -> Result<Transformed<LogicalPlan>> {
     if matches!(&plan, LogicalPlan::Filter(filter) if blocks_pushdown(&filter.input)) {
         return Ok(Transformed::no(plan));
+    }
+    if let LogicalPlan::Filter(filter) = &plan
+        && let Some(kept) = keep_growing_conditions(filter)?
+    {
+        return Ok(Transformed::yes(kept));
     }
     rule.rewrite(plan, config)
 }

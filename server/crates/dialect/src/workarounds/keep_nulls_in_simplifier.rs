@@ -27,9 +27,23 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use crate::common::plan_inspection::{any_expr, is_comparison};
 use crate::common::preserve_column_names::rewrite_expressions;
+use crate::limits::repeated_operands::{limit_repetition, may_repeat_operand};
 
 /// Runs DataFusion's rule on one plan node, with barriers in its expressions.
 pub(crate) fn simplify(
+    rule: &SimplifyExpressions,
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let limited = if any_expr(&plan, may_repeat_operand)? {
+        rewrite_expressions(plan, limit_repetition)?
+    } else {
+        Transformed::no(plan)
+    };
+    limited.transform_data(|plan| simplify_with_barriers(rule, plan, config))
+}
+
+fn simplify_with_barriers(
     rule: &SimplifyExpressions,
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,

@@ -28,10 +28,10 @@ use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
     CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
-    align_recursive_cte_metadata, check_clauses, enum_cast, flatten_lateral_unnests,
-    inherit_subquery_order, normalize_literals, number_duplicates, order_enums,
-    remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
-    table_function,
+    align_recursive_cte_metadata, check_clauses, check_nodes, check_plan, check_syntax, enum_cast,
+    flatten_lateral_unnests, inherit_subquery_order, normalize_literals, number_duplicates,
+    order_enums, remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names,
+    rewrite_operators, table_function,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
@@ -78,6 +78,8 @@ pub(crate) struct NameScope<'a> {
     describing: Cell<bool>,
     /// The number of relations resolved for the statement, including those inside views.
     relations: Cell<usize>,
+    /// The predicted size of the statement, including its views.
+    nodes: Cell<usize>,
     /// A cache of column names by relation. Without it, nested views would be planned twice at each level.
     columns: RefCell<BTreeMap<TableId, Vec<String>>>,
     silent_nodes: RefCell<BTreeSet<MemberId>>,
@@ -109,6 +111,7 @@ impl<'a> NameScope<'a> {
             sources: RefCell::default(),
             describing: Cell::new(false),
             relations: Cell::new(0),
+            nodes: Cell::new(0),
             columns: RefCell::default(),
             silent_nodes: RefCell::default(),
         }
@@ -135,6 +138,7 @@ impl<'a> NameScope<'a> {
         namespace: &Namespace,
     ) -> Result<LogicalPlan, Error> {
         self.relations.set(0);
+        self.nodes.set(0);
         let plan = self.plan_within(query, namespace, None, VIEW_DEPTH_MAX)?;
         // A CTE is planned once, but appears in the plan once per reference, so count the scans too.
         let mut scans = 0;
@@ -175,6 +179,7 @@ impl<'a> NameScope<'a> {
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)
             .and_then(align_recursive_cte_metadata)
+            .and_then(|plan| check_plan(&plan).map(|()| plan))
             .map_err(|error| self.convert_error(error))
     }
 
@@ -215,11 +220,14 @@ impl<'a> NameScope<'a> {
             });
         }
         rewrite_operators(&mut query)?;
+        self.nodes.set(self.nodes.get() + check_syntax(&query)?);
+        check_nodes(self.nodes.get())?;
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)
             .map_err(|error| self.convert_error(error))?;
-        number_duplicates(plan)
+        check_plan(&plan)
+            .and_then(|()| number_duplicates(plan))
             .and_then(flatten_lateral_unnests)
             .and_then(normalize_literals)
             .map_err(|error| self.convert_error(error))
@@ -274,9 +282,10 @@ impl<'a> NameScope<'a> {
     /// the statement's limit.
     pub fn describe<T>(&self, lookup: impl FnOnce() -> T) -> T {
         let was_describing = self.describing.replace(true);
-        let relations = self.relations.replace(0);
+        let (relations, nodes) = (self.relations.replace(0), self.nodes.replace(0));
         let output = lookup();
         self.relations.set(relations);
+        self.nodes.set(nodes);
         self.describing.set(was_describing);
         output
     }

@@ -11,6 +11,7 @@ use super::wildcard_expansion::exposes_seq;
 use super::{RelationLookup, using_columns};
 use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 
 /// Returns whether the clause contains a USING or NATURAL join.
 pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
@@ -84,6 +85,7 @@ pub(super) fn qualifier(factor: &TableFactor) -> Option<String> {
 pub(super) struct FromReader<'a, R> {
     pub relations: &'a R,
     pub scopes: &'a CteScopes,
+    pub copies: &'a CopyBudget,
     /// Whether tables expose `_seq`.
     pub exposes_seq: bool,
     /// Whether the clause has a USING or NATURAL join, so that column names must be looked up.
@@ -122,7 +124,8 @@ impl<R: RelationLookup> FromReader<'_, R> {
                 OutputSides::Right => right,
                 OutputSides::Both(join_kind) => {
                     self.has_outer |= join_kind != JoinKind::Inner;
-                    let (parts, equalities) = from_sources::merge(left, right, &names, join_kind);
+                    let (parts, equalities) =
+                        from_sources::merge(left, right, &names, join_kind, self.copies)?;
                     if let Some(constraint) = constraint.filter(|_| self.has_right_outer) {
                         let what = "this USING after a RIGHT or FULL JOIN of subqueries with `*`";
                         let hint = "list the columns of the subqueries, or join with ON";
@@ -141,7 +144,7 @@ impl<R: RelationLookup> FromReader<'_, R> {
         let at = left.len();
         left.append(&mut right);
         if let Some(JoinConstraint::On(condition)) = constraint {
-            using_columns::resolve(condition, &left)?;
+            using_columns::resolve(condition, &left, self.copies)?;
         }
         match sides {
             OutputSides::Left => left.truncate(at),

@@ -4,8 +4,10 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, ObjectName, PipeOperator, Query, SelectItem, SetExpr, TableAlias,
 };
 
-use super::expression_builders::{binary, call};
+use super::expression_builders::{self, binary, call, call_parts};
 use crate::common::identifiers::folded_name;
+use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 
 /// One element of the expansion of `*`.
 #[derive(Debug)]
@@ -64,31 +66,49 @@ pub(super) fn merge(
     mut right: Vec<FromPart>,
     names: &[String],
     join_kind: JoinKind,
-) -> (Vec<FromPart>, Option<Vec<Expr>>) {
+    copies: &CopyBudget,
+) -> Result<(Vec<FromPart>, Option<Vec<Expr>>), Error> {
     let mut equalities = Vec::new();
-    let merged = names.iter().map(|name| {
+    let merged = names.iter().map(|name| -> Result<FromPart, Error> {
         let (left, right) = (take(&mut left, name), take(&mut right, name));
         let is_resolved = left.is_some() && right.is_some();
-        let sides = left.clone().zip(right.clone());
-        equalities.push(sides.map(|(left, right)| binary(left, BinaryOperator::Eq, right)));
+        equalities.push(match (&left, &right) {
+            (Some(left), Some(right)) => Some(binary(
+                copies.copy(left)?,
+                BinaryOperator::Eq,
+                copies.copy(right)?,
+            )),
+            _ => None,
+        });
         let value = match join_kind {
             JoinKind::Inner => left.or(right),
             JoinKind::Left => left,
             JoinKind::Right => right,
-            JoinKind::Full => left
-                .zip(right)
-                .map(|(left, right)| call("coalesce", vec![left, right])),
+            JoinKind::Full => left.zip(right).map(|(left, right)| {
+                call(
+                    "coalesce",
+                    [left, right].into_iter().flat_map(alternatives).collect(),
+                )
+            }),
         };
-        FromPart::Merged(MergedColumn {
+        Ok(FromPart::Merged(MergedColumn {
             name: name.clone(),
             value: value.map(Box::new),
             is_resolved,
-        })
+        }))
     });
-    let mut parts = merged.collect::<Vec<_>>();
+    let mut parts = merged.collect::<Result<Vec<_>, _>>()?;
     parts.append(&mut left);
     parts.append(&mut right);
-    (parts, equalities.into_iter().collect())
+    Ok((parts, equalities.into_iter().collect()))
+}
+
+/// Returns the columns that a merged column chooses from, so that a chain of FULL JOINs needs only one `coalesce`.
+fn alternatives(mut value: Expr) -> Vec<Expr> {
+    if let Some((_, columns)) = call_parts(&mut value) {
+        return columns.into_iter().map(expression_builders::take).collect();
+    }
+    vec![value]
 }
 
 /// Removes a column from the expansion of `parts` and returns its expression. Returns `None` if its source is not

@@ -12,13 +12,15 @@ use kalam_sql::ast::{
 use super::expression_builders::visit_own_expressions;
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 
 /// Removes the WINDOW clause of `select`, and copies its definitions into the calls that use them.
 pub(super) fn inline_windows(
     select: &mut Select,
     order_by: &mut Option<OrderBy>,
+    copies: &CopyBudget,
 ) -> Result<(), Error> {
-    let mut windows = Windows::default();
+    let mut windows = Windows(HashMap::new(), copies);
     for NamedWindowDefinition(name, definition) in std::mem::take(&mut select.named_window) {
         let window = match definition {
             NamedWindowExpr::NamedWindow(other) => windows.find(&other)?,
@@ -51,15 +53,13 @@ pub(super) fn inline_windows(
 }
 
 /// The windows of one SELECT by name. None of them refers to another window.
-#[derive(Default)]
-struct Windows(HashMap<String, WindowSpec>);
+struct Windows<'a>(HashMap<String, WindowSpec>, &'a CopyBudget);
 
-impl Windows {
+impl Windows<'_> {
     fn find(&self, name: &Ident) -> Result<WindowSpec, Error> {
         let window = self.0.get(&folded_name(name));
-        window
-            .cloned()
-            .ok_or_else(|| invalid(name, "is not defined"))
+        self.1
+            .copy(window.ok_or_else(|| invalid(name, "is not defined"))?)
     }
 
     /// Copies the clauses of the window that `window` extends, if any.

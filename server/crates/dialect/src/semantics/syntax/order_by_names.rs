@@ -17,6 +17,7 @@ use super::from_sources::{name_of, quoted};
 use super::group_by_key::{expression_of, is_aggregate, reference};
 use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 use crate::semantics::scope_operators::INPUT_OR_RESULT;
 
 /// Resolves `ORDER BY count` after `SELECT count(*)`. It must run before the result columns get generated names.
@@ -51,7 +52,10 @@ pub(super) fn resolve_unnamed_columns(query: &mut Query) {
 }
 
 /// Replaces each position in DISTINCT ON with its result column. DataFusion takes the number for a constant.
-pub(super) fn resolve_distinct_positions(select: &mut Select) -> Result<(), Error> {
+pub(super) fn resolve_distinct_positions(
+    select: &mut Select,
+    copies: &CopyBudget,
+) -> Result<(), Error> {
     for term in terms(&mut None, &mut select.distinct) {
         if let Expr::Value(value) = term
             && let Value::Number(digits, _) = &value.value
@@ -65,7 +69,7 @@ pub(super) fn resolve_distinct_positions(select: &mut Select) -> Result<(), Erro
             let message = format!(
                 "DISTINCT ON position {digits} is not in the select list, or is not before `*`"
             );
-            *term = column.ok_or(Error::Plan { message })?.clone();
+            *term = copies.copy(column.ok_or(Error::Plan { message })?)?;
         }
     }
     Ok(())

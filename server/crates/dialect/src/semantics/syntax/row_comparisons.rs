@@ -9,22 +9,21 @@ use kalam_sql::{balanced, parse_query};
 
 use super::expression_builders::{binary, call_parts, take};
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 
 /// The maximum number of values in an ordering comparison. Each value makes the expression two levels deeper.
 const ORDERED_VALUES_MAX: usize = 32;
 
-/// The maximum amount of SQL that the expansion may duplicate in one query. Nested rows double it at each level.
-const REPEATED_BYTES_MAX: usize = 1 << 20;
-
-/// The expansion state of one query.
+/// The expansion of one query.
 #[derive(Default)]
 pub(super) struct RowComparisons {
-    repeated_bytes: usize,
+    /// Nested rows double their copies at each level.
+    copies: CopyBudget,
 }
 
 impl RowComparisons {
     /// Expands `expr` if it is a row comparison, and leaves any other expression unchanged.
-    pub fn expand(&mut self, expr: &mut Expr) -> Result<(), Error> {
+    pub fn expand(&self, expr: &mut Expr) -> Result<(), Error> {
         let (plain, negated) = match expr {
             Expr::BinaryOp {
                 left,
@@ -42,7 +41,7 @@ impl RowComparisons {
                 low,
                 high,
             } if is_row(row) => {
-                let copy = self.repeat(&**row)?;
+                let copy = self.copies.copy(&**row)?;
                 let above = self.compare(copy, &Op::GtEq, take(low))?;
                 (
                     binary(
@@ -93,7 +92,7 @@ impl RowComparisons {
     }
 
     /// Expands each `(a, b) IN (SELECT …)` of a WHERE clause for which NULL and false are equivalent. It needs only one join.
-    pub fn expand_filter(&mut self, filter: &mut Expr) -> Result<(), Error> {
+    pub fn expand_filter(&self, filter: &mut Expr) -> Result<(), Error> {
         match filter {
             Expr::Nested(inner) => self.expand_filter(inner)?,
             Expr::BinaryOp {
@@ -117,13 +116,8 @@ impl RowComparisons {
     }
 
     /// Builds the condition that `test` holds for the comparison of `row` with some row of a subquery.
-    fn exists(
-        &mut self,
-        row: &Expr,
-        rows: &Query,
-        test: fn(Box<Expr>) -> Expr,
-    ) -> Result<Expr, Error> {
-        let row = values(self.repeat(row)?);
+    fn exists(&self, row: &Expr, rows: &Query, test: fn(Box<Expr>) -> Expr) -> Result<Expr, Error> {
+        let row = values(self.copies.copy(row)?);
         let names = Vec::from_iter((1..=row.len()).map(|at| format!("_value_{at}")));
         let mut query = parse_query(&format!(
             "SELECT 1 FROM (SELECT 1) AS _rows ({})",
@@ -136,7 +130,7 @@ impl RowComparisons {
         if let SetExpr::Select(select) = &mut *query.body
             && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
         {
-            **subquery = self.repeat(rows)?;
+            **subquery = self.copies.copy(rows)?;
             select.selection = Some(test(Box::new(equal)));
         }
         Ok(Expr::Exists {
@@ -145,7 +139,7 @@ impl RowComparisons {
         })
     }
 
-    fn compare(&mut self, left: Expr, op: &Op, right: Expr) -> Result<Expr, Error> {
+    fn compare(&self, left: Expr, op: &Op, right: Expr) -> Result<Expr, Error> {
         if !is_row(&right) {
             return Ok(binary(left, op.clone(), right));
         }
@@ -165,7 +159,11 @@ impl RowComparisons {
         }
         let last = plain(pairs.next_back().expect("a row has at least one value"));
         pairs.try_rfold(last, |rest, (left, right)| {
-            let decides = binary(self.repeat(&left)?, strict.clone(), self.repeat(&right)?);
+            let decides = binary(
+                self.copies.copy(&left)?,
+                strict.clone(),
+                self.copies.copy(&right)?,
+            );
             Ok(binary(
                 decides,
                 Op::Or,
@@ -174,27 +172,16 @@ impl RowComparisons {
         })
     }
 
-    fn one_of(&mut self, row: &Expr, list: Vec<Expr>) -> Result<Expr, Error> {
+    fn one_of(&self, row: &Expr, list: Vec<Expr>) -> Result<Expr, Error> {
         let equals = |item| {
-            self.repeat(row)
+            self.copies
+                .copy(row)
                 .and_then(|row| self.compare(row, &Op::Eq, item))
         };
         Ok(balanced(
             list.into_iter().map(equals).collect::<Result<_, _>>()?,
             &Op::Or,
         ))
-    }
-
-    /// Clones an expression and counts it against [`REPEATED_BYTES_MAX`].
-    fn repeat<T: Clone + ToString>(&mut self, expr: &T) -> Result<T, Error> {
-        self.repeated_bytes += expr.to_string().len();
-        if self.repeated_bytes > REPEATED_BYTES_MAX {
-            return Err(too_many(
-                "bytes of SQL duplicated by row comparisons",
-                REPEATED_BYTES_MAX,
-            ));
-        }
-        Ok(expr.clone())
     }
 }
 

@@ -10,20 +10,22 @@ use super::from_sources::{FromPart, UsingResolution, name_of, quoted, resolve_na
 use super::order_by_names::terms;
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
+use crate::limits::plan_size::CopyBudget;
 
 /// Replaces the names in the clauses of a SELECT and in its ORDER BY.
 pub(super) fn resolve_select(
     select: &mut Select,
     order_by: &mut Option<OrderBy>,
     parts: &[FromPart],
+    copies: &CopyBudget,
 ) -> Result<(), Error> {
     let result_names: Option<Vec<_>> = select.projection.iter().map(name_of).collect();
     // Join conditions were already resolved, each against the tables that it joins.
     let from = std::mem::take(&mut select.from);
     for item in &mut select.projection {
-        resolve_result_column(item, parts)?;
+        resolve_result_column(item, parts, copies)?;
     }
-    resolve(select, parts)?;
+    resolve(select, parts, copies)?;
     select.from = from;
     // A bare name in ORDER BY refers to a result column, if there is one.
     let is_result = |name| {
@@ -33,20 +35,24 @@ pub(super) fn resolve_select(
     };
     for term in terms(order_by, &mut None) {
         if !matches!(term, Expr::Identifier(name) if is_result(folded_name(name))) {
-            resolve(term, parts)?;
+            resolve(term, parts, copies)?;
         }
     }
     Ok(())
 }
 
 /// Resolves a result column that is a bare USING column, and keeps its name.
-fn resolve_result_column(item: &mut SelectItem, parts: &[FromPart]) -> Result<(), Error> {
+fn resolve_result_column(
+    item: &mut SelectItem,
+    parts: &[FromPart],
+    copies: &CopyBudget,
+) -> Result<(), Error> {
     let SelectItem::UnnamedExpr(Expr::Identifier(column)) = item else {
         return Ok(());
     };
     let name = folded_name(column);
     if let Some(value) = value(parts, &name)? {
-        *item = result_column(value.clone(), &name);
+        *item = result_column(copies.copy(value)?, &name);
     }
     Ok(())
 }
@@ -63,12 +69,16 @@ pub(super) fn result_column(value: Expr, name: &str) -> SelectItem {
 }
 
 /// Replaces the names in `node`, except in its subqueries, where they may refer to something else.
-pub(super) fn resolve(node: &mut impl VisitMut, parts: &[FromPart]) -> Result<(), Error> {
+pub(super) fn resolve(
+    node: &mut impl VisitMut,
+    parts: &[FromPart],
+    copies: &CopyBudget,
+) -> Result<(), Error> {
     visit_own_expressions(node, |expr| {
         if let Expr::Identifier(column) = expr
             && let Some(value) = value(parts, &folded_name(column))?
         {
-            *expr = value.clone();
+            *expr = copies.copy(value)?;
         }
         Ok(())
     })

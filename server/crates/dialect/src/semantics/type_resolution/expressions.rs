@@ -22,6 +22,7 @@ use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values};
 use crate::common::plan_inspection::is_comparison;
 use crate::common::wire_types::wire_type_of;
+use crate::limits::cancellation;
 use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
 use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::array_call::ArrayCall;
@@ -60,6 +61,7 @@ impl<'a> ExprScope<'a> {
     }
 
     pub fn resolve(&self, expr: Expr) -> Result<(Expr, TypeInfo)> {
+        cancellation::check()?;
         let mut parts = Vec::new();
         let resolved = as_operator(expr).map_children(|part| {
             let (part, typed) = self.resolve(part)?;
