@@ -545,6 +545,9 @@ pub enum MetaCommand {
         expires_at: Timestamp,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         retry_key: Option<String>,
+        /// Whether `from` may be newer than the family, which happens after a restore. Needs cluster level 15.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        accepts_newer: bool,
     },
     /// Revokes a refresh token family on logout. Idempotent.
     RevokeRefresh {

@@ -1,16 +1,19 @@
 //! Refresh token rotation with reuse detection.
 //!
 //! A login starts a token family, and each refresh advances the family to its next generation. A token of an older
-//! generation was stolen or replayed, so using one revokes the whole family. The server crate encodes and signs the
-//! token itself.
+//! generation was stolen or replayed, so using one revokes the whole family. A token of a newer generation was issued
+//! after the backup from which the database was restored, and is valid. The server crate encodes and signs the token itself.
 
 use std::sync::Arc;
 
 use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
 use kalam_state::{Error, expect_done, unexpected};
-use kalam_store::system_records;
+use kalam_store::{cluster_records, system_records};
 
 use crate::users::{Users, random_hex};
+
+/// The first cluster level at which a family accepts a generation that is newer than its own.
+const NEWER_GENERATION_LEVEL: u32 = 15;
 
 /// The length of a family id. With 128 bits, it cannot be guessed.
 const FAMILY_BYTES: usize = 16;
@@ -50,9 +53,13 @@ impl Users {
         expires_at: Timestamp,
         retry_key: Option<String>,
     ) -> Result<(Arc<UserRecord>, RefreshFamily), Error> {
+        let accepts_newer =
+            cluster_records::level(&self.store.snapshot())? >= NEWER_GENERATION_LEVEL;
+        // The stored expiry is that of the stored generation. The caller has checked the expiry of the token.
+        let is_newer = |family: &RefreshFamily| accepts_newer && from > family.generation;
         let family = system_records::REFRESH_FAMILIES
             .get(&self.store.snapshot(), id)?
-            .filter(|family| !family.revoked && family.expires_at > now)
+            .filter(|family| !family.revoked && (family.expires_at > now || is_newer(family)))
             .ok_or(Error::InvalidRefreshToken)?;
         match self
             .meta(MetaCommand::RotateRefresh {
@@ -60,6 +67,7 @@ impl Users {
                 from,
                 expires_at,
                 retry_key: retry_key.clone(),
+                accepts_newer,
             })
             .await?
         {

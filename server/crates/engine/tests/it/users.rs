@@ -324,6 +324,23 @@ async fn reusing_a_refresh_token_revokes_its_family() {
 }
 
 #[tokio::test]
+async fn a_refresh_token_from_after_a_backup_works_once() {
+    let engine = engine();
+    let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();
+    let users = engine.users();
+    // The generation in the backup can have expired.
+    for expires_at in [at(5_000), at(0)] {
+        let family = users.start_refresh(&alice, expires_at).await.unwrap();
+        assert_eq!(rotate(&engine, &family, 5).await.unwrap(), 6);
+        assert_eq!(rotate(&engine, &family, 6).await.unwrap(), 7);
+        for generation in [5, 7, 9] {
+            let rotated = rotate(&engine, &family, generation).await;
+            assert!(matches!(rotated, Err(Error::InvalidRefreshToken)));
+        }
+    }
+}
+
+#[tokio::test]
 async fn logout_expiry_and_account_changes_invalidate_refresh_tokens() {
     let engine = engine();
     let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();

@@ -63,7 +63,8 @@ impl Applier {
                 from,
                 expires_at,
                 retry_key,
-            } => self.rotate(batch, &id, from, expires_at, retry_key),
+                accepts_newer,
+            } => self.rotate(batch, &id, from, expires_at, retry_key, accepts_newer),
             M::RevokeRefresh { id } => self.revoke(batch, &id),
             M::PurgeRefreshFamilies { ids, ended_before } => {
                 system_records::purge_refresh_families(batch, &ids, ended_before)?;

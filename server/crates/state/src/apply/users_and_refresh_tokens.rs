@@ -173,6 +173,7 @@ impl Applier {
         from: u32,
         expires_at: Timestamp,
         retry_key: Option<String>,
+        accepts_newer: bool,
     ) -> Result<ApplyResult, ApplyError> {
         let family = system_records::REFRESH_FAMILIES
             .get(batch, id)?
@@ -187,7 +188,8 @@ impl Applier {
             // The client has abandoned this attempt, which a paused node may deliver long afterwards.
             return Ok(ApplyResult::Rejected(Rejection::Stale));
         }
-        if (family.generation != from && !is_retry) || !unchanged {
+        let is_unused = from == family.generation || (accepts_newer && from > family.generation);
+        if !(is_unused || is_retry) || !unchanged {
             self.effects.users.insert(family.user.clone());
             system_records::REFRESH_FAMILIES.put(
                 batch,

@@ -70,6 +70,7 @@ impl LogGenerator {
                 from,
                 expires_at: self.time(),
                 retry_key: None,
+                accepts_newer: cluster_records::level(&self.fixture.store.snapshot()).unwrap() >= 15,
             },
             _ => MetaCommand::RevokeRefresh { id },
         })
