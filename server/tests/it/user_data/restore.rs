@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{rejected, rows, set_up};
-use crate::harness::TestNode;
+use crate::harness::{TestNode, eventually};
 use crate::ws::test_client::Client;
 
 const NOTES: &str = "SELECT * FROM notes ORDER BY id";
@@ -386,5 +386,31 @@ async fn a_restore_can_add_more_postings_than_one_statement() {
     assert_eq!(restore(&node, &dir).await, json!([90, 0, 0, ""]));
     let found = "SELECT count(*)::INT FROM text_search('notes', 'body', 'w2999')";
     assert_eq!(rows(&node, "ann", found).await, json!([[90]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_leaves_out_the_rows_whose_retention_period_has_passed() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    let create = "CREATE USER TABLE visits (id INT PRIMARY KEY, code INT UNIQUE)";
+    node.sql_ok("root", create).await;
+    let set_period = async |seconds: &str| {
+        let sql = format!("ALTER TABLE visits SET TBLPROPERTIES (RETENTION_SECONDS = {seconds})");
+        node.sql_ok("root", &sql).await;
+    };
+    node.sql_ok("ann", "INSERT INTO visits VALUES (1, 1)").await;
+    node.sql_ok("root", "STORAGE FLUSH TABLE visits").await;
+    node.sql_ok("ann", "INSERT INTO visits VALUES (2, 2)").await;
+    let dir = back_up(&node).await;
+
+    set_period("1").await;
+    let ids = async || rows(&node, "ann", "SELECT id FROM visits ORDER BY id").await;
+    eventually("the expiry", async || (ids().await == json!([])).then_some(())).await;
+    assert_eq!(restore(&node, &dir).await, json!([0, 0, 0, ""]));
+
+    set_period("86400").await;
+    assert_eq!(restore(&node, &dir).await, json!([2, 0, 0, ""]));
+    assert_eq!(ids().await, json!([[1], [2]]));
     node.stop().await;
 }

@@ -48,18 +48,18 @@ fn check_link(
         let constraint = child.table.def.constraint(&link.name);
         constraint.is_some_and(|one| child.has_saved_columns(one))
     });
-    let children = match saved {
-        Some(saved) => saved.backup.clone(),
-        None => reader(&view.snapshot, &link.child, user),
+    let (children, seqs) = match saved {
+        Some(saved) => (saved.backup.clone(), saved.unexpired),
+        None => (reader(&view.snapshot, &link.child, user), SeqRange::ALL),
     };
-    let mut rows = children.rows(SeqRange::ALL, Direction::Forward)?;
+    let mut rows = children.rows(seqs, Direction::Forward)?;
     while let Some((_, mut row)) = block_on(rows.next())? {
         if job.is_finished() {
             return Err(UserDataError::Cancelled);
         }
         match (saved, child) {
             (Some(saved), _) => row = saved.convert(row)?.1,
-            (None, Some(child)) if child.backup.seq_of(&child.key_of(&row)?)?.is_none() => continue,
+            (None, Some(child)) if !child.has_saved_row(&child.key_of(&row)?)? => continue,
             (None, _) => {}
         }
         if let Some(key) = link.to_parent.key_of(&row)

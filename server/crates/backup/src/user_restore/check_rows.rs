@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::hash::Hasher as _;
 
 use kalam_engine::Job;
-use kalam_model::{ConstraintState, SeqRange};
+use kalam_model::ConstraintState;
 use kalam_segment::block_on;
 use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::{Direction, Snapshot};
@@ -26,7 +26,7 @@ pub(super) fn check(
 ) -> Result<u64, UserDataError> {
     let (current, is_insertable) = (pair.current(current), pair.check_insertable().is_ok());
     let mut seen = vec![HashSet::<[u64; 2]>::new(); pair.new_indexes.len()];
-    let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
+    let mut saved = pair.backup.rows(pair.unexpired, Direction::Forward)?;
     let is_decided = |name: &str| {
         let constraint = pair.table.def.constraint(name);
         constraint

@@ -252,8 +252,10 @@ impl<'a> CommandPlanner<'a> {
 
     fn saved_state(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Wanted, UserDataError> {
         Ok(match block_on(self.saved.by_key(key, upcoming))? {
-            Some((_, row)) => Wanted::Saved(self.pair.convert(row)?.1),
-            None => Wanted::Absent,
+            Some((seq, row)) if self.pair.unexpired.contains(seq) => {
+                Wanted::Saved(self.pair.convert(row)?.1)
+            }
+            _ => Wanted::Absent,
         })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
-    ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind,
+    ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind,
     TableNumber, Timestamp, UserId, Value,
 };
 use kalam_sql::{EvalContext, Expr, RowValues};
@@ -22,6 +22,9 @@ pub(super) struct TablePair {
     /// The table's definition in the backup.
     pub saved: TableDef,
     pub backup: SliceReader,
+    /// The versions in the backup that the table's retention period still covers. Older rows count as absent, because
+    /// writing them would restart their period.
+    pub unexpired: SeqRange,
     pub files: RestoredFiles,
     /// The indexes whose rules the rows in the backup are not known to satisfy.
     pub new_indexes: Vec<Arc<IndexDef>>,
@@ -65,6 +68,7 @@ pub(super) fn match_tables(
                 user: user.clone(),
                 saved: TableDef::clone(layouts.current()),
                 backup: rows,
+                unexpired: unexpired(&table.def),
                 files: RestoredFiles::new(engine, backup),
                 new_indexes: new_indexes(table, backup)?,
                 sources,
@@ -107,6 +111,12 @@ fn successor<'a>(
 impl TablePair {
     pub fn number(&self) -> TableNumber {
         self.table.def.number
+    }
+
+    /// Returns whether the backup has an unexpired row with this key.
+    pub fn has_saved_row(&self, key: &RowKey) -> Result<bool, UserDataError> {
+        let seq = self.backup.seq_of(key)?;
+        Ok(seq.is_some_and(|seq| self.unexpired.contains(seq)))
     }
 
     /// Returns the backup's column that supplies the current column at `position`.
@@ -248,6 +258,14 @@ pub(super) fn reader(snapshot: &Snapshot, layouts: &Arc<Layouts>, user: &UserId)
     let slice = Slice::new(layouts.current().number, &Scope::User(user.clone()));
     // The time matters only for STREAM tables.
     SliceReader::new(snapshot, layouts, slice, Timestamp::default())
+}
+
+fn unexpired(table: &TableDef) -> SeqRange {
+    let period = table.options.retention_seconds;
+    period.map_or(SeqRange::ALL, |seconds| {
+        let oldest = Timestamp::now().minus_ms(u64::from(seconds) * 1_000);
+        SeqRange::new(SeqId::at_time(oldest.unix_ms()), SeqRange::ALL.last)
+    })
 }
 
 fn has_rows(reader: &SliceReader) -> Result<bool, UserDataError> {

@@ -82,7 +82,7 @@ impl<'a> DifferenceWriter<'a> {
     }
 
     fn write_saved_rows(&mut self, pair: &TablePair) -> Result<(), UserDataError> {
-        let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
+        let mut saved = pair.backup.rows(pair.unexpired, Direction::Forward)?;
         while let Some((_, row)) = block_on(saved.next())? {
             let (key, row) = pair.convert(row)?;
             self.compared_rows += 1;
@@ -111,7 +111,7 @@ impl<'a> DifferenceWriter<'a> {
         while let Some((_, row)) = block_on(current.next())? {
             self.check_running()?;
             let key = pair.key_of(&row)?;
-            if pair.backup.seq_of(&key)?.is_some() {
+            if pair.has_saved_row(&key)? {
                 continue;
             }
             if parents == Parents::Keep && has_children(pair, &view, &key)? {
