@@ -389,3 +389,48 @@ async fn copy_and_batched_writes_check_the_owner_and_subscribers_see_a_purge() {
     drop((client, postgres));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flush_or_compaction_changes_no_usage_of_an_owner() {
+    let node = TestNode::start().await;
+    for user in ["ann", "bob"] {
+        node.create_user(user, "user").await;
+    }
+    let root = FileClient::of(&node, "root").await.0;
+    let usage = async || {
+        let sql = "SELECT used_bytes::INT FROM system.storage_usage WHERE user_id IN ('ann', 'bob') ORDER BY user_id";
+        let rows = run(&root, sql).await;
+        [0, 1].map(|row| rows[row][0].as_u64().unwrap())
+    };
+    let fill = |table: &str| {
+        format!(
+            "CREATE SHARED TABLE {table} (id INT PRIMARY KEY, author TEXT, body TEXT, extra JSONB, score DOUBLE);
+            INSERT INTO {table} SELECT value, 'ann', 'hi', NULL, 1.5 FROM generate_series(1, 600);
+            INSERT INTO {table} VALUES (-1, 'bob', repeat('x', 100000), '[1]', NULL), (-2, 'bob', 'hi', NULL, NULL)"
+        )
+    };
+    let own = |table: &str| {
+        format!("ALTER TABLE {table} SET TBLPROPERTIES (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE')")
+    };
+    run(&root, &format!("{}; {}", fill("posts"), own("posts"))).await;
+    let hot = usage().await;
+    assert!(hot[0] < 50_000 && hot[1] > 100_000, "{hot:?}");
+    run(&root, "STORAGE FLUSH TABLE posts").await;
+    assert_eq!(usage().await, hot);
+
+    run(&root, "DELETE FROM posts WHERE id = -1").await;
+    let smaller = usage().await;
+    assert_eq!(smaller, [hot[0], hot[0] / 600]);
+    run(&root, "STORAGE COMPACT TABLE posts").await;
+    assert_eq!(usage().await, smaller);
+
+    // A segment from before the owner column gets its sizes when it is rewritten.
+    let older = format!(
+        "DROP TABLE posts; {}; STORAGE FLUSH TABLE older; {}; STORAGE COMPACT TABLE older",
+        fill("older"),
+        own("older")
+    );
+    run(&root, &older).await;
+    assert_eq!(usage().await, hot);
+    node.stop().await;
+}

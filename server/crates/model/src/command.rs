@@ -26,7 +26,7 @@ use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
-use crate::segment::{FileRecordChange, PendingSegment, Segment, SliceDirectory};
+use crate::segment::{FileRecordChange, PendingSegment, RowSizes, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
 use crate::storage_definition::StorageDef;
@@ -78,6 +78,9 @@ pub enum Command {
     AddSegment {
         begun: PendingSegment,
         segment: Option<Box<Segment>>,
+        /// The sizes of the segment's rows, if they have owners. Needs cluster level 15.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        row_sizes: Vec<RowSizes>,
     },
     /// Cancels the slice's pending segment. Idempotent.
     AbandonSegment { table: TableNumber, scope: Scope },

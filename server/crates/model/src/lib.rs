@@ -94,7 +94,7 @@ pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
 pub use segment::{
-    ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, Segment,
+    ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, RowSizes, Segment,
     SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;

@@ -60,6 +60,42 @@ pub struct ColumnSummary {
     pub nulls: u64,
 }
 
+/// The uncompressed sizes of consecutive rows of a segment, with which quotas charge each owner for their own rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowSizes {
+    /// The sequence number of the last row.
+    pub last: SeqId,
+    /// The difference between each row's sequence number and the previous one. The first row has its whole number.
+    steps: Vec<u64>,
+    bytes: Vec<u64>,
+}
+
+impl RowSizes {
+    /// The number of rows per record. Measuring one row decodes its whole record.
+    const ROWS_MAX: usize = 256;
+
+    /// Adds a row to the records of a segment. Rows must be added in the order of their sequence numbers.
+    pub fn append(records: &mut Vec<Self>, seq: SeqId, bytes: u64) {
+        let open = records.pop_if(|record| record.steps.len() < Self::ROWS_MAX);
+        let mut record = open.unwrap_or_default();
+        record.steps.push(seq.0 - record.last.0);
+        record.bytes.push(bytes);
+        record.last = seq;
+        records.push(record);
+    }
+
+    /// Returns the size of a row, or `None` if the record lacks the row.
+    #[must_use]
+    pub fn bytes_of(&self, seq: SeqId) -> Option<u64> {
+        let mut current = 0_u64;
+        let position = self.steps.iter().position(|step| {
+            current = current.saturating_add(*step);
+            current == seq.0
+        })?;
+        self.bytes.get(position).copied()
+    }
+}
+
 /// A segment whose set of rows is fixed and whose file is still being written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingSegment {

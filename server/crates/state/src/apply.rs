@@ -352,7 +352,8 @@ impl Applier {
             Command::AddSegment {
                 begun: pending,
                 segment,
-            } => self.add_segment(batch, &pending, segment.as_deref()),
+                row_sizes,
+            } => self.add_segment(batch, &pending, segment.as_deref(), &row_sizes),
             Command::AbandonSegment { table, scope } => {
                 let slice = Slice::new(table, &scope);
                 self.abandon_segments(batch, |other| *other == slice)

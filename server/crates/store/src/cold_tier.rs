@@ -14,6 +14,7 @@ pub mod file_records;
 mod missing_files;
 pub(crate) mod read_segment;
 pub mod rebuild_database;
+pub mod row_sizes;
 pub mod storage_owner;
 
 use std::collections::BTreeSet;
@@ -232,6 +233,7 @@ pub fn take_segments(
     for segment in &old {
         SEGMENTS.delete(batch, &(slice.clone(), segment.seqs.last));
         clear_dead_rows(batch, slice, segment.name)?;
+        row_sizes::clear(batch, slice, segment.name)?;
     }
     Ok(old)
 }

@@ -215,8 +215,7 @@ fn move_segments_to_local(store: &Store) -> Result<Vec<LiveSegment>, Error> {
         for (table, scope, mut segment) in page {
             let key = (Slice::new(table, &scope), segment.seqs.last);
             let Some(def) = tables.get(&table) else {
-                cold_tier::clear_dead_rows(&mut batch, &key.0, segment.name)?;
-                SEGMENTS.delete(&mut batch, &key);
+                cold_tier::take_segments(&mut batch, &key.0, segment.seqs)?;
                 continue;
             };
             segment.place = claim_directory(&mut batch, table, &def.id, &scope)?;

@@ -1,14 +1,13 @@
 //! Measures the storage that a user's rows and files take, as quotas count it.
 //!
-//! A hot row counts with its uncompressed size, and a cold row with its share of the segment file. Deleted and expired
-//! rows do not count, even if their space has not been reclaimed yet.
+//! [`StorageUsage::measure`] states the rule.
 
 use kalam_model::{
-    Row, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload, UserId,
+    Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload, UserId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::cold_tier::{self, ColdSummary};
+use crate::cold_tier::{self, ColdSummary, row_sizes};
 use crate::db::Reader;
 use crate::error::Error;
 use crate::hot_tier::{self, Direction};
@@ -67,6 +66,20 @@ pub struct StorageUsage {
 
 impl StorageUsage {
     /// Measures the user's slices and owned rows of `tables`. The node that stores them reads all their hot rows, and no segment file.
+    ///
+    /// A user is charged for the live rows of their own slices, and for the live rows of SHARED tables whose owner column names
+    /// them. Deleted and expired rows do not count, even if their space has not been reclaimed yet. An owned row counts only
+    /// once the index on the owner column is built. Each row counts 32 bytes for its keys, plus one of these sizes:
+    ///
+    /// | Row | Size |
+    /// |---|---|
+    /// | Hot | The length of its stored encoding |
+    /// | Cold and owned | The length of its hot encoding in the segment's schema version, which [`row_sizes`] records |
+    /// | Cold and owned, in a segment without such records | `segment.bytes / segment.rows` |
+    /// | Cold, in the user's own slice | All live rows of a segment together count `segment.bytes * live_rows / segment.rows`. |
+    ///
+    /// A segment lacks the records if it was written below cluster level 15 or before the table had an owner column, or if
+    /// `--recover` has found it. A finished upload counts its size, for the slice's user, or in a SHARED table for its uploader.
     pub fn measure<'a>(
         snapshot: &Snapshot,
         tables: impl IntoIterator<Item = &'a TableDef>,
@@ -135,11 +148,25 @@ impl StorageUsage {
         let listed = owned_rows::list(snapshot, &layouts, user)?;
         let slice = Slice::new(table, &Scope::Shared);
         let segments = cold_tier::segments(snapshot, &slice, SeqRange::ALL)?;
+        let mut sizes = None::<RowSizes>;
         for &seq in listed.iter().flat_map(|listed| listed.seqs.iter()) {
-            match segments.get(segments.partition_point(|segment| segment.seqs.last < seq)) {
-                Some(segment) => self.cold_bytes += segment.bytes / segment.rows.max(1) + KEY_BYTES,
-                None => self.hot_bytes += hot_row_bytes(snapshot, &slice, seq)?.unwrap_or(0),
+            let position = segments.partition_point(|segment| segment.seqs.last < seq);
+            let Some(segment) = segments.get(position) else {
+                self.hot_bytes += hot_row_bytes(snapshot, &slice, seq)?.unwrap_or(0);
+                continue;
+            };
+            // The index can have stale entries.
+            if !segment.seqs.contains(seq) || cold_tier::is_dead(snapshot, &slice, segment.name, seq)? {
+                continue;
             }
+            if sizes.as_ref().is_none_or(|sizes| sizes.last < seq) {
+                sizes = row_sizes::find(snapshot, segment, seq)?;
+            }
+            let bytes = match &sizes {
+                Some(sizes) => sizes.bytes_of(seq),
+                None => Some(segment.bytes / segment.rows.max(1)),
+            };
+            self.cold_bytes += bytes.map_or(0, |bytes| bytes + KEY_BYTES);
         }
         Ok(())
     }

@@ -239,13 +239,13 @@ pub fn add_segment(snapshot: &Snapshot, pending: PendingSegment) -> Command {
     let storage = cold_tier::storage(snapshot, &pending.folder.place.storage).unwrap();
     let mut builder = SegmentBuilder::new(snapshot, &layouts, pending.clone()).unwrap();
     while block_on(builder.step()).unwrap() {}
-    let segment = builder
-        .finish(at(0))
-        .unwrap()
-        .map(|built| Box::new(block_on(built.store(&storage)).unwrap()));
+    let built = builder.finish(at(0)).unwrap();
+    let row_sizes = built.as_ref().map(|built| built.row_sizes.clone());
+    let segment = built.map(|built| Box::new(block_on(built.store(&storage)).unwrap()));
     Command::AddSegment {
         begun: pending,
         segment,
+        row_sizes: row_sizes.unwrap_or_default(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Chooses the seq range of a slice's next segment. A job plans again after each segment, until its goal is reached.
 
 use kalam_model::{Segment, SeqId, SeqRange, SliceDirectory, Timestamp};
-use kalam_store::cold_tier::{self, HotRun, directories};
+use kalam_store::cold_tier::{self, HotRun, directories, row_sizes};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
 use crate::retention::windows;
@@ -177,6 +177,7 @@ impl SegmentPlanner<'_> {
             SliceGoal::Export { until } | SliceGoal::Compact { until } => {
                 segment.name <= until
                     && (dead()? > 0
+                        || row_sizes::are_missing(self.snapshot, self.layouts.current(), segment)?
                         || !directories::is_current(self.layouts, self.directory, segment)?)
             }
             SliceGoal::Clean { until, now } => {

@@ -257,6 +257,7 @@ pub(super) fn discard(
             expect_done(handles.proposer.propose_blocking(Command::AddSegment {
                 begun: pending,
                 segment: None,
+                row_sizes: Vec::new(),
             })?)?
         }
         _ => return Err(Error::Conflict),

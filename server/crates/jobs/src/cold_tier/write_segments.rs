@@ -218,12 +218,13 @@ fn write_planned(
             Ok(built)
         });
         match built {
-            Ok(built) => storing.push(async move {
+            Ok(mut built) => storing.push(async move {
+                let row_sizes = built.as_mut().map(|built| std::mem::take(&mut built.row_sizes));
                 let stored = match built {
                     Some(built) => built.store(&planned_segment.storage).await.map(Some),
                     None => Ok(None),
                 };
-                (task, planned_segment.plan, pending, stored)
+                (task, planned_segment.plan, pending, row_sizes, stored)
             }),
             Err(error) => run.handle_task_error(task, error)?,
         }
@@ -241,13 +242,14 @@ fn write_planned(
     )?;
 
     let (mut adding, mut commands) = (Vec::new(), Vec::new());
-    for (task, plan, pending, stored) in stored {
+    for (task, plan, pending, row_sizes, stored) in stored {
         match stored {
             Ok(segment) => {
                 adding.push((task, plan, segment.as_ref().map(|segment| segment.bytes)));
                 commands.push(Command::AddSegment {
                     begun: pending,
                     segment: segment.map(Box::new),
+                    row_sizes: row_sizes.unwrap_or_default(),
                 });
             }
             Err(error) => run.handle_task_error(task, error.into())?,

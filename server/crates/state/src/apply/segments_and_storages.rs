@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
+    RowSizes,
     ApplyResult, FileRecordChange, FileTask, OutboxRecord, PendingSegment, RaftGroup, Rejection,
     Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind,
     TableNumber,
@@ -62,6 +63,7 @@ impl Applier {
         batch: &mut Batch,
         pending: &PendingSegment,
         segment: Option<&Segment>,
+        row_sizes: &[RowSizes],
     ) -> Result<ApplyResult, ApplyError> {
         let (directory, slice) = (&pending.folder, Slice::of(&pending.folder));
         if self.pending_segments.get(&slice) != Some(pending) {
@@ -83,8 +85,9 @@ impl Applier {
             "I14: the slice has changed below a pending segment"
         );
         let old = cold_tier::replace(batch, &slice, pending.seqs, segment)?;
-        if segment.is_none() {
-            self.request_manifest_update(batch, directory.table);
+        match segment {
+            Some(segment) => cold_tier::row_sizes::put(batch, &slice, segment.name, row_sizes),
+            None => self.request_manifest_update(batch, directory.table),
         }
         system_records::PENDING_SEGMENTS.delete(batch, &slice);
         for replaced in directories_of(directory.table, &directory.scope, old) {

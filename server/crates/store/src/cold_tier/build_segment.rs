@@ -6,15 +6,17 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use kalam_model::{
-    ColumnDef, ColumnSummary, PendingSegment, Segment, SeqRange, TableDef, Timestamp, Value,
+    ColumnDef, ColumnSummary, PendingSegment, Row, RowSizes, Segment, SeqRange, TableDef, Timestamp, Value,
 };
 use kalam_segment::{Storage, Writer, file_names};
 
 use super::read_segment::{bound_type, schema_of, seqs_of};
+use super::row_sizes;
 use crate::arrow_values::stored_values;
 use crate::error::Error;
 use crate::hot_tier::Direction;
 use crate::key_encoding::Slice;
+use crate::row_codec;
 use crate::row_layout::Layouts;
 use crate::slice::{BatchScan, ScanRequest, SliceReader};
 use crate::snapshot::Snapshot;
@@ -32,12 +34,17 @@ pub struct SegmentBuilder {
     writer: Writer,
     /// The range of the rows written so far.
     seqs: Option<SeqRange>,
+    /// The layouts with which the rows are measured, if the segment needs their sizes.
+    measured_with: Option<Arc<Layouts>>,
+    row_sizes: Vec<RowSizes>,
 }
 
 /// An encoded segment that has not been written to a storage yet.
 pub struct BuiltSegment {
     segment: Segment,
     bytes: Bytes,
+    /// The records that the command `AddSegment` must include.
+    pub row_sizes: Vec<RowSizes>,
 }
 
 impl SegmentBuilder {
@@ -63,6 +70,8 @@ impl SegmentBuilder {
                 Direction::Forward,
             )?,
             writer: Writer::new(schema_of(&table))?,
+            measured_with: row_sizes::are_needed(snapshot, &table)?.then(|| Arc::clone(layouts)),
+            row_sizes: Vec::new(),
             pending,
             table,
             seqs: None,
@@ -77,6 +86,9 @@ impl SegmentBuilder {
         if columns.rows > 0 {
             for seq in seqs_of(&columns.arrays[self.table.columns.len()]) {
                 self.seqs.get_or_insert(SeqRange::new(seq, seq)).last = seq;
+            }
+            if let Some(layouts) = &self.measured_with {
+                measure_rows(layouts, &columns.arrays, &mut self.row_sizes)?;
             }
             self.writer.append(columns.arrays)?;
         }
@@ -111,6 +123,7 @@ impl SegmentBuilder {
         Ok(Some(BuiltSegment {
             segment,
             bytes: written.bytes,
+            row_sizes: self.row_sizes,
         }))
     }
 }
@@ -131,6 +144,19 @@ impl BuiltSegment {
             .await?;
         Ok(self.segment)
     }
+}
+
+/// Appends the size that each row would have in the hot tier. `arrays` has the current columns, followed by `_seq`.
+fn measure_rows(layouts: &Layouts, arrays: &[ArrayRef], sizes: &mut Vec<RowSizes>) -> Result<(), Error> {
+    let columns = &layouts.current().columns;
+    let values = columns.iter().zip(arrays);
+    let mut values = Vec::from_iter(values.map(|(column, array)| stored_values(column.data_type, array)));
+    for seq in seqs_of(&arrays[columns.len()]) {
+        let row = values.iter_mut().filter_map(Iterator::next);
+        let row = Row(row.collect::<Result<_, _>>()?);
+        RowSizes::append(sizes, seq, row_codec::encoded_bytes(layouts, &row) as u64);
+    }
+    Ok(())
 }
 
 fn summary(

@@ -223,6 +223,6 @@ impl LogGenerator {
             written_at: at(0),
             columns: Vec::new(),
         }));
-        Some(Command::AddSegment { begun, segment })
+        Some(Command::AddSegment { begun, segment, row_sizes: Vec::new() })
     }
 }

@@ -1,0 +1,55 @@
+//! Stores the size of each cold row of a SHARED table with an owner column, so that quotas need no segment file.
+//!
+//! An older server can ignore these records, so they do not raise the storage format.
+
+use std::ops::ControlFlow;
+
+use kalam_model::{RowSizes, Segment, SeqId, TableDef};
+
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::key_encoding::{self, Slice};
+use crate::system_records::{self, Space};
+use crate::write_batch::Batch;
+use crate::cluster_records;
+
+/// The first cluster level that has these records.
+const LEVEL: u32 = 15;
+
+/// The records by the name of their segment and the sequence number of their last row. Only shared slices have any, so they
+/// belong to the main group, in which segment names are unique.
+const ROW_SIZES: Space<(SeqId, SeqId), RowSizes> = Space::new(172, "row sizes");
+
+/// Returns whether a new segment of the table gets records.
+pub fn are_needed(reader: &impl Reader, table: &TableDef) -> Result<bool, Error> {
+    Ok(table.options.on_purge.is_some() && cluster_records::level(reader)? >= LEVEL)
+}
+
+/// Returns whether a segment lacks the records that rewriting it would add.
+pub fn are_missing(reader: &impl Reader, table: &TableDef, segment: &Segment) -> Result<bool, Error> {
+    Ok(are_needed(reader, table)? && find(reader, segment, segment.seqs.first)?.is_none())
+}
+
+/// Returns the first of a segment's records that ends at or after `seq`.
+pub fn find(reader: &impl Reader, segment: &Segment, seq: SeqId) -> Result<Option<RowSizes>, Error> {
+    let from = ROW_SIZES.key(&(segment.name, seq));
+    let (to, mut found) = (key_encoding::prefix_end(&ROW_SIZES.key(&segment.name)), None);
+    reader.scan(Family::Meta, &from..&to, &mut |_, bytes| {
+        found = Some(system_records::decode("row sizes", bytes)?);
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(found)
+}
+
+pub fn put(batch: &mut Batch, slice: &Slice, name: SeqId, records: &[RowSizes]) {
+    for record in records.iter().filter(|_| slice.is_shared()) {
+        ROW_SIZES.put(batch, &(name, record.last), record);
+    }
+}
+
+pub(crate) fn clear(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(), Error> {
+    if !slice.is_shared() {
+        return Ok(());
+    }
+    batch.clear(Family::Meta, key_encoding::prefix_range(&ROW_SIZES.key(&name)))
+}
