@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use kalam_engine::Engine;
-use kalam_engine::cluster::UserRows;
 use kalam_model::{RaftGroup, Segment, Timestamp};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{block_on, file_names};
@@ -47,7 +45,7 @@ pub(crate) fn copy_files(
     let new_directories = repository.create_directories()?;
     let marker = Marker::create(repository, &info.id, &info.node)?;
     let previous = previous_files(repository, &info)?;
-    let checkpoint = checkpoint(engine)?;
+    let checkpoint = crate::checkpoint::take(engine)?;
     info.created_at = Timestamp::now();
     info.last_seq = LastSeqs::read(&checkpoint.snapshot)?.highest();
     info.rocksdb_sequence = Some(checkpoint.sequence);
@@ -75,17 +73,6 @@ pub(crate) fn copy_files(
     let manifest = Manifest::new(info, files);
     manifest.check(&repository.describe_manifest(&manifest.info.id))?;
     Ok(manifest)
-}
-
-/// Takes a checkpoint that is newer than its snapshots of the groups on other nodes. Its catalog then describes all their rows,
-/// and its topics have the messages that their outboxes have dropped.
-fn checkpoint(engine: &Engine) -> Result<Checkpoint, Error> {
-    let earlier = engine.snapshot();
-    if engine.layout().is_split() {
-        earlier.pin_remote_groups(|_| true)?;
-        block_on(engine.catch_up_with(UserRows::All, Duration::ZERO))?;
-    }
-    Ok(engine.store().checkpoint_after(&earlier)?)
 }
 
 /// Writes the manifest atomically and durably, which completes the backup.

@@ -42,6 +42,8 @@ pub enum Error {
         "another server treated this backup as abandoned, because it made no progress for an hour"
     )]
     Abandoned,
+    #[error("the Raft groups could not be captured at a consistent point: repeat the backup")]
+    GroupsDisagree,
 
     #[error("the data directory {} is not empty: restore into an empty or new directory", path.display())]
     NotEmpty { path: PathBuf },
@@ -85,6 +87,7 @@ impl Error {
             Self::NewerVersion { .. } | Self::MountPoint { .. } | Self::InMemory => {
                 ErrorCode::Unsupported
             }
+            Self::GroupsDisagree => ErrorCode::ClusterUnavailable,
             Self::Cancelled => ErrorCode::SqlExecutionError,
         }
     }

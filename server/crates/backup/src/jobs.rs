@@ -22,7 +22,7 @@ use crate::node_record::NodeRecord;
 use crate::repository::Repository;
 use crate::restore::{self, OpenBackup};
 use crate::transfer::Transfer;
-use crate::{create, data_directory, private_files, prune};
+use crate::{checkpoint, create, data_directory, private_files, prune};
 
 /// The number of jobs that can run or wait for their turn.
 const JOBS_MAX: usize = 16;
@@ -59,6 +59,7 @@ pub struct PreparedRestore {
 impl Backups {
     #[must_use]
     pub fn new(engine: Arc<Engine>) -> Self {
+        checkpoint::serve(&engine);
         let store = engine.store();
         let data = store.directory().map(private_files::parent);
         Self {

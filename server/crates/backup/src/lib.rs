@@ -12,6 +12,7 @@
 //! | `schedule` | Starts backups at a fixed interval. |
 //! | `jobs` | `Backups`: the backup and restore jobs of a running server. |
 //! | `create` | Copies a checkpoint and its segments into a repository. |
+//! | `checkpoint` | Takes a checkpoint in which the Raft groups agree on their relayed records. |
 //! | `restore` | Builds a data directory from a backup. |
 //! | `verify` | Checks the files of backups against their checksums. |
 //! | `prune` | Deletes expired backups, and the files that no backup uses. |
@@ -25,6 +26,7 @@
 //! | `user_data_error` | The error type of exports and per-user restores. |
 //! | `error` | The error type of backups. |
 
+mod checkpoint;
 mod create;
 mod data_directory;
 mod error;

@@ -82,6 +82,8 @@ pub(crate) struct ReplicaState<E: Environment> {
     handed_over: Mutex<Option<Term>>,
     shared: Arc<SharedState>,
     outbox: Arc<Watched<Arc<Outbox>>>,
+    /// The uptime until which this node proposes no relay to the main group. Only the main group's replica uses it.
+    relays_paused_until: Watched<Duration>,
     environment: Arc<E>,
     options: ClusterOptions,
     member: MemberId,
@@ -217,6 +219,7 @@ impl<E: Environment> ReplicaState<E> {
             handed_over: Mutex::default(),
             shared: outputs.shared,
             outbox: outputs.outbox,
+            relays_paused_until: Watched::default(),
             environment: Arc::clone(environment),
             options: setup.options.clone(),
             member,

@@ -152,6 +152,10 @@ pub trait Cluster: Send + Sync {
     /// Brings this node's own replica of a group up to date, even if it does not serve reads yet. Fails if there is none.
     fn catch_up_in(&self, group: RaftGroup) -> BoxFuture<'_, Result<(), Error>>;
 
+    /// Makes the user groups that this node leads keep their new outbox records for `duration`, instead of relaying them to the
+    /// main group. A later call replaces the pause, so a duration of zero ends it.
+    fn pause_relays(&self, duration: Duration);
+
     /// Returns whether [`catch_up`](Self::catch_up) would return without waiting.
     fn is_caught_up(&self, age_max: Duration) -> bool;
 

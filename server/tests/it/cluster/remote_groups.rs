@@ -220,3 +220,35 @@ async fn a_group_without_a_majority_affects_only_its_own_rows() {
     cluster[0].start().await;
     wait_for_rows(&cluster[2], "SELECT * FROM notes", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i21_a_backup_under_load_has_one_topic_message_for_each_row() {
+    let cluster = TestCluster::with_gateway(&[]).await;
+    let topic = "CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";
+    run(&cluster[3], &[NOTES, topic]).await;
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let write = async |writer: u32| {
+        for id in (writer << 20).. {
+            // A failover may reject a write, which the comparison does not depend on.
+            cluster[0].sql(&format!("INSERT INTO notes VALUES ({id}, 'x')")).await;
+        }
+    };
+    let back_up = async {
+        wait_for_rows(&cluster[0], "SELECT id FROM notes LIMIT 20", 20).await;
+        for dir in &dirs {
+            let sql = format!("BACKUP DATABASE TO '{}'", dir.path().display());
+            cluster[3].sql_ok(&sql).await;
+        }
+    };
+    tokio::select! {
+        _ = futures::future::join_all((0..8).map(write)) => unreachable!(),
+        () = back_up => {}
+    }
+    drop(cluster);
+    for dir in &dirs {
+        let copy = restored(&[dir.path().to_str().unwrap()], &Vec::new()).await;
+        let counts = "SELECT count(*)::INT FROM notes; SELECT sum(messages)::INT FROM system.topics";
+        let results = copy.sql_ok(counts).await["results"].take();
+        assert_eq!(results[0]["rows"], results[1]["rows"]);
+    }
+}

@@ -121,6 +121,10 @@ impl<E: Environment> Cluster for Replica<E> {
         })
     }
 
+    fn pause_relays(&self, duration: Duration) {
+        self.0.relays_paused_until.set(self.0.uptime() + duration);
+    }
+
     fn is_caught_up(&self, age_max: Duration) -> bool {
         self.0.confirmed_age(age_max).is_some()
     }

@@ -61,6 +61,12 @@ impl<E: Environment> ReplicaState<E> {
         };
         let relay = self.environment.run_blocking(read).await?;
         if to.is_main() {
+            // The check follows the read, so that no relay during a pause has a record from after the start of the pause.
+            let (until, now) = (receiver.relays_paused_until.get(), receiver.uptime());
+            if until > now {
+                let replaced = receiver.relays_paused_until.wait_until(|new| *new != until);
+                timeout::<E, _>(until - now, replaced).await;
+            }
             return receiver
                 .propose(Command::Relay(relay))
                 .await
