@@ -291,6 +291,11 @@ async fn a_purge_with_concurrent_writes_and_a_crash_leaves_no_owned_value_in_any
     assert_eq!(canaries(&server.data()), CANARIES);
     purge_while_writing(&server.session(), &ann).await;
     let server = server.start_again().await;
+    // The blocked row keeps only its own file and its child.
+    eventually("the erasure of the other values", async || {
+        (canaries(&server.data()) == [CHILD_KEY, FILE]).then_some(())
+    })
+    .await;
     unblock_purge(&server.session()).await;
     wait_for_erasure(&server.session(), 1).await;
     eventually("the deletion of the exports", async || {
@@ -410,7 +415,9 @@ async fn a_flush_or_compaction_changes_no_usage_of_an_owner() {
         )
     };
     let own = |table: &str| {
-        format!("ALTER TABLE {table} SET TBLPROPERTIES (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE')")
+        format!(
+            "ALTER TABLE {table} SET TBLPROPERTIES (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE')"
+        )
     };
     run(&root, &format!("{}; {}", fill("posts"), own("posts"))).await;
     let hot = usage().await;
@@ -432,5 +439,98 @@ async fn a_flush_or_compaction_changes_no_usage_of_an_owner() {
     );
     run(&root, &older).await;
     assert_eq!(usage().await, hot);
+    node.stop().await;
+}
+
+/// Returns the statements that create `profiles`, and four tables whose owner columns reference it with different actions.
+fn referencing_tables(namespace: &str, is_parent_older: bool) -> String {
+    let create = |table: &str, columns: &str, on_purge: &str| {
+        format!(
+            "CREATE SHARED TABLE {namespace}.{table} ({columns}) WITH (OWNER_COLUMN = 'who', ON_PURGE = '{on_purge}');"
+        )
+    };
+    let (mut children, mut rest) = (String::new(), String::new());
+    for (table, on_purge, on_delete) in [
+        ("posts", "SET NULL", "CASCADE"),
+        ("votes", "SET NULL", "RESTRICT"),
+        ("secrets", "DELETE", "SET NULL"),
+        ("drafts", "DELETE", "RESTRICT"),
+    ] {
+        children += &create(table, "id INT PRIMARY KEY, who TEXT", on_purge);
+        rest += &format!(
+            "ALTER TABLE {namespace}.{table} ADD FOREIGN KEY (who) REFERENCES {namespace}.profiles ON DELETE {on_delete};
+            INSERT INTO {namespace}.{table} VALUES (1, 'ann'), (2, 'root');"
+        );
+    }
+    let mut tables = [
+        children,
+        create("profiles", "who TEXT PRIMARY KEY, draft INT", "DELETE"),
+    ];
+    tables.rotate_left(is_parent_older.into());
+    // A profile and its draft reference each other.
+    format!(
+        "CREATE NAMESPACE {namespace}; {} INSERT INTO {namespace}.profiles (who) VALUES ('ann'), ('root'); {rest}
+        ALTER TABLE {namespace}.profiles ADD FOREIGN KEY (draft) REFERENCES {namespace}.drafts;
+        UPDATE {namespace}.profiles SET draft = 1 WHERE who = 'ann'",
+        tables.concat()
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_purge_takes_precedence_over_foreign_keys_in_any_order_of_tables() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let root = FileClient::of(&node, "root").await.0;
+    run(&root, &referencing_tables("hot", true)).await;
+    run(&root, &referencing_tables("cold", false)).await;
+    // The first batch has the parent of all rows, but not the last rows.
+    let chain = "STORAGE FLUSH ALL IN cold;
+        CREATE SHARED TABLE names (name TEXT PRIMARY KEY, who TEXT REFERENCES names ON DELETE SET NULL)
+            WITH (OWNER_COLUMN = 'who', ON_PURGE = 'DELETE');
+        INSERT INTO names VALUES ('ann', 'ann');
+        INSERT INTO names SELECT 'n' || value, 'ann' FROM generate_series(1, 1100);
+        DROP USER 'ann' PURGE";
+    run(&root, chain).await;
+    wait_for_erasure(&root, 1).await;
+    assert_eq!(run(&root, "SELECT name FROM names").await, json!([]));
+    for namespace in ["hot", "cold"] {
+        for (table, expected) in [
+            ("posts", json!([["root"], [null]])),
+            ("votes", json!([["root"], [null]])),
+            ("secrets", json!([["root"]])),
+            ("drafts", json!([["root"]])),
+            ("profiles", json!([["root"]])),
+        ] {
+            let sql = format!("SELECT who FROM {namespace}.{table} ORDER BY who");
+            assert_eq!(run(&root, &sql).await, expected, "{sql}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_rows_keep_no_other_rows_and_are_not_lost_to_a_cascade() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let root = FileClient::of(&node, "root").await.0;
+    let fill = "CREATE SHARED TABLE profiles (who TEXT PRIMARY KEY);
+        CREATE SHARED TABLE posts (id INT PRIMARY KEY, who TEXT REFERENCES profiles ON DELETE SET NULL)
+            WITH (OWNER_COLUMN = 'who', ON_PURGE = 'DELETE');
+        CREATE SHARED TABLE pins (post INT PRIMARY KEY REFERENCES posts);
+        INSERT INTO profiles VALUES ('ann');
+        INSERT INTO posts SELECT value, 'ann' FROM generate_series(1, 160);
+        INSERT INTO pins SELECT value FROM generate_series(11, 160);
+        DROP USER 'ann' PURGE";
+    run(&root, fill).await;
+    wait_for_rows(&root, "SELECT min(id) FROM posts", json!([[11]])).await;
+    // Setting the owner to NULL would hide the rows from the purge.
+    let response = respond(&root, "DELETE FROM profiles").await;
+    assert_eq!(response["error"]["code"], "CONSTRAINT_VIOLATION");
+    run(
+        &root,
+        "BEGIN; DELETE FROM pins; DELETE FROM profiles; COMMIT",
+    )
+    .await;
+    assert_eq!(run(&root, "SELECT id FROM posts").await, json!([]));
     node.stop().await;
 }

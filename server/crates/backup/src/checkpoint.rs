@@ -65,7 +65,8 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
             block_on(engine.catch_up_with(UserRows::All, Duration::ZERO))?;
             engine.store().checkpoint_after(&earlier)?
         } else {
-            let taken = pause_relays(cluster, PAUSE_MAX).and_then(|()| take_paused(engine, cluster));
+            let taken =
+                pause_relays(cluster, PAUSE_MAX).and_then(|()| take_paused(engine, cluster));
             // If this fails, the pause expires.
             drop(pause_relays(cluster, Duration::ZERO));
             taken?
@@ -74,7 +75,9 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
             return Ok(checkpoint);
         }
         if engine.require_level(PAUSE_LEVEL, "pausing relays").is_err() {
-            tracing::warn!("the backup's topics do not match its rows: repeat it once every node is upgraded");
+            tracing::warn!(
+                "the backup's topics do not match its rows: repeat it once every node is upgraded"
+            );
             return Ok(checkpoint);
         }
     }

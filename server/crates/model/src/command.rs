@@ -145,7 +145,13 @@ pub enum Command {
     /// Makes a group reject new data of a purged user, and queues the purge of their owned rows. Needs cluster level 13.
     MarkPurged { user: UserId },
     /// Records that no shared table or segment has rows that these users have owned. Needs cluster level 13.
-    FinishPurges { users: Vec<UserId> },
+    FinishPurges {
+        users: Vec<UserId>,
+        /// The users of whom only blocked rows are left. Their purges stay pending, but every node erases the files that had
+        /// their other rows. Needs cluster level 15.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        blocked: Vec<UserId>,
+    },
 }
 
 impl Command {

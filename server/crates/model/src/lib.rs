@@ -94,8 +94,8 @@ pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
 pub use segment::{
-    ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, RowSizes, Segment,
-    SliceDirectory, StorageLocation,
+    ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, RowSizes,
+    Segment, SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;
 pub use serial::{Identity, Sequence, SerialCounter};

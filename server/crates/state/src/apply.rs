@@ -319,7 +319,7 @@ impl Applier {
             Command::DropTable { table } => self.drop_table_data(batch, table),
             Command::PurgeUser { user } => self.purge_user_data(batch, user),
             Command::MarkPurged { user } => self.mark_purged(batch, &user),
-            Command::FinishPurges { users } => Ok(self.finish_purges(batch, users)),
+            Command::FinishPurges { users, blocked } => self.finish_purges(batch, users, blocked),
             Command::PurgeTombstones {
                 table,
                 below,

@@ -12,6 +12,9 @@ pub const LEVEL: u32 = 13;
 /// The purged users who may still own rows of shared tables.
 pub const PENDING: Space<UserId, UserId> = Space::new(151, "pending purge");
 
+/// How often the nodes were asked to erase their files while a user's purge was blocked. Needs cluster level 15.
+pub const PARTIAL_ERASURES: Space<UserId, u64> = Space::new(171, "partial erasures");
+
 /// Returns the purged users whose writes a group rejects. The main group has all of them, and a user group has its own.
 #[must_use]
 pub const fn markers(group: RaftGroup) -> Space<UserId, UserId> {

@@ -3,7 +3,8 @@
 //! [`StorageUsage::measure`] states the rule.
 
 use kalam_model::{
-    Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload, UserId,
+    Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload,
+    UserId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +157,9 @@ impl StorageUsage {
                 continue;
             };
             // The index can have stale entries.
-            if !segment.seqs.contains(seq) || cold_tier::is_dead(snapshot, &slice, segment.name, seq)? {
+            if !segment.seqs.contains(seq)
+                || cold_tier::is_dead(snapshot, &slice, segment.name, seq)?
+            {
                 continue;
             }
             if sizes.as_ref().is_none_or(|sizes| sizes.last < seq) {

@@ -230,7 +230,9 @@ async fn i21_a_backup_under_load_has_one_topic_message_for_each_row() {
     let write = async |writer: u32| {
         for id in (writer << 20).. {
             // A failover may reject a write, which the comparison does not depend on.
-            cluster[0].sql(&format!("INSERT INTO notes VALUES ({id}, 'x')")).await;
+            cluster[0]
+                .sql(&format!("INSERT INTO notes VALUES ({id}, 'x')"))
+                .await;
         }
     };
     let back_up = async {
@@ -247,7 +249,8 @@ async fn i21_a_backup_under_load_has_one_topic_message_for_each_row() {
     drop(cluster);
     for dir in &dirs {
         let copy = restored(&[dir.path().to_str().unwrap()], &Vec::new()).await;
-        let counts = "SELECT count(*)::INT FROM notes; SELECT sum(messages)::INT FROM system.topics";
+        let counts =
+            "SELECT count(*)::INT FROM notes; SELECT sum(messages)::INT FROM system.topics";
         let results = copy.sql_ok(counts).await["results"].take();
         assert_eq!(results[0]["rows"], results[1]["rows"]);
     }

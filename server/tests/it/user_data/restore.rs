@@ -406,7 +406,10 @@ async fn a_restore_leaves_out_the_rows_whose_retention_period_has_passed() {
 
     set_period("1").await;
     let ids = async || rows(&node, "ann", "SELECT id FROM visits ORDER BY id").await;
-    eventually("the expiry", async || (ids().await == json!([])).then_some(())).await;
+    eventually("the expiry", async || {
+        (ids().await == json!([])).then_some(())
+    })
+    .await;
     assert_eq!(restore(&node, &dir).await, json!([0, 0, 0, ""]));
 
     set_period("86400").await;

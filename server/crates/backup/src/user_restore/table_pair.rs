@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
-    ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind,
-    TableNumber, Timestamp, UserId, Value,
+    ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, SeqId, SeqRange, TableDef,
+    TableKind, TableNumber, Timestamp, UserId, Value,
 };
 use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::system_records::{INDEXES, TABLES};

@@ -81,7 +81,9 @@ pub(crate) async fn evaluate_step(
     let result = evaluate_write(step, write_set).await?;
     if let Statement::Delete(delete) = step.statement {
         let (env, (table, scope)) = (&step.env, target(step, &delete.table)?);
-        if env.catalog().foreign_keys().has_cascades(table.def.number) {
+        if env.routines.deletes_purged_children
+            || env.catalog().foreign_keys().has_cascades(table.def.number)
+        {
             Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
         }
     }

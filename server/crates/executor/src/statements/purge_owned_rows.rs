@@ -3,7 +3,8 @@
 //!
 //! Every step is idempotent, and purge markers keep new rows out, so the task can be stopped at any moment.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use kalam_engine::{
 use kalam_link_core::quote;
 use kalam_model::{
     ApplyResult, Caller, Command, ErrorCode, GroupId, OnPurge, Role, Scope, SeqId, TableDef,
-    Timestamp, UserId,
+    TableNumber, Timestamp, UserId,
 };
 use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -40,17 +41,37 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a removal of old versions, as a multiple of its duration. The purges meanwhile share the next one.
 const PAUSE_PER_REWRITE: u32 = 4;
 
-/// The number of failed writes after which a round stops searching a table for the rows that nothing blocks.
+/// The number of failed writes after which a round stops searching a table for the rows that nothing blocks. The next
+/// round continues the search.
 const FAILURES_MAX: usize = 256;
 
+/// The first cluster level at which the nodes erase their files while a purge is blocked.
+const PARTIAL_ERASURE_LEVEL: u32 = 15;
+
 const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const FIRST_PASS: RoutineContext = RoutineContext::WITHOUT_TRIGGERS;
+const SECOND_PASS: RoutineContext = RoutineContext {
+    deletes_purged_children: true,
+    ..FIRST_PASS
+};
 
 /// The state that one round passes to the next.
 struct Progress {
     job: Option<Job>,
     /// The pending users who own no live row.
     cleared: BTreeSet<UserId>,
+    blocked: BTreeMap<UserId, BlockedPurge>,
     rewrite_at: Instant,
+}
+
+/// The state of a purge that some rows block.
+#[derive(Default)]
+struct BlockedPurge {
+    /// The newest row version that an unfinished search of each table has not tried.
+    search_positions: BTreeMap<TableNumber, SeqId>,
+    /// The number of rows that the user owned at the last removal of old versions. Only a change requires another removal.
+    rows_at_rewrite: Option<usize>,
 }
 
 /// Purges rows until the future is dropped. It uses no CPU while no purge is pending.
@@ -59,6 +80,7 @@ pub(crate) async fn run(state: Arc<ExecutorState>) {
     let mut progress = Progress {
         job: None,
         cleared: BTreeSet::new(),
+        blocked: BTreeMap::new(),
         rewrite_at: Instant::now(),
     };
     loop {
@@ -91,69 +113,122 @@ pub(crate) async fn run(state: Arc<ExecutorState>) {
 
 /// Works on all pending purges. One that fails does not stop the others.
 async fn run_round(state: &ExecutorState, progress: &mut Progress) -> Result<(), Error> {
-    let (
-        engine,
-        Progress {
-            job,
-            cleared,
-            rewrite_at,
-        },
-    ) = (&state.engine, progress);
+    let engine = &state.engine;
     let users = purges::PENDING.all(&engine.store().snapshot())?;
     if users.is_empty() || !engine.runs_jobs() {
-        if let Some(job) = job.as_ref().filter(|_| !users.is_empty()) {
+        if let Some(job) = progress.job.as_ref().filter(|_| !users.is_empty()) {
             job.fail(&kalam_engine::Error::NotLeader);
         }
-        cleared.clear();
+        progress.cleared.clear();
+        progress.blocked.clear();
         return Ok(());
     }
-    let unfinished = match job.take().filter(|job| !job.is_finished()) {
+    let unfinished = match progress.job.take().filter(|job| !job.is_finished()) {
         Some(job) => job,
         None => engine.cold().jobs().add(JobKind::UserPurge, json!({}))?,
     };
-    job.insert(unfinished).run_for_users(&users);
+    progress.job.insert(unfinished).run_for_users(&users);
     engine.catch_up(Duration::ZERO).await?;
-    let mut outcome = Ok(());
+    let erases_partly = engine
+        .require_level(PARTIAL_ERASURE_LEVEL, "ON_PURGE")
+        .is_ok();
+    let (mut outcome, mut advanced) = (Ok(()), BTreeMap::new());
     for user in users {
-        if !cleared.contains(&user) {
-            let result = clear_tables(state, &user).await;
-            cleared.extend(result.is_ok().then_some(user));
-            outcome = outcome.and(result);
+        if progress.cleared.contains(&user) {
+            continue;
         }
+        let known = progress.blocked.entry(user.clone()).or_default();
+        let result = clear_tables(state, &user, &mut known.search_positions).await;
+        if result.is_ok() {
+            progress.blocked.remove(&user);
+            progress.cleared.insert(user);
+        } else if erases_partly && result.as_ref().is_err_and(is_caused_by_rows) {
+            let rows = count_owned_rows(engine, &user)?;
+            advanced.extend((known.rows_at_rewrite != Some(rows)).then_some((user, rows)));
+        }
+        outcome = outcome.and(result);
     }
+    let has_work = !progress.cleared.is_empty() || !advanced.is_empty();
+    if has_work && Instant::now() >= progress.rewrite_at {
+        request_erasure(engine, progress, advanced).await?;
+    }
+    outcome
+}
+
+/// Removes the old row versions, and lets the nodes erase their files. `advanced` has the blocked users whose number of rows
+/// has changed, with that number.
+async fn request_erasure(
+    engine: &Engine,
+    progress: &mut Progress,
+    advanced: BTreeMap<UserId, usize>,
+) -> Result<(), Error> {
     let (catalog, started) = (engine.catalog(), Instant::now());
-    if cleared.is_empty() || started < *rewrite_at {
-        return outcome;
-    }
     for number in catalog.purged_tables() {
         if let Some(table) = catalog.table_by_number(number) {
             remove_old_versions(engine, &table.def).await?;
         }
     }
-    *rewrite_at = Instant::now() + started.elapsed() * PAUSE_PER_REWRITE;
-    for users in Vec::from_iter(std::mem::take(cleared)).chunks(USERS_PER_COMMAND) {
-        let users = users.to_vec();
-        engine
-            .propose(GroupId::LOCAL, Command::FinishPurges { users })
-            .await?;
+    progress.rewrite_at = Instant::now() + started.elapsed() * PAUSE_PER_REWRITE;
+    let mut cleared = std::mem::take(&mut progress.cleared).into_iter();
+    let mut partly_cleared = Vec::from_iter(advanced.keys().cloned()).into_iter();
+    loop {
+        let users = Vec::from_iter(cleared.by_ref().take(USERS_PER_COMMAND));
+        let blocked = Vec::from_iter(partly_cleared.by_ref().take(USERS_PER_COMMAND));
+        if users.is_empty() && blocked.is_empty() {
+            break;
+        }
+        let finish = Command::FinishPurges { users, blocked };
+        engine.propose(GroupId::LOCAL, finish).await?;
     }
-    outcome
+    for (user, rows) in advanced {
+        progress.blocked.entry(user).or_default().rows_at_rewrite = Some(rows);
+    }
+    Ok(())
 }
 
-/// Applies ON_PURGE in every table. If the user's rows in a later table block a delete, the next round succeeds.
-async fn clear_tables(state: &ExecutorState, user: &UserId) -> Result<(), Error> {
-    let (catalog, mut outcome) = (state.engine.catalog(), Ok(()));
+fn count_owned_rows(engine: &Engine, user: &UserId) -> Result<usize, Error> {
+    let (catalog, snapshot, mut rows) = (engine.catalog(), engine.store().snapshot(), 0);
+    for table in catalog.tables() {
+        if table.def.options.on_purge.is_some() {
+            let listed = owned_rows::list(&snapshot, &table.layouts, user)?;
+            rows += listed.map_or(0, |listed| listed.seqs.len());
+        }
+    }
+    Ok(rows)
+}
+
+/// Applies ON_PURGE in every table. The order only saves work, because cascades respect ON_PURGE.
+///
+/// A table whose rows are blocked gets a second pass, in which a delete includes the purged rows that reference it. Rows that
+/// reference each other can only be deleted together. The first pass avoids that, because such a write can be large.
+async fn clear_tables(
+    state: &ExecutorState,
+    user: &UserId,
+    search_positions: &mut BTreeMap<TableNumber, SeqId>,
+) -> Result<(), Error> {
+    let (catalog, mut outcome, mut blocked) = (state.engine.catalog(), Ok(()), Vec::new());
     let mut tables = Vec::from_iter(catalog.tables());
-    // A child table is usually newer than its parent.
-    tables.sort_by_key(|table| std::cmp::Reverse(table.def.number));
+    // SET NULL removes references, and a child table is usually newer than its parent.
+    tables.sort_by_key(|table| {
+        let deletes = table.def.options.on_purge == Some(OnPurge::Delete);
+        (deletes, Reverse(table.def.number))
+    });
     for table in tables {
         if let Some(sql) = statement_for(&table.def) {
-            let result = run_in_batches(state, &table.def, &sql, user).await;
-            if result.as_ref().is_err_and(is_caused_by_rows) {
-                clear_unblocked_rows(state, table, &sql, user).await?;
+            match run_in_batches(state, &table.def, &sql, user, FIRST_PASS).await {
+                Err(error) if is_caused_by_rows(&error) => blocked.push((table, sql)),
+                result => outcome = outcome.and(result),
             }
-            outcome = outcome.and(result);
         }
+    }
+    for (table, sql) in &blocked {
+        let position = search_positions.remove(&table.def.number);
+        let position = clear_unblocked_rows(state, table, sql, user, position).await?;
+        search_positions.extend(position.map(|seq| (table.def.number, seq)));
+    }
+    for (table, sql) in &blocked {
+        let result = run_in_batches(state, &table.def, sql, user, SECOND_PASS).await;
+        outcome = outcome.and(result);
     }
     outcome
 }
@@ -169,18 +244,25 @@ fn statement_for(table: &TableDef) -> Option<String> {
 }
 
 /// Bisects the user's rows, so that a blocked row does not keep the others. The newest go first, because they can reference
-/// older ones.
+/// older ones. Starts at `position`, and returns the position for the next round if it stops early.
 async fn clear_unblocked_rows(
     state: &ExecutorState,
     table: &Table,
     statement: &str,
     user: &UserId,
-) -> Result<(), Error> {
+    position: Option<SeqId>,
+) -> Result<Option<SeqId>, Error> {
     let Some(listed) = owned_rows::list(&state.engine.store().snapshot(), &table.layouts, user)?
     else {
-        return Ok(());
+        return Ok(None);
     };
-    let (mut parts, mut failures) = (Vec::from_iter(listed.seqs.chunks(BATCH_ROWS as usize)), 0);
+    let end = listed
+        .seqs
+        .partition_point(|seq| position.is_none_or(|newest| *seq <= newest));
+    let (mut parts, mut failures) = (
+        Vec::from_iter(listed.seqs[..end].chunks(BATCH_ROWS as usize)),
+        0,
+    );
     while failures < FAILURES_MAX
         && let Some(part) = parts.pop()
     {
@@ -189,7 +271,7 @@ async fn clear_unblocked_rows(
             part[0].0,
             part[part.len() - 1].0
         );
-        match run_in_batches(state, &table.def, &sql, user).await {
+        match run_in_batches(state, &table.def, &sql, user, SECOND_PASS).await {
             Err(error) if is_caused_by_rows(&error) => {
                 failures += 1;
                 if part.len() > 1 {
@@ -199,7 +281,7 @@ async fn clear_unblocked_rows(
             other => other?,
         }
     }
-    Ok(())
+    Ok(parts.last().and_then(|part| part.last().copied()))
 }
 
 fn is_caused_by_rows(error: &Error) -> bool {
@@ -214,6 +296,7 @@ async fn run_in_batches(
     table: &TableDef,
     statement: &str,
     user: &UserId,
+    routines: RoutineContext,
 ) -> Result<(), Error> {
     let root = UserId::new(ROOT).expect("`root` is a valid user name");
     let (caller, params) = (Caller::new(root, Role::System), [json!(user)]);
@@ -224,7 +307,7 @@ async fn run_in_batches(
         let env = StatementEnv {
             sql: &sql,
             params: &params,
-            routines: RoutineContext::WITHOUT_TRIGGERS,
+            routines,
             // Another node would fire the triggers.
             is_forwarded: true,
             ..StatementEnv::new(

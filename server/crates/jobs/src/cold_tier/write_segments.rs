@@ -219,7 +219,9 @@ fn write_planned(
         });
         match built {
             Ok(mut built) => storing.push(async move {
-                let row_sizes = built.as_mut().map(|built| std::mem::take(&mut built.row_sizes));
+                let row_sizes = built
+                    .as_mut()
+                    .map(|built| std::mem::take(&mut built.row_sizes));
                 let stored = match built {
                     Some(built) => built.store(&planned_segment.storage).await.map(Some),
                     None => Ok(None),

@@ -32,6 +32,8 @@ pub(super) struct Erasure {
     pub not_before: Option<Instant>,
     /// The users who may still own rows, each with the time at which their other data is due, unless it has been queued.
     owners: BTreeMap<UserId, Option<Instant>>,
+    /// The last known values of [`purges::PARTIAL_ERASURES`].
+    partial_erasures: BTreeMap<UserId, u64>,
     /// The unfinished job, and its users.
     job: Option<(Job, BTreeSet<UserId>)>,
 }
@@ -95,15 +97,21 @@ impl Erasure {
             };
             for user in purged {
                 if purges::PENDING.get(&snapshot, &user)?.is_some() {
-                    self.owners
-                        .entry(user)
-                        .or_insert(Some(now + OWNED_ROWS_WAIT));
+                    let due = self.owners.entry(user.clone());
+                    let due = due.or_insert(Some(now + OWNED_ROWS_WAIT));
+                    if let Some(count) = purges::PARTIAL_ERASURES.get(&snapshot, &user)?
+                        && self.partial_erasures.insert(user, count) != Some(count)
+                    {
+                        *due = Some(now);
+                    }
                 } else if self.owners.remove(&user).is_some()
                     || !(self.users.contains(&user) || erased_users::is_erased(&snapshot, &user)?)
                 {
                     self.add(user);
                 }
             }
+            self.partial_erasures
+                .retain(|user, _| self.owners.contains_key(user));
             self.may_be_incomplete = false;
         }
         let due = self

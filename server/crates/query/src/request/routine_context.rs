@@ -12,6 +12,8 @@ pub struct RoutineContext {
     /// Whether one of them is a trigger, whose calls need no grant.
     pub is_in_trigger: bool,
     pub skips_triggers: bool,
+    /// Whether a DELETE also deletes the referencing rows that a pending purge would delete, whatever the actions of their foreign keys.
+    pub deletes_purged_children: bool,
 }
 
 impl RoutineContext {
@@ -20,6 +22,7 @@ impl RoutineContext {
         depth: 0,
         is_in_trigger: false,
         skips_triggers: true,
+        deletes_purged_children: false,
     };
 }
 

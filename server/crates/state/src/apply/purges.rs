@@ -59,14 +59,30 @@ impl Applier {
     }
 
     /// Lets every node erase the files that had the owned rows of these users.
-    pub(super) fn finish_purges(&mut self, batch: &mut Batch, users: Vec<UserId>) -> ApplyResult {
-        for user in users {
-            purges::PENDING.delete(batch, &user);
+    pub(super) fn finish_purges(
+        &mut self,
+        batch: &mut Batch,
+        users: Vec<UserId>,
+        blocked: Vec<UserId>,
+    ) -> Result<ApplyResult, ApplyError> {
+        for user in &blocked {
+            if purges::PENDING.get(batch, user)?.is_some() {
+                let count = purges::PARTIAL_ERASURES.get(batch, user)?.unwrap_or(0);
+                purges::PARTIAL_ERASURES.put(batch, user, &(count + 1));
+            }
+        }
+        for user in &users {
+            if purges::PARTIAL_ERASURES.get(batch, user)?.is_some() {
+                purges::PARTIAL_ERASURES.delete(batch, user);
+            }
+            purges::PENDING.delete(batch, user);
+        }
+        for user in users.into_iter().chain(blocked) {
             self.request_file_work(batch, FileTask::PurgedUser(user));
         }
         self.effects.has_erasure_work = true;
         self.durable = true;
-        ApplyResult::Done
+        Ok(ApplyResult::Done)
     }
 
     /// Rejects a write that would store a response, a topic message or a new row of a purged user.

@@ -8,9 +8,8 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    RowSizes,
     ApplyResult, FileRecordChange, FileTask, OutboxRecord, PendingSegment, RaftGroup, Rejection,
-    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind,
+    RowSizes, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind,
     TableNumber,
 };
 use kalam_store::cluster_records::Identity;

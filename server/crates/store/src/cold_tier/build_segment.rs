@@ -6,7 +6,8 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use kalam_model::{
-    ColumnDef, ColumnSummary, PendingSegment, Row, RowSizes, Segment, SeqRange, TableDef, Timestamp, Value,
+    ColumnDef, ColumnSummary, PendingSegment, Row, RowSizes, Segment, SeqRange, TableDef,
+    Timestamp, Value,
 };
 use kalam_segment::{Storage, Writer, file_names};
 
@@ -147,10 +148,15 @@ impl BuiltSegment {
 }
 
 /// Appends the size that each row would have in the hot tier. `arrays` has the current columns, followed by `_seq`.
-fn measure_rows(layouts: &Layouts, arrays: &[ArrayRef], sizes: &mut Vec<RowSizes>) -> Result<(), Error> {
+fn measure_rows(
+    layouts: &Layouts,
+    arrays: &[ArrayRef],
+    sizes: &mut Vec<RowSizes>,
+) -> Result<(), Error> {
     let columns = &layouts.current().columns;
     let values = columns.iter().zip(arrays);
-    let mut values = Vec::from_iter(values.map(|(column, array)| stored_values(column.data_type, array)));
+    let mut values =
+        Vec::from_iter(values.map(|(column, array)| stored_values(column.data_type, array)));
     for seq in seqs_of(&arrays[columns.len()]) {
         let row = values.iter_mut().filter_map(Iterator::next);
         let row = Row(row.collect::<Result<_, _>>()?);

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 
 use kalam_model::{RowSizes, Segment, SeqId, TableDef};
 
+use crate::cluster_records;
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
 use crate::system_records::{self, Space};
 use crate::write_batch::Batch;
-use crate::cluster_records;
 
 /// The first cluster level that has these records.
 const LEVEL: u32 = 15;
@@ -26,14 +26,25 @@ pub fn are_needed(reader: &impl Reader, table: &TableDef) -> Result<bool, Error>
 }
 
 /// Returns whether a segment lacks the records that rewriting it would add.
-pub fn are_missing(reader: &impl Reader, table: &TableDef, segment: &Segment) -> Result<bool, Error> {
+pub fn are_missing(
+    reader: &impl Reader,
+    table: &TableDef,
+    segment: &Segment,
+) -> Result<bool, Error> {
     Ok(are_needed(reader, table)? && find(reader, segment, segment.seqs.first)?.is_none())
 }
 
 /// Returns the first of a segment's records that ends at or after `seq`.
-pub fn find(reader: &impl Reader, segment: &Segment, seq: SeqId) -> Result<Option<RowSizes>, Error> {
+pub fn find(
+    reader: &impl Reader,
+    segment: &Segment,
+    seq: SeqId,
+) -> Result<Option<RowSizes>, Error> {
     let from = ROW_SIZES.key(&(segment.name, seq));
-    let (to, mut found) = (key_encoding::prefix_end(&ROW_SIZES.key(&segment.name)), None);
+    let (to, mut found) = (
+        key_encoding::prefix_end(&ROW_SIZES.key(&segment.name)),
+        None,
+    );
     reader.scan(Family::Meta, &from..&to, &mut |_, bytes| {
         found = Some(system_records::decode("row sizes", bytes)?);
         Ok(ControlFlow::Break(()))
@@ -51,5 +62,8 @@ pub(crate) fn clear(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(),
     if !slice.is_shared() {
         return Ok(());
     }
-    batch.clear(Family::Meta, key_encoding::prefix_range(&ROW_SIZES.key(&name)))
+    batch.clear(
+        Family::Meta,
+        key_encoding::prefix_range(&ROW_SIZES.key(&name)),
+    )
 }

@@ -70,7 +70,8 @@ impl LogGenerator {
                 from,
                 expires_at: self.time(),
                 retry_key: None,
-                accepts_newer: cluster_records::level(&self.fixture.store.snapshot()).unwrap() >= 15,
+                accepts_newer: cluster_records::level(&self.fixture.store.snapshot()).unwrap()
+                    >= 15,
             },
             _ => MetaCommand::RevokeRefresh { id },
         })
@@ -112,6 +113,7 @@ impl LogGenerator {
             }),
             _ => Command::FinishPurges {
                 users: vec![user("u1")],
+                blocked: Vec::from_iter((level >= 15).then(|| user("u2"))),
             },
         }
     }

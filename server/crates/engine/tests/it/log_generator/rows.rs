@@ -223,6 +223,10 @@ impl LogGenerator {
             written_at: at(0),
             columns: Vec::new(),
         }));
-        Some(Command::AddSegment { begun, segment, row_sizes: Vec::new() })
+        Some(Command::AddSegment {
+            begun,
+            segment,
+            row_sizes: Vec::new(),
+        })
     }
 }

@@ -1,17 +1,20 @@
 //! Expands ON DELETE CASCADE and SET NULL into ordinary deletes and updates, so that live queries, topics, indexes and
 //! cold rows need nothing special. As in PostgreSQL, they bypass permissions and policies, and no result counts them.
+//!
+//! For a row whose owner's purge is pending, ON_PURGE takes precedence over a foreign key on the owner column. The outcome of
+//! a purge therefore does not depend on the order of its deletes.
 
 use std::sync::Arc;
 
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{ColumnId, OnDelete, Row, RowKey, Scope, TableNumber, TriggerEvent};
+use kalam_model::{ColumnId, OnDelete, OnPurge, Row, RowKey, Scope, TableNumber, TriggerEvent};
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
 use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet};
-use kalam_store::Slice;
+use kalam_store::{Slice, owned_rows, purges};
 
 use super::assignments::fire_update;
 use crate::statements::routines::triggers::RowTriggers;
@@ -40,14 +43,17 @@ pub(super) async fn expand(
     let mut detached = Vec::new();
     while let Some((parent, keys)) = deleted.pop() {
         for link in view.catalog.foreign_keys().referencing(parent) {
-            match &link.on_delete {
-                OnDelete::Cascade if !keys.is_empty() => {
-                    let children = cascade.delete_children(link, &keys).await?;
-                    deleted.push((link.child_number(), children));
-                }
-                OnDelete::SetNull(columns) => detached.push((link, columns, keys.clone())),
-                _ => {}
+            let on_purge = cascade.overriding_action(link)?;
+            if !keys.is_empty() && (link.on_delete == OnDelete::Cascade || on_purge.is_some()) {
+                let children = cascade.delete_children(link, &keys, on_purge).await?;
+                deleted.push((link.child_number(), children));
             }
+            let columns = match (&link.on_delete, on_purge) {
+                (OnDelete::SetNull(columns), _) => columns.as_slice(),
+                (_, Some(OnPurge::SetNull)) => link.child.current().options.owner_column.as_slice(),
+                _ => continue,
+            };
+            detached.push((link, columns, keys.clone()));
         }
     }
     for (link, columns, keys) in detached {
@@ -67,15 +73,70 @@ struct Cascade<'a, 'e> {
 }
 
 impl Cascade<'_, '_> {
+    /// Returns the child table's ON_PURGE if it replaces the action of the foreign key for the rows of purged users.
+    fn overriding_action(&self, link: &ForeignKeyLink) -> Result<Option<OnPurge>, Error> {
+        let child = link.child.current();
+        let Some((on_purge, owner)) = child.options.on_purge.zip(child.options.owner_column) else {
+            return Ok(None);
+        };
+        let overrides = match (on_purge, &link.on_delete) {
+            (OnPurge::Delete, OnDelete::Cascade) => false,
+            (OnPurge::Delete, OnDelete::SetNull(columns)) if columns.contains(&owner) => true,
+            (OnPurge::Delete, _) => self.env.routines.deletes_purged_children,
+            (OnPurge::SetNull, OnDelete::Cascade) => {
+                child.foreign_keys().any(|(constraint, key)| {
+                    constraint.name == link.name && key.columns.contains(&owner)
+                })
+            }
+            (OnPurge::SetNull, _) => false,
+        };
+        let applies = overrides
+            && !purges::PENDING
+                .page(&self.view.snapshot, None, 1)?
+                .is_empty();
+        Ok(applies.then_some(on_purge))
+    }
+
+    /// Selects the children to delete under an overriding ON_PURGE. These are the rows of purged users for DELETE, and all other
+    /// rows for SET NULL.
+    async fn select_deleted(
+        &mut self,
+        (table, id): (&Table, SliceId),
+        children: Vec<(RowKey, SeqId)>,
+        on_purge: OnPurge,
+    ) -> Result<Vec<(RowKey, SeqId)>, Error> {
+        let (keys, mut selected) = (in_commit_order(children), Vec::new());
+        for (index, key) in keys.iter().enumerate() {
+            let Some(found) = self.find(id, &keys[index..]).await? else {
+                continue;
+            };
+            let is_purged = match owned_rows::owner_of(&table.def, &found.row) {
+                Some(owner) => purges::PENDING.get(&self.view.snapshot, &owner)?.is_some(),
+                None => false,
+            };
+            if is_purged == (on_purge == OnPurge::Delete) {
+                // A row without a sequence number is pending, and its entry already has the version that it replaces.
+                selected.push((key.clone(), found.seq.unwrap_or_default()));
+            }
+        }
+        Ok(selected)
+    }
+
     /// Deletes the children of `parents`, and returns the keys of those that were not deleted already.
     async fn delete_children(
         &mut self,
         link: &ForeignKeyLink,
         parents: &[RowKey],
+        on_purge: Option<OnPurge>,
     ) -> Result<Vec<RowKey>, Error> {
         let (env, (table, id)) = (self.env, self.open(link.child_number())?);
         let mut children = self.children(link, parents).await?;
         children.retain(|(key, _)| !self.write_set.is_deleted(id, key));
+        if let Some(on_purge) = on_purge {
+            children = self
+                .select_deleted((&table, id), children, on_purge)
+                .await?;
+        }
         let deleted = Vec::from_iter(children.iter().map(|child| child.0.clone()));
         if !children.is_empty()
             && let Some(mut triggers) =

@@ -178,5 +178,9 @@ fn add_segment(begun: PendingSegment) -> Command {
         columns: Vec::new(),
     };
     let segment = Some(Box::new(segment));
-    Command::AddSegment { begun, segment, row_sizes: Vec::new() }
+    Command::AddSegment {
+        begun,
+        segment,
+        row_sizes: Vec::new(),
+    }
 }
