@@ -51,7 +51,7 @@ async fn jobs_and_sources_fire_triggers_but_restores_do_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schedules_run_writes_and_calls() {
     let mut database = one_node().await;
-    database.run("schedules", &[]).await;
+    check_schedules(&mut database).await;
     database.finish().await;
 }
 
@@ -82,9 +82,10 @@ async fn i21_the_rules_hold_on_every_node_of_a_split_cluster() {
     .await;
     let mut database = Database::new(nodes.into()).await;
     check_background_writes(&mut database).await;
-    for script in ["permissions", "split", "limits", "schedules"] {
+    for script in ["permissions", "split", "limits"] {
         database.run(script, &[]).await;
     }
+    check_schedules(&mut database).await;
     for table_type in TABLE_TYPES {
         database.run_on("execution", table_type, Tier::Hot).await;
     }
@@ -133,6 +134,11 @@ async fn the_server_limits_time_notices_bodies_and_triggers() {
 
 async fn one_node() -> Database {
     Database::new(vec![TestNode::start_with(&[RESULT_CACHE]).await]).await
+}
+
+async fn check_schedules(database: &mut Database) {
+    let zeros = "0".repeat(1_024);
+    database.run("schedules", &[("{zeros}", &zeros)]).await;
 }
 
 /// Runs the script with one of `tiers` for each table type. The long form also swaps them.

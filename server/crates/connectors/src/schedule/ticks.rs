@@ -17,10 +17,9 @@ pub(super) enum Ticks {
 impl Ticks {
     /// Fails for a pattern that never matches, such as one for February 30.
     pub fn new(timing: &Timing) -> Result<Self, Error> {
-        let parser = CronParser::builder().year(Year::Disallowed).build();
         let ticks = match timing {
             Timing::Every { micros, .. } => Self::Every { micros: *micros },
-            Timing::Cron(pattern) => Self::Cron(Box::new(parser.parse(pattern)?)),
+            Timing::Cron(pattern) => Self::Cron(Box::new(parse_cron(pattern)?)),
         };
         ticks.after(Timestamp::now()).map(|_| ticks)
     }
@@ -43,6 +42,16 @@ impl Ticks {
                 .timestamp_micros(),
         }))
     }
+}
+
+/// As in cron, a date must match both day fields if one of them starts with `*`. croner alone applies that rule only to a
+/// plain `*`, so `0 0 */1 * MON` would match every day.
+fn parse_cron(pattern: &str) -> Result<Cron, Error> {
+    let mut day_fields = pattern.split_whitespace().rev().step_by(2).take(2);
+    let parser = CronParser::builder()
+        .year(Year::Disallowed)
+        .dom_and_dow(day_fields.any(|field| field.starts_with(['*', '?'])));
+    Ok(parser.build().parse(pattern)?)
 }
 
 pub(super) fn iso_8601(time: Timestamp) -> String {

@@ -2,7 +2,7 @@
 
 use kalam_connectors::{BatchRows, ScheduledRun};
 use kalam_link_core::statements::{parameter_number, pieces};
-use kalam_model::connector::Schedule;
+use kalam_model::connector::{Schedule, Timing};
 use kalam_model::{Scope, TableId};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
@@ -20,6 +20,9 @@ use super::routines::Reach;
 
 /// The number of rows that are converted before other tasks run.
 const CHUNK_ROWS: usize = 1_024;
+
+/// The length of a cron pattern or an interval. A pattern that lists every value of every field has about half of it.
+const TIMING_BYTES_MAX: usize = 1_024;
 
 pub(crate) async fn run(state: &ExecutorState, run: ScheduledRun) -> Result<(), Error> {
     let id = &run.step.source;
@@ -65,6 +68,12 @@ pub(crate) async fn validate(
     let (bytes, bytes_max) = (schedule.statement.len(), Schedule::STATEMENT_BYTES_MAX);
     if bytes > bytes_max {
         return Err(Error::SqlTooLarge { bytes, bytes_max });
+    }
+    if let Some(Timing::Every { text, .. } | Timing::Cron(text)) = &schedule.timing
+        && text.len() > TIMING_BYTES_MAX
+    {
+        let reason = format!("the string of EVERY or CRON exceeds {TIMING_BYTES_MAX} bytes");
+        return Err(Error::definition(id, reason));
     }
     let prepared = prepare(env, &schedule.statement)?;
     let (statement, parameters) = (&prepared.parsed.statement, prepared.parsed.parameters);
