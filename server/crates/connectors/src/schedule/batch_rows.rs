@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::{Engine, Table};
 use kalam_link_core::cell::value_from_cell;
 use kalam_model::topic::{Message, Payload};
-use kalam_model::{DataType, ErrorCode, ServerError, TableDef, TableId, Value};
+use kalam_model::{DataType, DeclaredType, ErrorCode, Field, ServerError, TableDef, TableId, Value};
 use kalam_store::widen;
 use serde_json::Value as Json;
 
@@ -38,11 +38,20 @@ impl BatchRows {
     }
 
     #[must_use]
-    pub fn columns(&self) -> Vec<(&str, DataType)> {
-        let columns = self.table.def.columns.iter();
-        columns
-            .map(|column| (column.name.as_str(), column.data_type))
-            .chain(MESSAGE_COLUMNS)
+    pub fn fields(&self) -> Vec<Field> {
+        let own = self.table.def.columns.iter().map(|column| {
+            let declared = column.declared.clone().filter(DeclaredType::is_in_results);
+            (column.name.as_str(), column.data_type, declared)
+        });
+        own.chain(MESSAGE_COLUMNS.map(|(name, data_type)| (name, data_type, None)))
+            .enumerate()
+            .map(|(index, (name, data_type, declared))| Field {
+                name: name.to_owned(),
+                data_type,
+                index,
+                flags: Vec::new(),
+                declared,
+            })
             .collect()
     }
 }

@@ -7,7 +7,6 @@ use kalam_model::{Scope, TableId};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
-use kalam_planner::output::result;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use serde_json::Value as Json;
@@ -156,7 +155,7 @@ async fn batch_table(
             hint: Some("create the schedule in another namespace".to_owned()),
         });
     }
-    let (fields, mut chunks) = (result::fields(&batch.columns()), Vec::new());
+    let (fields, mut chunks) = (batch.fields(), Vec::new());
     for rows in batch.rows.chunks(CHUNK_ROWS) {
         chunks.push(batch_of(&fields, rows)?.1);
         tokio::task::yield_now().await;
