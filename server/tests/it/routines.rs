@@ -56,6 +56,13 @@ async fn schedules_run_writes_and_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schedules_and_calls_do_not_silently_miss_other_users_rows() {
+    let mut database = one_node().await;
+    database.run("other_users", &[]).await;
+    database.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_runaway_routine_fails_and_blocks_nobody() {
     let mut database = one_node().await;
     database.run("limits", &[]).await;
@@ -82,7 +89,7 @@ async fn i21_the_rules_hold_on_every_node_of_a_split_cluster() {
     .await;
     let mut database = Database::new(nodes.into()).await;
     check_background_writes(&mut database).await;
-    for script in ["permissions", "split", "limits"] {
+    for script in ["permissions", "split", "limits", "other_users"] {
         database.run(script, &[]).await;
     }
     check_schedules(&mut database).await;

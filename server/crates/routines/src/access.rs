@@ -78,6 +78,14 @@ impl Access {
         self.reads.union(&self.writes)
     }
 
+    pub fn per_user_tables(&self, catalog: &Catalog) -> impl Iterator<Item = &TableId> {
+        self.tables().filter(|id| {
+            catalog
+                .table(id)
+                .is_some_and(|table| !table.def.has_one_scope())
+        })
+    }
+
     /// Returns whether the writes include both a shared and a per-user table.
     pub fn spans_scopes(&self, catalog: &Catalog) -> bool {
         let tables = self.writes.iter().filter_map(|id| catalog.table(id));

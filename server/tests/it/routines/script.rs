@@ -13,6 +13,7 @@
 //! | no expectation | The step succeeds. |
 //! | `[[1]]` | The last rows that the step returns |
 //! | `error: a & b` | The step fails, and the error's JSON contains `a` and `b`. |
+//! | `notice: a & b`, `no notice` | The step succeeds with one notice, which contains `a` and `b`, or without any. |
 //!
 //! A response must not contain `SECRET` unless its expectation does.
 
@@ -233,6 +234,15 @@ impl<'a> Step<'a> {
                     .all(|part| error.to_string().contains(part.trim()));
         }
         let mut results = response["results"].as_array().into_iter().flatten();
+        let notices = (results.clone()).filter_map(|result| result["notices"].as_array());
+        let notices = Vec::from_iter(notices.flatten().map(Value::to_string));
+        if self.expectation == "no notice" {
+            return response["status"] == "success" && notices.is_empty();
+        }
+        if let Some(parts) = self.expectation.strip_prefix("notice:") {
+            let mut parts = parts.split('&');
+            return notices.len() == 1 && parts.all(|part| notices[0].contains(part.trim()));
+        }
         let rows = results
             .rfind(|result| result["schema"].is_array())
             .map(|result| &result["rows"]);

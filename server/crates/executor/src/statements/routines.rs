@@ -90,6 +90,10 @@ pub(crate) async fn evaluate(
     }
     let mut host = Host::new(Writes::Transaction(transaction));
     host.redacts_errors = compiled.access.has_writing_definer;
+    // EXECUTE AS USER has chosen whose rows to use.
+    host.reports_missed_rows = env.caller.role.is_admin()
+        && env.caller.actor.is_none()
+        && (compiled.access.per_user_tables(&env.catalog()).next()).is_some();
     let rows = run_program(env, &compiled.program, &mut host).await?;
     let mut result = PendingResult::from_result(encode(env, &rows)?);
     result.notices = host.notices;
@@ -134,6 +138,7 @@ pub(crate) async fn run_with_ddl(
     users::require_admin(env, "run a DO block")?;
     let program = kalam_routines::compile::do_block(&env.catalog(), &env.namespace, body)?;
     let mut host = Host::new(Writes::Autocommit(run));
+    host.reports_missed_rows = true;
     let mut result = encode(env, &run_program(env, &program, &mut host).await?)?;
     for notice in host.notices {
         result.notify(notice.severity, notice.message);

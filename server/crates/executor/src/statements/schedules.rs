@@ -1,16 +1,24 @@
 //! Validates and runs the statement of a schedule. `kalam-connectors` decides when it runs.
 
 use kalam_connectors::{BatchRows, ScheduledRun};
+use kalam_dialect::visit_table_references;
 use kalam_link_core::statements::{parameter_number, pieces};
 use kalam_model::connector::{Schedule, Timing};
 use kalam_model::{Scope, TableId};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
+use kalam_planner::names::visibility;
 use kalam_planner::output::arrow_conversion::batch_of;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
+use kalam_routines::access::Access;
+use kalam_routines::program::Uses;
+use kalam_sql::ast;
+use kalam_sql::statement::Write;
+use kalam_sql::text_search_call::searched_tables;
 use serde_json::Value as Json;
 
+use super::all_users::notice::has_missed_rows;
 use super::commit::{self, CommitUnit};
 use super::describe::{self, WriteProbe};
 use super::dml::{self, Step};
@@ -33,6 +41,12 @@ pub(crate) async fn run(state: &ExecutorState, run: ScheduledRun) -> Result<(), 
     );
     read_barrier::before_snapshot(&env).await?;
     let prepared = prepare(&env, &run.statement)?;
+    // A routine, a view or a table can have been replaced since the schedule was validated.
+    for table in per_user_sources(&env, &prepared, &run.statement)? {
+        if has_missed_rows(&env, &table, false)? {
+            return Err(reads_only_owner(&table));
+        }
+    }
     let batch = batch_table(&env, id, run.batch).await?;
     let params = Vec::from_iter(
         run.ticks
@@ -109,6 +123,9 @@ pub(crate) async fn validate(
     for (_, scope) in Reach::of(env, &prepared).written_slices(env) {
         check_scope(&scope)?;
     }
+    if let Some(table) = per_user_sources(env, &prepared, &schedule.statement)?.first() {
+        return Err(reads_only_owner(table));
+    }
     match WriteProbe::of(env, statement)? {
         Some(write) => write.check_query(env).await,
         None => describe::columns(env, statement).await.map(drop),
@@ -126,17 +143,74 @@ pub(crate) fn check_scope(scope: &Scope) -> Result<(), Error> {
     })
 }
 
-/// Parses the statement with typed parameters, so that `$2 - INTERVAL '1 day'` needs no cast.
+/// Returns the per-user tables that the statement reads without `all_users`, also through views and calls. Triggers do not
+/// count, because they are written for the rows of whichever user fires them.
+fn per_user_sources(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &str,
+) -> Result<Vec<TableId>, Error> {
+    let (catalog, routines) = (env.catalog(), &env.state.routines);
+    let mut uses = Uses::default();
+    match prepared.parsed.statement.as_write() {
+        Some(Write::Truncate(_)) => {}
+        Some(Write::Call(call)) => {
+            // A call that does not compile reports its own error.
+            if let Ok(compiled) = prepared.call(routines, &catalog, &env.namespace, call) {
+                uses = compiled.program.uses.clone();
+            }
+        }
+        _ => {
+            let sql = with_typed_parameters(statement);
+            let names = table_names(prepared.parsed.text(&sql))?;
+            let ids = names.iter();
+            uses.reads
+                .extend(ids.filter_map(|name| visibility::relation_id(name, &env.namespace)));
+        }
+    }
+    let without_writes = |mut uses: Uses| {
+        uses.writes.clear();
+        uses
+    };
+    let access = Access::of(without_writes(uses), &catalog, None, &|id| {
+        let (def, uses) = routines.lookup(&catalog, id)?;
+        Some((def, without_writes(uses)))
+    });
+    Ok(access.per_user_tables(&catalog).cloned().collect())
+}
+
+/// Returns the tables and views that a write names. A CTE can have the name of the table that it reads with `all_users`.
+fn table_names(write: &str) -> Result<Vec<ast::ObjectName>, Error> {
+    // The traversal starts at a query, whose body can hold any write.
+    let mut query = kalam_sql::parse_query("SELECT 1")?;
+    *query.body = ast::SetExpr::Insert(kalam_sql::parse::call::parse_unchecked(write)?);
+    let mut names = searched_tables(&query);
+    visit_table_references(&mut query, |name, _| names.push(name.clone()));
+    Ok(names)
+}
+
+fn reads_only_owner(table: &TableId) -> Error {
+    Error::Unsupported {
+        what: format!("a schedule that reads the per-user table `{table}` without `all_users`"),
+        hint: Some(format!(
+            "it would see only its owner's rows: read all_users('{table}') in the scheduled statement itself, or use FROM TOPIC"
+        )),
+    }
+}
+
 fn prepare(env: &StatementEnv<'_>, statement: &str) -> Result<Prepared, Error> {
-    let sql =
-        String::from_iter(
-            pieces(statement).map(|(_, piece)| match parameter_number(piece) {
-                Some(_) => format!("CAST({piece} AS TIMESTAMPTZ)"),
-                None => piece.to_owned(),
-            }),
-        );
+    let sql = with_typed_parameters(statement);
     let parsed = kalam_sql::parse_with(&sql, &[], env.catalog().public_schema())?.pop();
     Ok(Prepared::new(parsed.ok_or(kalam_sql::Error::Empty)?))
+}
+
+/// Gives the parameters their type, so that `$2 - INTERVAL '1 day'` needs no cast.
+fn with_typed_parameters(statement: &str) -> String {
+    let typed = pieces(statement).map(|(_, piece)| match parameter_number(piece) {
+        Some(_) => format!("CAST({piece} AS TIMESTAMPTZ)"),
+        None => piece.to_owned(),
+    });
+    typed.collect()
 }
 
 async fn batch_table(

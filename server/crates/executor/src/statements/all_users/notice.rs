@@ -35,16 +35,25 @@ pub(crate) fn add(
     let is_use = |one: &Prepared| matches!(one.parsed.statement, Statement::UseNamespace { .. });
     let first = statements.iter().rposition(is_use).unwrap_or(0);
     for (prepared, result) in statements.iter().zip(results).skip(first) {
-        if result.row_count <= 1 && plan_rules_out_notice(env, prepared, result.row_count) {
-            continue;
-        }
-        match notice(env, &prepared.parsed.statement, result.row_count) {
-            Ok(None) => {}
-            Ok(Some(notice)) => result.notify(Severity::Notice, notice),
-            // The statement may have committed, so it must not fail.
-            Err(error) => tracing::warn!(%error, "could not look for the rows of other users"),
+        if let Some(notice) = of_statement(env, prepared, result.row_count) {
+            result.notify(Severity::Notice, notice);
         }
     }
+}
+
+/// Returns the notice for an administrator's statement that has succeeded, if it needs one.
+pub(crate) fn of_statement(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    row_count: u64,
+) -> Option<String> {
+    if row_count <= 1 && plan_rules_out_notice(env, prepared, row_count) {
+        return None;
+    }
+    // The statement may have committed, so it must not fail.
+    notice(env, &prepared.parsed.statement, row_count)
+        .inspect_err(|error| tracing::warn!(%error, "could not look for the rows of other users"))
+        .ok()?
 }
 
 /// Returns whether the plan of a query shows that it needs no notice, which saves resolving its names again.
@@ -237,7 +246,7 @@ fn calls_function(query: &ast::Query) -> bool {
 
 /// Returns whether a per-user table has rows of other users whom the caller can reach. An aggregate counts only if the
 /// caller has no rows.
-fn has_missed_rows(
+pub(crate) fn has_missed_rows(
     env: &StatementEnv<'_>,
     id: &TableId,
     is_aggregate: bool,

@@ -14,6 +14,7 @@ use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 use kalam_store::Reader as _;
 
+use crate::statements::all_users;
 use crate::statements::dml::{PendingResult, Step};
 use crate::statements::transaction::Transaction;
 
@@ -52,6 +53,8 @@ pub(super) struct Host<'t> {
     pub notices: Vec<Notice>,
     /// Whether all errors are redacted, because one would roll back a definer's write, and could still show its result.
     pub redacts_errors: bool,
+    /// Whether the next statement that misses other users' rows adds the notice about them.
+    pub reports_missed_rows: bool,
     last_yield: Instant,
 }
 
@@ -61,6 +64,7 @@ impl<'t> Host<'t> {
             writes,
             notices: Vec::new(),
             redacts_errors: false,
+            reports_missed_rows: false,
             last_yield: Instant::now(),
         }
     }
@@ -86,6 +90,24 @@ impl<'t> Host<'t> {
     }
 
     pub async fn run(
+        &mut self,
+        env: StatementEnv<'_>,
+        prepared: &Prepared,
+        wanted: Wanted,
+    ) -> Result<Rows, Error> {
+        let notice_env = self.reports_missed_rows.then(|| Box::new(env.clone()));
+        let rows = self.run_statement(env, prepared, wanted).await?;
+        if let Some(env) = notice_env
+            && let Some(message) = all_users::notice::of_statement(&env, prepared, rows.count)
+        {
+            self.reports_missed_rows = false;
+            let severity = Severity::Notice;
+            add_notice(&mut self.notices, Notice { severity, message });
+        }
+        Ok(rows)
+    }
+
+    async fn run_statement(
         &mut self,
         mut env: StatementEnv<'_>,
         prepared: &Prepared,
