@@ -4,6 +4,7 @@
 //! different deployments. It asks the server only whether other users have data that the drop would delete.
 
 mod effects;
+mod routines;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,11 @@ use kalam_link::core::statements::split;
 
 use super::MigrateError;
 use super::files::Migration;
+use super::history::History;
 use super::step_request::StepRequest;
 use crate::error::Error;
-use crate::script_parser::do_block;
 use effects::{ALL_COLUMNS, Effect, TableName, Write};
+use routines::Routines;
 
 /// The data that steps delete without a complete copy, by file version and step number.
 pub struct DataLossCheck(BTreeMap<(u32, usize), Vec<Risk>>);
@@ -34,20 +36,28 @@ struct PartialCopies {
 }
 
 impl DataLossCheck {
-    pub fn new(migrations: &[Migration]) -> Self {
+    pub async fn new(history: &History<'_>, migrations: &[Migration]) -> Result<Self, Error> {
+        let sql = "SELECT routine_schema, routine_name, routine_definition FROM information_schema.routines
+            WHERE routine_definition IS NOT NULL";
+        let mut routines = Routines::new(match history.rows(sql).await {
+            // An older server has no routines.
+            Err(Error::Link(error))
+                if matches!(error.code(), Some("TABLE_NOT_FOUND" | "INVALID_SQL")) =>
+            {
+                Vec::new()
+            }
+            rows => rows?,
+        });
         let (mut copies, mut risks) = (PartialCopies::default(), BTreeMap::new());
         for migration in migrations {
             for (number, step) in (1..).zip(&migration.steps) {
-                let in_block = do_block::statements(&step.sql);
                 let effects = split(&step.sql)
-                    .map(|statement| statement.text)
-                    .chain(in_block.iter().map(String::as_str))
-                    .filter_map(|sql| effects::of(sql, step.namespace.as_deref()));
+                    .flat_map(|one| routines.effects_of(one.text, step.namespace.as_deref()));
                 let found = effects.flat_map(|effect| copies.follow(effect, migration.place(step)));
                 risks.insert((migration.version, number), Vec::from_iter(found));
             }
         }
-        Self(risks)
+        Ok(Self(risks))
     }
 
     /// Fails if the step would delete data of other users that was not copied.

@@ -94,7 +94,7 @@ pub async fn run(
     let runner = Runner {
         history: &history,
         lock: Lock::new(&history)?,
-        data_loss: DataLossCheck::new(migrations),
+        data_loss: DataLossCheck::new(&history, migrations).await?,
         options,
         colors,
         completed_files: Cell::new(0),

@@ -1,4 +1,4 @@
-//! Finds the writes and the DDL in the body of a DO block, without parsing its control flow.
+//! Finds the writes and the DDL in the body of a DO block or a routine, without parsing its control flow.
 
 use kalam_link::core::statements::{Piece, pieces, split};
 
@@ -9,20 +9,16 @@ const WRITES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "WITH"];
 
 /// Returns whether `sql` is a DO block with DDL, whose statements commit separately.
 pub fn has_ddl(sql: &str) -> bool {
-    statements(sql).iter().any(|one| starts_with(one, &DDL))
+    let has_ddl = |body: &String| {
+        split(body).any(|part| starts_with(split_off_statement(part.text).1, &DDL))
+    };
+    starts_with(sql, &["DO"]) && strings(sql).iter().any(has_ddl)
 }
 
-/// Returns the writes and the DDL in all branches of a DO block. Any other statement has none.
-pub fn statements(sql: &str) -> Vec<String> {
-    if !starts_with(sql, &["DO"]) {
-        return Vec::new();
-    }
+/// Returns the contents of a statement's strings, which include its body.
+pub fn strings(sql: &str) -> Vec<String> {
     let strings = code_pieces(sql).filter(|(piece, _)| *piece == Piece::String);
-    let bodies = Vec::from_iter(strings.filter_map(|(_, text)| unquote(text)));
-    let parts = bodies.iter().flat_map(|body| split(body));
-    parts
-        .filter_map(|one| without_control_flow(one.text))
-        .collect()
+    strings.filter_map(|(_, text)| unquote(text)).collect()
 }
 
 fn unquote(string: &str) -> Option<String> {
@@ -35,16 +31,17 @@ fn unquote(string: &str) -> Option<String> {
     })
 }
 
-fn without_control_flow(text: &str) -> Option<String> {
+/// Splits a part of a body into its control flow or query, and the write or DDL that follows. Either can be empty.
+pub fn split_off_statement(text: &str) -> (&str, &str) {
     let (mut at, mut may_start) = (0, true);
     for (piece, word) in pieces(text) {
         if may_start && (is_any_of(word, &DDL) || is_any_of(word, &WRITES)) {
-            return Some(text[at..].to_owned());
+            break;
         }
         if !matches!(piece, Piece::Space | Piece::Comment) {
             may_start = is_any_of(word, &["BEGIN", "THEN", "ELSE", "LOOP"]);
         }
         at += word.len();
     }
-    None
+    text.split_at(at)
 }

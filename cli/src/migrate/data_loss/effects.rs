@@ -68,11 +68,7 @@ impl PartialEq for TableName {
 /// Returns the effect of one statement, whose unqualified names are in `namespace`.
 pub fn of(sql: &str, namespace: Option<&str>) -> Option<Effect> {
     let namespace = namespace.unwrap_or(DEFAULT_NAMESPACE);
-    let fold = |token: &str| match token.starts_with('"') {
-        true => token.to_owned(),
-        false => token.to_ascii_lowercase(),
-    };
-    let folded = Vec::from_iter(tokens(sql).map(fold));
+    let folded = folded_tokens(sql);
     let mut words = Vec::from_iter(folded.iter().map(String::as_str));
     words.retain(|word| !matches!(*word, "if" | "not" | "exists" | "column"));
     let table = |words: &[&str]| Some(table_name(words, namespace)?.0);
@@ -116,6 +112,46 @@ pub fn of(sql: &str, namespace: Option<&str>) -> Option<Effect> {
         ["alter", "table", rest @ ..] => alter_table(rest, namespace),
         _ => None,
     }
+}
+
+/// Describes a query in a body, which is a write to variables.
+pub fn of_query(sql: &str, namespace: Option<&str>) -> Option<Write> {
+    let folded = folded_tokens(sql);
+    let mut words = vec!["into", "variables"];
+    words.extend(folded.iter().map(String::as_str));
+    write(&words, &["into"], namespace.unwrap_or(DEFAULT_NAMESPACE))
+}
+
+/// Returns the name of the function or procedure that a statement creates.
+pub fn created_routine(sql: &str, namespace: Option<&str>) -> Option<TableName> {
+    let folded = folded_tokens(sql);
+    match Vec::from_iter(folded.iter().map(String::as_str)).as_slice() {
+        ["create", "function" | "procedure", rest @ ..]
+        | ["create", "or", "replace", "function" | "procedure", rest @ ..] => {
+            Some(table_name(rest, namespace.unwrap_or(DEFAULT_NAMESPACE))?.0)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the names that an argument list follows.
+pub fn called_names(sql: &str, namespace: Option<&str>) -> Vec<TableName> {
+    let folded = folded_tokens(sql);
+    let words = Vec::from_iter(folded.iter().map(String::as_str));
+    let starts = (1..words.len()).filter(|at| !matches!(words[at - 1], "." | "into"));
+    let calls = starts.filter_map(|at| {
+        let (name, length) = table_name(&words[at..], namespace.unwrap_or(DEFAULT_NAMESPACE))?;
+        (words.get(at + length) == Some(&"(")).then_some(name)
+    });
+    calls.collect()
+}
+
+fn folded_tokens(sql: &str) -> Vec<String> {
+    let fold = |token: &str| match token.starts_with('"') {
+        true => token.to_owned(),
+        false => token.to_ascii_lowercase(),
+    };
+    tokens(sql).map(fold).collect()
 }
 
 fn alter_table(words: &[&str], namespace: &str) -> Option<Effect> {

@@ -90,17 +90,65 @@ fn only_a_drop_of_partly_copied_data_needs_the_flag() {
             "INSERT INTO v SELECT * FROM u; EXECUTE FOR ALL USERS (INSERT INTO v SELECT * FROM u ON CONFLICT DO NOTHING); DROP TABLE u",
         ),
     ];
+    check_cases(&project, &cases);
+}
+
+/// Applies each case as a file with its own namespace `HERE`, and checks whether the runner stops.
+fn check_cases(project: &Project, cases: &[(bool, impl std::fmt::Display)]) {
     for (number, (stops, sql)) in (1..).zip(cases) {
         let file = format!("CREATE NAMESPACE HERE; USE HERE; {TABLES}; {sql}");
         project.write(
             &format!("{number}.sql"),
             file.replace("HERE", &format!("case{number}")),
         );
-        if stops {
+        if *stops {
             project.check("up", 1, STOPPED);
             project.check("up --allow-data-loss", 0, "Applied 1 migration.");
         } else {
             project.check("up", 0, "Applied 1 migration.");
         }
     }
+}
+
+#[test]
+fn copies_are_followed_into_routines() {
+    const COPY: &str = "PROCEDURE fill() LANGUAGE sql AS 'UPDATE u SET n = a::int'";
+    let project = start();
+    project.sql(&format!("CREATE {COPY}"));
+    let cases = [
+        (true, "USE default; CALL fill(); ALTER TABLE u DROP a"),
+        (true, "CREATE COPY; CALL HERE.fill(); ALTER TABLE u DROP a"),
+        (
+            true,
+            "CREATE COPY; CREATE FUNCTION deep(k INT) RETURNS void LANGUAGE plpgsql AS $$
+            BEGIN IF k > 0 THEN PERFORM deep(k - 1); ELSE CALL fill(); END IF; END $$;
+            USE default; SELECT HERE.deep(1); ALTER TABLE HERE.u DROP a",
+        ),
+        (
+            true,
+            "DO $$ DECLARE r record; BEGIN FOR r IN SELECT * FROM u LOOP INSERT INTO v (id) VALUES (r.id); END LOOP; END $$;
+            DROP TABLE u",
+        ),
+        (
+            true,
+            "CREATE FUNCTION ids() RETURNS TABLE (k INT) LANGUAGE sql AS 'SELECT id FROM u';
+            DO $$ BEGIN INSERT INTO v (id) SELECT * FROM ids(); END $$; DROP TABLE u",
+        ),
+        (
+            false,
+            "CREATE COPY; GRANT EXECUTE ON PROCEDURE fill() TO user; ALTER TABLE u DROP a",
+        ),
+        (
+            false,
+            "CREATE COPY; CREATE OR REPLACE PROCEDURE fill() LANGUAGE sql AS 'UPDATE u SET n = 0'; CALL fill(); ALTER TABLE u DROP a",
+        ),
+        (
+            false,
+            "CREATE COPY; CALL fill(); EXECUTE FOR ALL USERS (UPDATE u SET n = a::int); ALTER TABLE u DROP a",
+        ),
+    ];
+    check_cases(
+        &project,
+        &cases.map(|(stops, sql)| (stops, sql.replace("COPY", COPY))),
+    );
 }
