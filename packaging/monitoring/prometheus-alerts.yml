@@ -246,3 +246,21 @@ groups:
         annotations:
           summary: "The connector {{ $labels.connector }} has an undelivered message that is older than 15 minutes."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/sql/connectors.md#monitor-connectors
+
+  - name: kalamdb-mail
+    rules:
+      - alert: KalamDBMailDelayed
+        expr: kalamdb_mails_retrying > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Account mail on {{ $labels.instance }} has kept failing for 10 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/accounts.md#mail
+      - alert: KalamDBMailDiscarded
+        expr: increase(kalamdb_mails_total{result="discarded"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has discarded account mail that it could not deliver."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/accounts.md#mail

@@ -456,6 +456,7 @@ fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> 
         settings: config.entries().into_iter().map(row).collect(),
         log: crate::logging::RECENT.clone(),
         metrics: RingBuffer::default(),
+        mail: Arc::default(),
     }
 }
 

@@ -289,6 +289,11 @@ impl Executor {
         self.state.job_tasks.wait().await;
     }
 
+    #[must_use]
+    pub fn facts(&self) -> &ServerFacts {
+        self.state.planner.facts()
+    }
+
     /// Returns the backup jobs of this server.
     #[must_use]
     pub fn backups(&self) -> &Arc<Backups> {

@@ -25,7 +25,7 @@ pub use kalam_backup::{Download, ExportOptions, Exports};
 pub use kalam_planner::cluster::node_report::NodeReport;
 pub use kalam_planner::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use kalam_planner::context::server_facts::{
-    LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow,
+    LogLine, MailStats, MetricsSample, RingBuffer, ServerFacts, SettingRow,
 };
 pub use kalam_planner::output::json_encoding::ndjson_rows;
 pub use kalam_planner::output::result::{EncodedColumns, EncodedRows, StatementResult};

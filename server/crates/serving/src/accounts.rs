@@ -5,6 +5,7 @@
 mod hourly_limits;
 mod links;
 mod mail;
+mod mail_retries;
 mod upkeep;
 
 use std::net::IpAddr;

@@ -18,6 +18,18 @@ pub struct ServerFacts {
     pub settings: Vec<SettingRow>,
     pub log: RingBuffer<LogLine>,
     pub metrics: RingBuffer<MetricsSample>,
+    pub mail: Arc<Mutex<MailStats>>,
+}
+
+/// The outcomes of this node's account mail since it started.
+#[derive(Clone, Debug, Default)]
+pub struct MailStats {
+    pub sent: u64,
+    pub discarded: u64,
+    /// The number of mails that have failed, and that will be tried again.
+    pub retrying: u64,
+    /// The reason for the last failed attempt, which contains no address.
+    pub last_error: String,
 }
 
 /// One row of `system.settings`. It never contains a secret.

@@ -23,6 +23,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let store = context.engine.store().statistics();
     let uptime_s = (context.now.0 - context.facts.started_at.0).max(0) / 1_000_000;
     let catalog = &context.catalog;
+    let mail = context.facts.mail.lock().clone();
     let metrics = [
         ("server_version", context.facts.version.clone()),
         ("server_uptime_seconds", uptime_s.to_string()),
@@ -39,6 +40,10 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             "cross_group_transactions",
             context.engine.cross_group_writes().to_string(),
         ),
+        ("mails_sent", mail.sent.to_string()),
+        ("mails_discarded", mail.discarded.to_string()),
+        ("mails_retrying", mail.retrying.to_string()),
+        ("mail_last_error", mail.last_error),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),
         ("row_cache_bytes", store.row_cache.bytes.to_string()),

@@ -16,7 +16,7 @@ use super::{Accounts, audit_record};
 use crate::auth::{Authenticated, Session, auth_failure};
 use crate::response::RequestError;
 
-const LINK_SECONDS: u64 = 3_600;
+pub(super) const LINK_SECONDS: u64 = 3_600;
 
 /// The limit of RFC 5321.
 const ADDRESS_BYTES_MAX: usize = 254;

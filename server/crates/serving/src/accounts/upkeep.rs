@@ -1,23 +1,14 @@
-//! The work outside requests: sending mail, purging idle guests, and listing what strangers can reach.
+//! The work outside requests: purging idle guests, and listing what strangers can reach. `mail_retries` sends the mail.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
 use kalam_model::{Caller, Role, UserId};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::Accounts;
-use super::mail::{DeliveryFailure, MailRequest, Mailer, QUEUED_MAX};
 use crate::auth::auth_failure;
 use crate::response::RequestError;
-
-const CONCURRENT_MAILS_MAX: usize = 8;
-
-/// The pause before each attempt to deliver a mail.
-const DELIVERY_PAUSES_S: [u64; 4] = [0, 1, 10, 60];
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The first search for idle guests is early, because a server may be restarted more often than the interval.
 const GUESTS_FIRST_S: u64 = 5 * 60;
@@ -62,44 +53,6 @@ impl Accounts {
                     "anyone can create an account and {verb}: {}",
                     names.join(", ")
                 );
-            }
-        }
-    }
-
-    async fn send_queued_mail(&self) {
-        let Some(mailer) = &self.mailer else { return };
-        let connections = Semaphore::new(CONCURRENT_MAILS_MAX);
-        let mut receiver = mailer.receiver.lock().await;
-        stream::poll_fn(|context| receiver.poll_recv(context))
-            .for_each_concurrent(QUEUED_MAX, |request| {
-                self.send(mailer, &connections, request)
-            })
-            .await;
-    }
-
-    async fn send(&self, mailer: &Mailer, connections: &Semaphore, request: MailRequest) {
-        for (attempt, pause_s) in (1..).zip(DELIVERY_PAUSES_S) {
-            sleep(Duration::from_secs(pause_s)).await;
-            let _permit = connections.acquire().await;
-            let sending = timeout(DELIVERY_TIMEOUT, async {
-                match self.compose(&request).await {
-                    Ok(Some(mail)) => mailer.deliver(&request.to, mail).await,
-                    Ok(None) => Ok(()),
-                    Err(failure) => Err(DeliveryFailure::Temporary(failure.error.message)),
-                }
-            });
-            match sending
-                .await
-                .unwrap_or_else(|elapsed| Err(DeliveryFailure::Temporary(elapsed.to_string())))
-            {
-                Ok(()) => return,
-                Err(DeliveryFailure::Temporary(reason)) if attempt < DELIVERY_PAUSES_S.len() => {
-                    tracing::warn!(reason, "a mail was not sent and will be retried");
-                }
-                Err(DeliveryFailure::Temporary(reason) | DeliveryFailure::Permanent(reason)) => {
-                    tracing::warn!(reason, "a mail was not sent and is discarded");
-                    return;
-                }
             }
         }
     }

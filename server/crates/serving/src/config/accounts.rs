@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use kalam_model::check_identifier;
 use lettre::message::Mailbox;
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, Tokio1Executor};
 use reqwest_of_object_store::Url;
 
@@ -72,10 +73,14 @@ impl MailConfig {
             "mail.smtp_url",
             "must be `smtps://host` or `smtp://host?tls=required`, because only a loopback server may lack TLS",
         )?;
-        let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(url.expose())
+        let mut builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(url.expose())
             .map_err(|error| invalid("mail.smtp_url", error.to_string()))?;
-        let from = (self.from.parse())
+        let from: Mailbox = (self.from.parse())
             .map_err(|_| invalid("mail.from", "must be an email address".to_owned()))?;
+        // Servers reject a greeting without a qualified name, which a machine often lacks. A path in the URL sets the name.
+        if Url::parse(url.expose()).is_ok_and(|url| url.path().len() <= 1) {
+            builder = builder.hello_name(ClientId::Domain(from.email.domain().to_owned()));
+        }
         Ok(Some((builder.build(), from)))
     }
 }

@@ -1,6 +1,6 @@
-//! The metrics of query memory, spilling, slow queries and transactions, which the executor counts itself.
+//! The metrics of query memory, spilling, slow queries, transactions and mail, whose counts the executor holds.
 
-use kalam_executor::Executor;
+use kalam_executor::{Executor, MailStats};
 use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
 
 use super::Metrics;
@@ -80,6 +80,18 @@ impl Metrics {
                 describe_gauge!(name, help);
                 gauge!(name).set(value as f64);
             }
+            measure_mail(&executor.facts().mail.lock());
         });
     }
+}
+
+fn measure_mail(mail: &MailStats) {
+    describe_counter!("kalamdb_mails_total", "Account mails, by result");
+    counter!("kalamdb_mails_total", "result" => "sent").absolute(mail.sent);
+    counter!("kalamdb_mails_total", "result" => "discarded").absolute(mail.discarded);
+    describe_gauge!(
+        "kalamdb_mails_retrying",
+        "Account mails that have failed and will be tried again"
+    );
+    gauge!("kalamdb_mails_retrying").set(mail.retrying as f64);
 }

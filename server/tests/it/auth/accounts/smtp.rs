@@ -1,11 +1,15 @@
-//! Delivery to a real SMTP server with STARTTLS and a password, and the server's log.
+//! Delivery to a real SMTP server with STARTTLS and a password, and to one that limits its connections.
 
 use std::fs::File;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use kalam_link::Client;
-use tokio::net::TcpStream;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
+use tokio::sync::{Semaphore, watch};
 
 use super::{ALL_ON, ANN};
 use crate::harness::{ServerProcess, USER_PASSWORD, eventually, unused_address};
@@ -117,4 +121,82 @@ async fn mail_needs_a_trusted_server_and_stays_out_of_the_log() {
     for secret in ["example.test", &token, "p%40ss"] {
         assert!(!shown.contains(secret), "{secret}: {shown}");
     }
+}
+
+/// The counts of a server that rejects connections above a limit.
+#[derive(Default)]
+struct Provider {
+    rejected: usize,
+    greetings: Vec<String>,
+    delivered: usize,
+}
+
+/// Serves one connection. No mail is accepted until the client has had several connections rejected.
+async fn serve(stream: TcpStream, slots: Arc<Semaphore>, provider: watch::Sender<Provider>) {
+    let (reader, mut writer) = stream.into_split();
+    let Ok(slot) = slots.try_acquire() else {
+        provider.send_modify(|provider| provider.rejected += 1);
+        return writer.write_all(b"432 too many\r\n").await.unwrap();
+    };
+    let mut changes = provider.subscribe();
+    drop(changes.wait_for(|provider| provider.rejected >= 5).await);
+    writer.write_all(b"220 ready\r\n").await.unwrap();
+    let (mut lines, mut is_body, mut slot) = (BufReader::new(reader).lines(), false, Some(slot));
+    while let Ok(Some(line)) = lines.next_line().await {
+        match (is_body, line.as_str()) {
+            (false, "DATA") => is_body = true,
+            (true, ".") => {
+                is_body = false;
+                drop(slot.take());
+                provider.send_modify(|provider| provider.delivered += 1);
+            }
+            (true, _) => continue,
+            _ if line.starts_with("EHLO") => {
+                provider.send_modify(|provider| provider.greetings.push(line.clone()));
+            }
+            _ => {}
+        }
+        let reply = if is_body { "354 go\r\n" } else { "250 ok\r\n" };
+        let _ = writer.write_all(reply.as_bytes()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_mail_reaches_a_server_that_limits_connections() {
+    const MAILS: usize = 30;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("smtp://{}", listener.local_addr().unwrap());
+    let (slots, (sender, provider)) = (
+        Arc::new(Semaphore::new(3)),
+        watch::channel(Provider::default()),
+    );
+    let smtp = tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve(stream, Arc::clone(&slots), sender.clone()));
+        }
+    });
+    let server = ServerProcess::start(&[
+        ALL_ON[0],
+        ALL_ON[3],
+        ("KALAMDB_MAIL_SMTP_URL", &url),
+        ("KALAMDB_MAIL_FROM", "App <no-reply@app.test>"),
+    ])
+    .await;
+    let accounts = Client::builder(server.url()).build().unwrap().accounts();
+    for number in 0..MAILS {
+        let address = format!("user{number}@example.test");
+        accounts.sign_up(&address).await.unwrap();
+    }
+    let sql = "SELECT metric_value FROM system.stats WHERE metric_name LIKE 'mails%' ORDER BY metric_name";
+    eventually("all mails", async || {
+        let rows = server.sql_ok(sql).await["results"][0]["rows"].take();
+        (rows == json!([["0"], ["0"], ["30"]])).then_some(())
+    })
+    .await;
+    smtp.abort();
+    let provider = provider.borrow();
+    assert_eq!(provider.delivered, MAILS);
+    assert_eq!(provider.greetings, ["EHLO app.test"; MAILS]);
+    // Five rejections lower the limit to three, and one more follows the attempt to raise it.
+    assert!(provider.rejected <= 6, "{}", provider.rejected);
 }
