@@ -234,7 +234,30 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings.extend(checks::root_credential(&settings, address));
     findings.extend(impersonation(client).await);
     findings.extend(cluster(client).await);
+    let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
+    findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
+    if settings.has_mail() {
+        let sql = "SELECT metric_name, metric_value FROM system.stats";
+        findings.extend(check_rows(client, "mail", sql, checks::mail).await);
+    }
     findings
+}
+
+/// Evaluates the rows of a system table, unless the server is too old to have that table.
+async fn check_rows(
+    client: &Client,
+    check: &'static str,
+    sql: &str,
+    evaluate: fn(&[Vec<Json>]) -> Option<Finding>,
+) -> Option<Finding> {
+    match client.query(sql, &[]).await {
+        Ok(response) => evaluate(response.results.first()?.rows.as_deref()?),
+        Err(error) if error.code() == Some("TABLE_NOT_FOUND") => None,
+        Err(error) => {
+            let message = format!("not checked: {}", with_causes(&error));
+            Some(Finding::warn(check, message, format!("run {sql}")))
+        }
+    }
 }
 
 /// Reports the health of the server's cluster, if it has one.

@@ -29,6 +29,11 @@ pub struct Clock {
 pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
+    pub fn has_mail(&self) -> bool {
+        let is_set = |name: &str| self.text(name).is_some_and(|value| !value.is_empty());
+        is_set("mail.from") || is_set("mail.directory")
+    }
+
     fn text(&self, name: &str) -> Option<String> {
         let value = self.0.get(name)?;
         Some(serde_json::from_str(value).unwrap_or_else(|_| value.clone()))
@@ -242,6 +247,38 @@ pub fn impersonation(services: &QueryResult) -> Option<Finding> {
         None => "upgrade the server, then run ALTER USER '…' DENY IMPERSONATION",
     };
     Some(Finding::warn("impersonation", message, hint))
+}
+
+/// Lists the schedules, sinks and sources that do not work. Each row has a type, a name and a state.
+pub fn connectors(rows: &[Vec<Json>]) -> Option<Finding> {
+    const LISTED_MAX: usize = 10;
+    let describe = |row: &Vec<Json>| match row.as_slice() {
+        [Json::String(kind), Json::String(name), Json::String(state)] => {
+            Some(format!("{} `{name}` is {state}", kind.replace('_', " ")))
+        }
+        _ => None,
+    };
+    let mut problems = Vec::from_iter(rows.iter().take(LISTED_MAX).filter_map(describe));
+    if rows.len() > LISTED_MAX {
+        problems.push(format!("and {} more", rows.len() - LISTED_MAX));
+    }
+    let hint = "fix the `last_error` in system.connectors, then run ALTER SCHEDULE, SINK or SOURCE … RESUME";
+    (!rows.is_empty()).then(|| Finding::warn("connectors", problems.join(", "), hint))
+}
+
+/// Reports the delivery of account mail from the rows of `system.stats`. An older server does not count mails.
+pub fn mail(stats: &[Vec<Json>]) -> Option<Finding> {
+    let stat = |name: &str| stats.iter().find(|row| row[0] == name)?[1].as_str();
+    let (retrying, discarded) = (stat("mails_retrying")?, stat("mails_discarded")?);
+    let message = format!(
+        "{} sent, {retrying} being retried and {discarded} discarded since this node started",
+        stat("mails_sent")?
+    );
+    if (retrying, discarded) == ("0", "0") {
+        return Some(Finding::ok("mail", message));
+    }
+    let hint = format!("the last error was: {}", stat("mail_last_error")?);
+    Some(Finding::warn("mail", message, hint))
 }
 
 #[cfg(test)]

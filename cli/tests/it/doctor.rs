@@ -1,8 +1,11 @@
-//! Tests `kalam doctor` with a healthy server and without a server.
+//! Tests `kalam doctor` with a healthy server, with failing background work and without a server.
 
-use kalam_link::Json;
+use std::time::Duration;
 
-use crate::import_export_harness::Node;
+use kalam_link::{Auth, Client, Json};
+
+use crate::import_export_harness::{Node, PASSWORD};
+use crate::test_server::Server;
 
 #[tokio::test]
 async fn healthy_server_fails_no_check() {
@@ -68,4 +71,44 @@ async fn connection_and_sign_in_problems_fail_a_check() {
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("fail  "), "{text}");
+}
+
+#[tokio::test]
+async fn stopped_schedules_and_failing_mail_are_warnings() {
+    let settings = [
+        ("KALAMDB_ROOT_PASSWORD", PASSWORD),
+        ("KALAMDB_ACCOUNTS_SIGN_UP", "true"),
+        ("KALAMDB_ACCOUNTS_LINK_URL", "https://app.test/"),
+        ("KALAMDB_MAIL_FROM", "no-reply@app.test"),
+    ];
+    let mut settings = Vec::from(settings.map(|(name, value)| (name, value.to_owned())));
+    let smtp = format!("smtp://{}", kalam_testkit::unused_address());
+    settings.push(("KALAMDB_MAIL_SMTP_URL", smtp));
+    let server = Server::launch(settings);
+    let builder = Client::builder(&server.url).auth(Auth::basic("root", PASSWORD));
+    let client = builder.build().unwrap();
+    let node = Node { client, server };
+    let ran = node.run(&["doctor"]).ok();
+    assert!(ran.stdout.contains("ok    mail: 0 sent"), "{ran:?}");
+
+    let accounts = node.client.accounts();
+    accounts.sign_up("ann@example.test").await.unwrap();
+    node.rows("CREATE SCHEDULE broken EVERY '1 second' AS DO $$ BEGIN RAISE 'no'; END $$")
+        .await;
+    let sql = "SELECT 1 FROM system.connectors, system.stats
+        WHERE state = 'stopped' AND metric_name = 'mails_retrying' AND metric_value = '1'";
+    let failures = async {
+        while node.rows(sql).await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let waiting = tokio::time::timeout(Duration::from_secs(60), failures);
+    waiting.await.unwrap();
+    let ran = node.run(&["doctor"]).ok();
+    for line in [
+        "warn  connectors: schedule `default.broken` is stopped",
+        "warn  mail: 0 sent, 1 being retried and 0 discarded",
+    ] {
+        assert!(ran.stdout.contains(line), "{ran:?}");
+    }
 }
