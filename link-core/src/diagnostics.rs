@@ -60,6 +60,8 @@ pub enum ErrorKind {
     DuplicateTable,
     QueryCanceled,
     DuplicateFunction,
+    InvalidDatetimeFormat,
+    FeatureNotSupported,
     /// An unknown kind from a newer server.
     #[serde(other)]
     Unknown,
@@ -88,6 +90,8 @@ impl ErrorKind {
             Self::DuplicateTable => "42P07",
             Self::QueryCanceled => "57014",
             Self::DuplicateFunction => "42723",
+            Self::InvalidDatetimeFormat => "22007",
+            Self::FeatureNotSupported => "0A000",
             Self::Unknown => return None,
         })
     }

@@ -9,9 +9,8 @@ const WRITES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "WITH"];
 
 /// Returns whether `sql` is a DO block with DDL, whose statements commit separately.
 pub fn has_ddl(sql: &str) -> bool {
-    let has_ddl = |body: &String| {
-        split(body).any(|part| starts_with(split_off_statement(part.text).1, &DDL))
-    };
+    let has_ddl =
+        |body: &String| split(body).any(|part| starts_with(split_off_statement(part.text).1, &DDL));
     starts_with(sql, &["DO"]) && strings(sql).iter().any(has_ddl)
 }
 

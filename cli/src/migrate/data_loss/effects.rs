@@ -127,9 +127,13 @@ pub fn created_routine(sql: &str, namespace: Option<&str>) -> Option<TableName> 
     let folded = folded_tokens(sql);
     match Vec::from_iter(folded.iter().map(String::as_str)).as_slice() {
         ["create", "function" | "procedure", rest @ ..]
-        | ["create", "or", "replace", "function" | "procedure", rest @ ..] => {
-            Some(table_name(rest, namespace.unwrap_or(DEFAULT_NAMESPACE))?.0)
-        }
+        | [
+            "create",
+            "or",
+            "replace",
+            "function" | "procedure",
+            rest @ ..,
+        ] => Some(table_name(rest, namespace.unwrap_or(DEFAULT_NAMESPACE))?.0),
         _ => None,
     }
 }

@@ -1,5 +1,6 @@
 //! The option ON_ERROR of sources and schedules, and the errors to which it applies.
 
+use kalam_link_core::diagnostics::ErrorKind;
 use kalam_model::{ErrorCode, ServerError, Timestamp};
 
 use crate::error::Error;
@@ -41,7 +42,7 @@ impl OnError {
 }
 
 /// Returns whether the content of a record has caused the error. Any other error is retried, so that it loses no record.
-pub(crate) const fn is_bad_record(error: &ServerError) -> bool {
+pub(crate) fn is_bad_record(error: &ServerError) -> bool {
     matches!(
         error.code,
         ErrorCode::InvalidInput
@@ -49,7 +50,7 @@ pub(crate) const fn is_bad_record(error: &ServerError) -> bool {
             | ErrorCode::ConstraintViolation
             | ErrorCode::SqlExecutionError
             | ErrorCode::StatementTooLarge
-    )
+    ) || error.fields.kind == Some(ErrorKind::FeatureNotSupported)
 }
 
 pub(crate) fn is_for_purged_user(error: &ServerError) -> bool {

@@ -43,7 +43,8 @@ pub fn parse(value: &Value, element: &ColumnDef) -> Result<Vec<Value>, Error> {
         return Err(wrong_type("an array", value));
     };
     if matches!(value, Value::Text(_)) && !text.trim_ascii_start().starts_with('[') {
-        return parse_array_literal(text, ELEMENTS_MAX)?
+        return parse_array_literal(text, ELEMENTS_MAX)
+            .map_err(Error::caused_by_value)?
             .into_iter()
             .map(|item| item.into_string().map_or(Value::Null, Value::Text))
             .map(|item| coerce_literal(item, element))
@@ -55,9 +56,8 @@ pub fn parse(value: &Value, element: &ColumnDef) -> Result<Vec<Value>, Error> {
             (Ok(Value::Timestamp(number) | Value::DateTime(number)), _)
                 if (1..1_000_000).contains(&number.unsigned_abs()) =>
             {
-                return Err(Error::invalid_with_hint(
-                    "an array of dates cannot be used as an array of timestamps",
-                    "add a cast, such as ::TIMESTAMP[]",
+                return Err(Error::argument(
+                    "an array of dates cannot be used as an array of timestamps: add a cast, such as ::TIMESTAMP[]",
                 ));
             }
             (Ok(value), _) => value,
@@ -65,7 +65,7 @@ pub fn parse(value: &Value, element: &ColumnDef) -> Result<Vec<Value>, Error> {
             (_, Json::Number(number)) => Value::Text(number.to_string()),
             (_, Json::Array(_)) => {
                 let what = "an array with several dimensions here";
-                return Err(Error::unsupported_with_hint(what, "use JSON"));
+                return Err(Error::unsupported_with_hint(what, "use JSON").caused_by_value());
             }
             (Err(error), _) => return Err(invalid(&error.shown, element.data_type)),
         };
@@ -92,10 +92,11 @@ pub fn for_column(value: Value, ty: Ty, column: &ColumnDef) -> Result<Value, Err
 
 pub fn check_count(elements: usize) -> Result<(), Error> {
     Error::check_count(elements, ELEMENTS_MAX, "elements in an array")
+        .map_err(Error::caused_by_value)
 }
 
 fn cells(json: &str) -> Result<Vec<Json>, Error> {
-    let malformed = |_| Error::invalid("malformed array literal");
+    let malformed = |_| Error::MalformedArray;
     if json.len() > 2 * ELEMENTS_MAX {
         let skipped: Vec<IgnoredAny> = serde_json::from_str(json).map_err(malformed)?;
         check_count(skipped.len())?;

@@ -9,12 +9,7 @@ use crate::error::Error;
 
 /// Returns the elements, each a string or NULL.
 pub fn parse_array_literal(text: &str, elements_max: usize) -> Result<Vec<Value>, Error> {
-    let malformed = || {
-        Error::invalid_with_hint(
-            "malformed array literal",
-            "write an array with one dimension as '{1,2}' or ARRAY[1, 2]",
-        )
-    };
+    let malformed = || Error::MalformedArray;
     let inside = text.trim_ascii().strip_prefix('{');
     let inside = inside.and_then(|rest| rest.strip_suffix('}'));
     let mut rest = inside.ok_or_else(malformed)?.trim_ascii();

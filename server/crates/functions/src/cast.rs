@@ -320,9 +320,8 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
         }
         Value::Time(micros) => time_text(*micros)?,
         Value::Uuid(uuid) => UuidText(uuid).to_string(),
-        Value::Bytes(bytes) => String::from_utf8(bytes.clone()).map_err(|_| Error::Type {
-            message: "the bytes are not valid UTF-8".to_owned(),
-        })?,
+        Value::Bytes(bytes) => String::from_utf8(bytes.clone())
+            .map_err(|_| Error::argument("the bytes are not valid UTF-8"))?,
         Value::Null | Value::Embedding(_) => {
             return Err(wrong_type("a value that can be cast to TEXT", value));
         }

@@ -393,7 +393,8 @@ fn to_unsized_vector(value: Value) -> Result<Value, Error> {
             ));
         }
     };
-    Error::check_count(floats.len(), DataType::EMBEDDING_MAX as usize, "dimensions")?;
+    Error::check_count(floats.len(), DataType::EMBEDDING_MAX as usize, "dimensions")
+        .map_err(Error::caused_by_value)?;
     let text = format!(
         "[{}]",
         Vec::from_iter(floats.iter().map(f32::to_string)).join(",")

@@ -4,6 +4,8 @@ use kalam_link_core::diagnostics::{ErrorFields, ErrorKind, Position};
 use kalam_link_core::{DataType, DecimalError, ErrorCode};
 use kalam_model::{NameError, ServerError};
 
+use crate::coerce::time::has_field_out_of_range;
+
 /// The advice for a number in the place of a timestamp.
 pub(crate) const EPOCH_HINT: &str = "convert milliseconds since 1970 with to_timestamp_millis(n) and seconds with to_timestamp(n), or write '2026-01-31 18:30:00'";
 
@@ -91,10 +93,21 @@ pub enum Error {
     /// A value that a function does not accept, although it has the right type.
     #[error("{message}")]
     Argument { message: String },
+    /// A value that PostgreSQL accepts and KalamDB does not. The same statement can succeed with other rows.
+    #[error("{what} is not supported")]
+    UnsupportedValue {
+        what: String,
+        hint: Option<&'static str>,
+    },
+    #[error("malformed array literal")]
+    MalformedArray,
     #[error("the result of {function}() exceeds {} bytes", crate::TEXT_BYTES_MAX)]
     ResultTooLarge { function: &'static str },
     #[error("arithmetic overflow")]
     Overflow,
+    /// An overflow of an interval, or of the arithmetic on a date or time.
+    #[error("arithmetic overflow")]
+    TimeOverflow,
     #[error("division by zero")]
     DivisionByZero,
     #[error("more than one row returned by a subquery used as an expression")]
@@ -148,7 +161,9 @@ impl Error {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Empty => ErrorCode::EmptySql,
-            Self::UnsupportedClause { .. } => ErrorCode::Unsupported,
+            Self::UnsupportedClause { .. } | Self::UnsupportedValue { .. } => {
+                ErrorCode::Unsupported
+            }
             Self::Syntax { .. }
             | Self::Replaced { .. }
             | Self::Invalid { .. }
@@ -173,9 +188,11 @@ impl Error {
             },
             Self::OutOfRange { .. }
             | Self::Argument { .. }
+            | Self::MalformedArray
             | Self::DateTimeField { .. }
             | Self::ResultTooLarge { .. }
             | Self::Overflow
+            | Self::TimeOverflow
             | Self::DivisionByZero
             | Self::SeveralRows
             | Self::TextBytes { .. }
@@ -220,13 +237,21 @@ impl Error {
                 (K::UndefinedFunction, Some(function))
             }
             Self::NotAssignable { .. } => (K::DatatypeMismatch, None),
-            Self::DateTimeField { .. } => (K::DatetimeFieldOverflow, None),
+            Self::UnsupportedValue { .. } => (K::FeatureNotSupported, None),
+            Self::DateTimeField { .. }
+            | Self::TimeOverflow
+            | Self::OutOfRange {
+                data_type:
+                    DataType::Date | DataType::Time | DataType::Timestamp | DataType::DateTime,
+            } => (K::DatetimeFieldOverflow, None),
             Self::OutOfRange { .. } | Self::Overflow => (K::NumericValueOutOfRange, None),
             Self::DivisionByZero => (K::DivisionByZero, None),
             Self::SeveralRows => (K::CardinalityViolation, None),
-            Self::InvalidValue { shown, .. } | Self::InvalidLabel { shown, .. } => {
-                (K::InvalidTextRepresentation, Some(shown))
+            Self::InvalidValue { shown, data_type } => {
+                (input_error_kind(shown, *data_type), Some(shown))
             }
+            Self::InvalidLabel { shown, .. } => (K::InvalidTextRepresentation, Some(shown)),
+            Self::MalformedArray => (K::InvalidTextRepresentation, None),
             Self::TextTooLong { column, .. } => (K::StringDataRightTruncation, Some(column)),
             _ => return,
         };
@@ -238,9 +263,13 @@ impl Error {
     pub fn hint(&self) -> Option<&'static str> {
         match self {
             Self::UnsupportedClause { hint, .. }
+            | Self::UnsupportedValue { hint, .. }
             | Self::Invalid { hint, .. }
             | Self::NotAssignable { hint, .. } => *hint,
             Self::Replaced { hint, .. } => Some(hint),
+            Self::MalformedArray => {
+                Some("write an array with one dimension as '{1,2}' or ARRAY[1, 2]")
+            }
             Self::UnknownColumn { column } => local_time_hint(column),
             Self::Batch { source, .. }
             | Self::Column { source, .. }
@@ -302,6 +331,18 @@ impl Error {
         Ok(())
     }
 
+    /// Blames a limit or a missing feature on a value instead of the statement, so that a schedule can skip that value.
+    #[must_use]
+    pub fn caused_by_value(self) -> Self {
+        match self {
+            Self::TooMany { .. } => Self::argument(self.to_string()),
+            Self::UnsupportedClause { clause, hint } => {
+                Self::UnsupportedValue { what: clause, hint }
+            }
+            other => other,
+        }
+    }
+
     #[inline]
     #[must_use]
     pub const fn out_of_range(data_type: DataType) -> Self {
@@ -319,6 +360,26 @@ impl Error {
             message: message.into(),
             hint: None,
         }
+    }
+}
+
+/// Returns PostgreSQL's condition for a string that cannot be converted to a type.
+fn input_error_kind(text: &str, data_type: DataType) -> ErrorKind {
+    use DataType as D;
+    match data_type {
+        D::Date | D::Time | D::Timestamp | D::DateTime if has_field_out_of_range(text) => {
+            ErrorKind::DatetimeFieldOverflow
+        }
+        D::Date | D::Time | D::Timestamp | D::DateTime => ErrorKind::InvalidDatetimeFormat,
+        D::SmallInt | D::Int | D::BigInt
+            if text
+                .trim_ascii()
+                .parse::<i128>()
+                .is_ok_and(|number| i16::try_from(number).is_err()) =>
+        {
+            ErrorKind::NumericValueOutOfRange
+        }
+        _ => ErrorKind::InvalidTextRepresentation,
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use kalam_engine::{Engine, Table};
 use kalam_link_core::cell::value_from_cell;
 use kalam_model::topic::{Message, Payload};
-use kalam_model::{DataType, DeclaredType, ErrorCode, Field, ServerError, TableDef, TableId, Value};
+use kalam_model::{
+    DataType, DeclaredType, ErrorCode, Field, ServerError, TableDef, TableId, Value,
+};
 use kalam_store::widen;
 use serde_json::Value as Json;
 

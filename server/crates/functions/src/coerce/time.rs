@@ -102,6 +102,13 @@ pub fn without_time(text: &str) -> Option<&str> {
     (!time.is_empty() && parse_date_time(text).is_some()).then_some(date)
 }
 
+/// Returns whether `text` has the form of a date or a time, but names none, such as `2026-02-30` or `25:00`.
+pub(crate) fn has_field_out_of_range(text: &str) -> bool {
+    let is_valid = |text: &str| parse_date_time(text).is_some() || parse_time(text).is_some();
+    // Every field may be 11.
+    !is_valid(text) && is_valid(&text.replace(|one: char| one.is_ascii_digit(), "1"))
+}
+
 /// Parses `+HH:MM`, `+HHMM` or `+HH` into seconds east of UTC.
 pub(crate) fn parse_offset(text: &str) -> Option<i32> {
     let mut scanner = Scanner(text.as_bytes());

@@ -82,18 +82,17 @@ fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 }
 
 fn unknown_encoding(name: &str) -> Error {
-    Error::invalid_with_hint(
-        format!("unknown encoding '{name:.60}'"),
-        "the encodings are 'hex', 'base64' and 'base64pad'",
-    )
+    Error::argument(format!(
+        "unknown encoding '{name:.60}': use 'hex', 'base64' or 'base64pad'"
+    ))
 }
 
 fn check_utf8_name(name: &str) -> Result<(), Error> {
     if name.eq_ignore_ascii_case("utf8") || name.eq_ignore_ascii_case("utf-8") {
         return Ok(());
     }
-    Err(Error::unsupported_with_hint(
-        format!("the encoding '{name:.60}'"),
-        "use 'UTF8'",
-    ))
+    Err(
+        Error::unsupported_with_hint(format!("the encoding '{name:.60}'"), "use 'UTF8'")
+            .caused_by_value(),
+    )
 }

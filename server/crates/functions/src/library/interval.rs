@@ -80,7 +80,7 @@ impl Interval {
 
     /// Returns the time from `start` to `end`, as whole days and a remainder.
     pub(super) fn between(start: i64, end: i64) -> Result<Self, Error> {
-        let micros = end.checked_sub(start).ok_or(Error::Overflow)?;
+        let micros = end.checked_sub(start).ok_or(Error::TimeOverflow)?;
         Ok(Self {
             months: 0,
             days: (micros / DAY_MICROS) as i32,
@@ -113,7 +113,7 @@ impl Interval {
         let seconds = in_micros((days.fract() + month_days.fract()) * 86_400.0);
         let more_days = (seconds / 86_400.0).trunc();
         let micros = scale(self.micros as f64) + (seconds - more_days * 86_400.0) * 1e6;
-        let narrow = |number: f64| i32::try_from(whole(number)?).map_err(|_| Error::Overflow);
+        let narrow = |number: f64| i32::try_from(whole(number)?).map_err(|_| Error::TimeOverflow);
         Ok(Self {
             months: narrow(months.trunc())?,
             days: narrow(days.trunc() + month_days.trunc() + more_days)?,
@@ -170,14 +170,14 @@ pub(super) fn whole(number: f64) -> Result<i64, Error> {
     if number.abs() < i64::MAX as f64 {
         Ok(number.round_ties_even() as i64)
     } else {
-        Err(Error::Overflow)
+        Err(Error::TimeOverflow)
     }
 }
 
 /// Subtracts field by field. A negative number of days borrows the month of the earlier time, as in PostgreSQL.
 fn age(end: i64, start: i64) -> Result<Interval, Error> {
     if end < start {
-        return age(start, end)?.negated().ok_or(Error::Overflow);
+        return age(start, end)?.negated().ok_or(Error::TimeOverflow);
     }
     let (later, earlier) = (to_date_time(end)?, to_date_time(start)?);
     let month = |time: NaiveDateTime| time.year() * 12 + time.month0() as i32;
@@ -208,7 +208,7 @@ fn make_interval<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         let number = call.optional(index, Call::integer)?.unwrap_or(0);
         let part = i32::try_from(number).ok();
         let sum = part.and_then(|number| interval.plus(Interval::of_unit(number, unit)?));
-        interval = sum.ok_or(Error::Overflow)?;
+        interval = sum.ok_or(Error::TimeOverflow)?;
     }
     Ok(Datum::Interval(interval))
 }

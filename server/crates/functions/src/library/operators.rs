@@ -132,7 +132,11 @@ static ADD_INTERVAL: Function = Function::new("add_interval", &[Any, Any], SUM, 
 .with_kernel();
 
 static SUBTRACT_INTERVAL: Function = Function::new("subtract_interval", &[Any, Any], SUM, |call| {
-    add(call, 0, call.interval(1)?.negated().ok_or(Error::Overflow)?)
+    add(
+        call,
+        0,
+        call.interval(1)?.negated().ok_or(Error::TimeOverflow)?,
+    )
 })
 .with_kernel();
 
@@ -227,7 +231,7 @@ fn add<'a>(call: &Call<'a>, index: usize, interval: Interval) -> Result<Datum<'a
         Datum::Interval(own) => own
             .plus(interval)
             .map(Datum::Interval)
-            .ok_or(Error::Overflow),
+            .ok_or(Error::TimeOverflow),
         Datum::Time(micros) => {
             let moved = micros + interval.micros % DAY_MICROS;
             Ok(Datum::Time(moved.rem_euclid(DAY_MICROS)))

@@ -64,7 +64,7 @@ fn to_timestamp<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         [Datum::Integer(_) | Datum::Decimal(_)] => {
             let (seconds, unit) = (call.decimal(0)?, Decimal::from(SECOND_MICROS));
             let micros = decimal_arithmetic::compute(Arithmetic::Multiply, seconds, unit, 0)?;
-            i64::try_from(micros.unscaled()).map_err(|_| Error::Overflow)?
+            i64::try_from(micros.unscaled()).map_err(|_| Error::TimeOverflow)?
         }
         _ => {
             let (local, offset) = local_time(call, DataType::Timestamp)?;
@@ -147,7 +147,7 @@ fn read_fields(mut text: &str, mut pattern: &str) -> Result<Option<Parsed>, Erro
                 return Err(Error::unsupported_with_hint(
                     format!("the pattern at `{next}{pattern:.8}`"),
                     "the fields are YYYY, YY, MM, Month, Mon, DD, DDD, Day, Dy, HH24, HH12, MI, SS, MS, US, AM and TZH:TZM; put other text in double quotes",
-                ));
+                ).caused_by_value());
             }
             // A separator matches any one separator, but not the sign of an offset.
             _ if pattern.starts_with("TZH") && text.starts_with(['+', '-']) => {}

@@ -175,7 +175,7 @@ pub(super) fn is_match(call: &Call<'_>, flags: &str) -> Result<bool, Error> {
 fn single_match_flags<'a>(call: &Call<'a>, index: usize) -> Result<&'a str, Error> {
     let flags = call.optional(index, Call::text)?.unwrap_or_default();
     if flags.contains('g') {
-        return Err(Error::invalid(format!(
+        return Err(Error::argument(format!(
             "{}() does not support the flag g",
             call.function.name()
         )));

@@ -7,8 +7,8 @@
 use std::iter::once;
 use std::sync::LazyLock;
 
-use kalam_link_core::ErrorCode;
-use kalam_link_core::diagnostics::ErrorKind;
+use kalam_link_core::diagnostics::{ErrorFields, ErrorKind};
+use kalam_link_core::{DataType, ErrorCode};
 use regex::{Captures, Regex};
 
 use super::Error;
@@ -141,6 +141,23 @@ const REWORDINGS: [(&str, &str, Option<ErrorKind>); 19] = [
     ),
 ];
 
+/// Patterns of normalized messages about a failed cast, with their kinds.
+const FAILED_CASTS: [(&str, ErrorKind); 4] = [
+    ("^cannot cast value '", ErrorKind::InvalidTextRepresentation),
+    (
+        "^can't cast value |^[-0-9.]+ is too (?:large|small) to store",
+        ErrorKind::NumericValueOutOfRange,
+    ),
+    (
+        "^invalid input syntax for type interval",
+        ErrorKind::InvalidDatetimeFormat,
+    ),
+    (
+        r"^cannot cast to INTERVAL\. Overflowing",
+        ErrorKind::DatetimeFieldOverflow,
+    ),
+];
+
 /// Patterns for features that DataFusion does not implement, each with our name for the feature and a hint.
 const UNSUPPORTED: [(&str, &str, Option<&str>); 7] = [
     (
@@ -205,9 +222,31 @@ pub(super) fn reworded(message: &str) -> Option<(String, Option<ErrorKind>)> {
 /// Returns the normalized message and its kind.
 fn classify(code: ErrorCode, original: &str) -> (String, Option<ErrorKind>) {
     let message = normalize_message(original);
-    let kind = reworded(original)
-        .map_or_else(|| ErrorKind::from_message(code, &message), |(_, kind)| kind);
+    let kind = failed_cast_kind(&message).or_else(|| {
+        reworded(original).map_or_else(|| ErrorKind::from_message(code, &message), |(_, kind)| kind)
+    });
     (message, kind)
+}
+
+/// Returns the kind that the same cast fails with when it is evaluated without the planner.
+fn failed_cast_kind(message: &str) -> Option<ErrorKind> {
+    static PATTERNS: LazyLock<[Regex; FAILED_CASTS.len()]> =
+        LazyLock::new(|| FAILED_CASTS.map(|(pattern, _)| compiled(pattern)));
+    static INPUT: LazyLock<Regex> = LazyLock::new(|| {
+        compiled(r"(?s)^(?:error parsing timestamp from )?'(.*)'(?:: | is not a valid (\w+))")
+    });
+    let Some(input) = INPUT.captures(message) else {
+        let index = PATTERNS.iter().position(|one| one.is_match(message))?;
+        return Some(FAILED_CASTS[index].1);
+    };
+    let data_type = match input.get(2).map(|name| name.as_str()) {
+        Some("SMALLINT" | "INT" | "BIGINT") => DataType::BigInt,
+        Some("DATE" | "TIME" | "TIMESTAMP" | "DATETIME") | None => DataType::Timestamp,
+        Some(_) => return None,
+    };
+    let (shown, mut fields) = (input[1].to_owned(), ErrorFields::default());
+    kalam_sql::Error::InvalidValue { shown, data_type }.fill(&mut fields);
+    fields.kind
 }
 
 /// Returns the error for a message about a failed evaluation.

@@ -362,7 +362,7 @@ fn casts_convert_as_the_planner_does() {
         assert!(
             matches!(
                 error,
-                Err(Error::InvalidValue { .. } | Error::OutOfRange { .. } | Error::Type { .. })
+                Err(Error::InvalidValue { .. } | Error::OutOfRange { .. } | Error::Argument { .. })
             ),
             "{expression}: {error:?}"
         );

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{Array as _, ArrayRef, ListBuilder, StringBuilder};
 use arrow::datatypes::DataType as ArrowType;
 use arrow::error::ArrowError;
-use datafusion::common::{Result, exec_err, plan_err};
+use datafusion::common::{Result, exec_err};
 use regex::{Regex, RegexBuilder};
 
 use super::scalar_function::{Kernel, as_strings};
@@ -69,7 +69,7 @@ impl Kernel for RegexpMatch {
 fn compile(pattern: &str, flags: &str) -> Result<Regex> {
     let mut builder = match flags {
         "" => RegexBuilder::new(pattern),
-        _ if flags.contains('g') => return plan_err!("regexp_match() does not support the flag g"),
+        _ if flags.contains('g') => return exec_err!("regexp_match() does not support the flag g"),
         _ => RegexBuilder::new(&format!("(?{flags}){pattern}")),
     };
     let regex = builder.dot_matches_new_line(!flags.contains('m')).build();

@@ -23,7 +23,7 @@ pub(super) fn path(call: &Call<'_>, index: usize) -> Result<Steps, Error> {
         let step = |item: &&str| Ok(json_text(item)?.map(String::from));
         return items.iter().map(step).collect();
     }
-    let elements = parse_array_literal(text, PARAMETERS_MAX)?;
+    let elements = parse_array_literal(text, PARAMETERS_MAX).map_err(Error::caused_by_value)?;
     Ok(elements
         .into_iter()
         .map(|step| step.into_string())

@@ -28,7 +28,8 @@ pub(super) fn path_match<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
             "the variables of a JSON path must be an object",
         ));
     };
-    Error::check_count(path.len(), PATH_BYTES_MAX, "bytes in a JSON path")?;
+    Error::check_count(path.len(), PATH_BYTES_MAX, "bytes in a JSON path")
+        .map_err(Error::caused_by_value)?;
     let tokens = Vec::from_iter(TOKEN.find_iter(path).map(|token| token.as_str()));
     let tokens = tokens.strip_prefix(&["lax"]).unwrap_or(&tokens);
     let mut operators = tokens
@@ -159,5 +160,5 @@ fn unsupported() -> Error {
     Error::unsupported_with_hint(
         "this JSON path",
         "write one comparison of keys, variables and constants, such as `$.a.b >= $min`, and combine calls with AND and OR",
-    )
+    ).caused_by_value()
 }

@@ -81,7 +81,8 @@ impl NumberPattern {
                 Some(unsupported) => {
                     return Err(Error::unsupported(format!(
                         "the pattern {unsupported} of to_char"
-                    )));
+                    ))
+                    .caused_by_value());
                 }
                 None => Item::Text(consume_literal(&mut rest)),
             };
