@@ -16,6 +16,7 @@ pub(crate) mod kill_query;
 pub(crate) mod live_queries;
 pub(crate) mod purge_owned_rows;
 pub(crate) mod read_barrier;
+mod role_comparisons;
 pub(crate) mod routines;
 pub(crate) mod routing;
 pub(crate) mod saved_queries;

@@ -16,6 +16,7 @@ use kalam_routines::values::Column;
 
 use super::host::{Host, Writes};
 use super::interpreter::Interpreter;
+use crate::statements::role_comparisons;
 
 /// The change whose effect on all routines and triggers is checked.
 #[derive(Clone, Copy)]
@@ -26,6 +27,7 @@ enum Change<'a> {
 }
 
 pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
+    role_comparisons::check(&def.body)?;
     if kalam_sql::functions::is_built_in(&def.id.name) {
         return Err(Error::definition(
             &def.id,
@@ -49,6 +51,7 @@ pub(crate) fn check_trigger(
     table: &TableDef,
     trigger: &TriggerDef,
 ) -> Result<(), Error> {
+    role_comparisons::check(trigger.condition.as_deref().unwrap_or_default())?;
     if let Some(program) = &compile::trigger_condition(&env.catalog(), table, trigger)?
         && let [(_, Instruction::Return(Some(condition)))] = &program.instructions[..]
     {
