@@ -13,6 +13,7 @@ use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_sql::ast::Query;
 use kalam_sql::statement::CreateView;
 
 use super::require_permission;
@@ -52,8 +53,12 @@ pub(crate) async fn create(
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
     let mut query = statement.query.clone();
-    if !statement.columns.is_empty() {
-        wildcard_expansion::expand_wildcards(env, &context, &mut query).await?;
+    let needs_expansion = |query: &Query| {
+        let named = visibility::named_relations(query, &id.namespace);
+        !statement.columns.is_empty() || named.iter().any(|id| catalog.view(id).is_some())
+    };
+    if needs_expansion(&query) {
+        wildcard_expansion::expand_wildcards(env, &context, &mut query, needs_expansion).await?;
     }
     // Validate the stored text, which is what later queries will parse.
     let text = kalam_sql::canonical_query(&query);

@@ -1,5 +1,5 @@
-//! Expands `*` in a view that has a column list, using the columns that exist when the view is created. The query then
-//! still matches the column list after columns are added to a table.
+//! Expands `*` in a view that has a column list or reads another view, using the columns that exist when the view is
+//! created. The view then keeps its columns after a table or the other view gains some.
 
 use kalam_dialect::{folded_name, name_subqueries};
 use kalam_planner::context::statement_context::StatementContext;
@@ -9,11 +9,13 @@ use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
 
-/// Expands every wildcard that contributes to the query's result columns.
+/// Expands every wildcard that contributes to the query's result columns, if `is_needed` accepts a query for that wildcard
+/// alone.
 pub(super) async fn expand_wildcards(
     env: &StatementEnv<'_>,
     context: &StatementContext,
     query: &mut Query,
+    is_needed: impl Fn(&Query) -> bool,
 ) -> Result<(), Error> {
     // Subqueries need an alias, so that their columns can be qualified.
     name_subqueries(query);
@@ -29,12 +31,16 @@ pub(super) async fn expand_wildcards(
                 continue;
             };
             let alone = select_only(item.clone(), select, with.clone())?;
+            if !is_needed(&alone) {
+                projection.push(item);
+                continue;
+            }
             let planner = &env.state.planner;
             let columns = planner.columns(env.caller, &alone, context).await?;
             let written = columns
                 .into_iter()
-                .map(|column| column_expr(column, options));
-            projection.extend(written.map(SelectItem::UnnamedExpr));
+                .map(|column| select_item(column, options));
+            projection.extend(written);
         }
         select.projection = projection;
     }
@@ -78,23 +84,26 @@ fn select_only(item: SelectItem, select: &Select, with: Option<With>) -> Result<
     Ok(query)
 }
 
-/// Returns the expression for one column of a wildcard.
-fn column_expr(column: QualifiedColumn, options: &WildcardAdditionalOptions) -> Expr {
+/// Returns the select item for one column of a wildcard.
+fn select_item(column: QualifiedColumn, options: &WildcardAdditionalOptions) -> SelectItem {
     let replaced = options
         .opt_replace
         .iter()
         .flat_map(|replace| &replace.items);
     for element in replaced {
         if folded_name(&element.column_name) == column.name {
-            return element.expr.clone();
+            return SelectItem::ExprWithAlias {
+                expr: element.expr.clone(),
+                alias: element.column_name.clone(),
+            };
         }
     }
     let quoted = |name: &str| Ident::with_quote('"', name);
     let last = quoted(&column.name);
     if column.table.is_none() {
-        return Expr::Identifier(last);
+        return SelectItem::UnnamedExpr(Expr::Identifier(last));
     }
     let table = column.namespace.iter().chain(&column.table);
     let parts = table.map(|name| quoted(name));
-    Expr::CompoundIdentifier(parts.chain([last]).collect())
+    SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts.chain([last]).collect()))
 }
