@@ -1,8 +1,10 @@
 //! Determines the server URL and the credentials, and opens the connection.
 //!
-//! Options and environment variables take precedence, then a saved login, then a server running on this machine.
+//! Options and environment variables take precedence, then the server of the current project, then a saved login, then a
+//! server running on this machine.
 
 mod args;
+mod current_project;
 mod directories;
 mod local_servers;
 mod password_prompt;
@@ -10,12 +12,14 @@ mod saved_logins;
 mod trust;
 
 use std::io::{IsTerminal as _, Write as _};
+use std::path::PathBuf;
 
 use kalam_link::{Auth, Client};
 
 use crate::error::Error;
 
 pub use args::ConnectionArgs;
+pub use current_project::DEV_DATA;
 pub use directories::{UserDirectories, touch_private};
 pub use local_servers::LocalServer;
 pub use saved_logins::{Login, Logins, TokenCache};
@@ -104,6 +108,8 @@ impl Identity {
 pub struct ConnectionDefaults {
     pub logins: Logins,
     pub servers: Vec<LocalServer>,
+    /// The root of the project that contains the working directory.
+    pub project: Option<PathBuf>,
 }
 
 impl ConnectionDefaults {
@@ -116,6 +122,7 @@ impl ConnectionDefaults {
         Ok(Self {
             logins: Logins::load(directories)?,
             servers: local_servers::running(directories),
+            project: current_project::find(),
         })
     }
 }
@@ -124,7 +131,7 @@ impl ConnectionDefaults {
 ///
 /// # Errors
 ///
-/// [`Error::UnknownInstance`] or [`Error::SeveralServers`].
+/// [`Error::UnknownInstance`], [`Error::NoProjectServer`] or [`Error::SeveralServers`].
 pub fn resolve(
     connection: &ConnectionArgs,
     defaults: &ConnectionDefaults,
@@ -136,9 +143,12 @@ pub fn resolve(
     ) {
         (Some(url), _) => Vec::from_iter(split_urls(url)).join(","),
         (None, true) => address(connection, defaults),
-        (None, false) => match &login {
-            Some(login) => login.url.clone(),
-            None => local_servers::default_server(&defaults.servers)?.map_or_else(
+        (None, false) => match (&login, &defaults.project) {
+            (Some(login), _) => login.url.clone(),
+            (None, Some(root)) => current_project::server(root, &defaults.servers)?
+                .url
+                .clone(),
+            (None, None) => local_servers::default_server(&defaults.servers)?.map_or_else(
                 || address(connection, defaults),
                 |server| server.url.clone(),
             ),
@@ -153,7 +163,7 @@ pub fn resolve(
     })
 }
 
-/// Returns the login named by `--instance`, or the default login if no option selects a server.
+/// Returns the login named by `--instance`, or the default login if neither an option nor a project selects a server.
 fn chosen_login(
     connection: &ConnectionArgs,
     defaults: &ConnectionDefaults,
@@ -169,7 +179,7 @@ fn chosen_login(
     Ok(defaults
         .logins
         .get(DEFAULT_INSTANCE)
-        .filter(|_| !elsewhere)
+        .filter(|_| !elsewhere && defaults.project.is_none())
         .cloned())
 }
 

@@ -59,6 +59,8 @@ pub enum Error {
     UnknownInstance { name: String },
     #[error("several servers are running on this machine: {}", urls.join(", "))]
     SeveralServers { urls: Vec<String> },
+    #[error("the server of the project in {} is not running", root.display())]
+    NoProjectServer { root: PathBuf },
     #[error("a password is required for `{user}`, but there is no terminal to prompt for it")]
     NoPassword { user: String },
     #[error("no home directory was found for storing settings")]
@@ -164,6 +166,10 @@ impl Error {
                 .to_owned(),
             Self::UnknownInstance { .. } => "save a login with `kalam login NAME`".to_owned(),
             Self::SeveralServers { .. } => "choose one with `--url` or `--port`".to_owned(),
+            Self::NoProjectServer { .. } => {
+                "start it with `kalam dev`, or choose another server with `--url` or `--instance`"
+                    .to_owned()
+            }
             Self::NoPassword { .. } => {
                 "pass --password, set KALAM_PASSWORD, or save the password with `kalam login`"
                     .to_owned()
@@ -203,6 +209,7 @@ impl Error {
         ExitCode::from(match self {
             Self::UnknownInstance { .. }
             | Self::SeveralServers { .. }
+            | Self::NoProjectServer { .. }
             | Self::NoPassword { .. }
             | Self::ConnectionLost => NO_CONNECTION,
             Self::Interrupted => INTERRUPTED,

@@ -6,6 +6,8 @@ use std::process::Command;
 
 use kalam_testkit::isolate;
 
+use crate::test_server::Server;
+
 fn check_error(home: &Path, args: &[&str], expected: &str) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kalam"));
     isolate(&mut command, home);
@@ -43,4 +45,26 @@ fn dev_needs_a_project_and_accepts_no_other_server() {
     fs::create_dir(home.join("migrations")).unwrap();
     check_error(home, &["dev"], "missing field `kalam`");
     assert!(!home.join(".kalam").exists());
+}
+
+#[test]
+fn a_project_uses_only_its_own_server() {
+    let server = Server::start_with_password("correct-horse");
+    server.out(&["login", "--password", "correct-horse"]);
+    let project = tempfile::tempdir().unwrap();
+    let root = project.path();
+    fs::write(root.join("package.json"), r#"{"kalam": {"types": {}}}"#).unwrap();
+    fs::write(root.join("server.toml"), "").unwrap();
+    fs::create_dir(root.join(".kalam")).unwrap();
+    let run = |args: &[&str]| {
+        let mut command = server.kalam();
+        command.current_dir(root.join(".kalam")).args(args);
+        command.args(["-c", "SELECT 1"]).output().unwrap()
+    };
+    let errors = String::from_utf8(run(&[]).stderr).unwrap();
+    assert!(errors.contains("start it with `kalam dev`"), "{errors}");
+    assert!(run(&["--instance", "default"]).status.success());
+    assert!(run(&["--url", &server.url]).status.success());
+    std::os::unix::fs::symlink(server.path("data"), root.join(".kalam/data")).unwrap();
+    assert!(run(&[]).status.success());
 }
