@@ -12,6 +12,7 @@ mod formats;
 mod interruptions;
 mod malformed_input;
 mod pg_dump;
+mod policies;
 mod row_locks;
 mod sessions;
 mod settings;

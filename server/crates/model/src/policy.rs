@@ -47,6 +47,13 @@ pub struct PolicyExpansion {
     pub tables: BTreeSet<TableId>,
     /// The inlined functions, apart from those that only the policies of `tables` call.
     pub functions: BTreeSet<TableId>,
+    /// Whether subqueries ignore access levels, and apply only row-level security, as in PostgreSQL. It needs storage format
+    /// 18 and cluster level 15.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_auto: bool,
+    /// Whether a condition of such a policy bypasses other policies instead, because they would recurse.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recursive: bool,
 }
 
 impl PolicyExpansion {
@@ -170,6 +177,12 @@ impl TableDef {
             || self
                 .each_policy()
                 .any(|policy| !policy.expansion.is_empty())
+    }
+
+    /// Returns whether a server without storage format 18 would give a policy another meaning when it recompiles it.
+    #[must_use]
+    pub fn has_auto_policy(&self) -> bool {
+        self.each_policy().any(|policy| policy.expansion.is_auto)
     }
 
     /// Returns whether a server without storage format 9 would misread the table's policies or column privileges.

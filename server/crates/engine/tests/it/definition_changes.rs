@@ -85,7 +85,7 @@ async fn i16_read_access_changes_only_together_with_the_dependent_policies() {
         expansion: PolicyExpansion {
             security_invoker: Some(true),
             tables: [docs.id.clone()].into(),
-            functions: [].into(),
+            ..PolicyExpansion::default()
         },
     }]);
     engine.alter_table(comments.clone()).await.unwrap();

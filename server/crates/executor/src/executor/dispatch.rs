@@ -144,7 +144,10 @@ async fn run_utility(
         Statement::NoEffect => ddl::no_effect(env),
         Statement::ShowNamespaces => Ok(ddl::namespaces::show(env)),
         Statement::CreateTable(create) => ddl::tables::create(env, create).await,
-        Statement::AlterTable { table, change } => ddl::alter_table::run(env, table, change).await,
+        Statement::AlterTable { table, change } => {
+            ddl::policies::with_warnings(env, Box::pin(ddl::alter_table::run(env, table, change)))
+                .await
+        }
         Statement::CreateTableFrom(create) => {
             Box::pin(ddl::create_table_from::run(env, create)).await
         }
@@ -161,8 +164,12 @@ async fn run_utility(
         Statement::ShowStats { table } => ddl::show_tables::stats(env, table).await,
         Statement::Extension(statement) => Box::pin(ddl::extensions::run(env, statement)).await,
         Statement::Index(statement) => ddl::indexes::run(env, statement).await,
-        Statement::Policy(statement) => ddl::policies::run(env, statement).await,
-        Statement::Routine(statement) => Box::pin(ddl::routines::run(env, statement)).await,
+        Statement::Policy(statement) => {
+            ddl::policies::with_warnings(env, Box::pin(ddl::policies::run(env, statement))).await
+        }
+        Statement::Routine(statement) => {
+            ddl::policies::with_warnings(env, Box::pin(ddl::routines::run(env, statement))).await
+        }
         Statement::Type(statement) => Box::pin(ddl::enum_types::run(env, statement)).await,
         Statement::DoWithDdl { body } => {
             Box::pin(routines::run_with_ddl(env, body, run_boxed)).await

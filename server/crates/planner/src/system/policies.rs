@@ -55,7 +55,7 @@ pub fn rows_of(table: &TableDef) -> Vec<Vec<Value>> {
             read.map_or(Value::Null, |read| {
                 Value::Boolean(read.root.is_key_only(table))
             }),
-            Value::Boolean(policy.expansion.is_invoker()),
+            Value::Boolean(policy.expansion.is_invoker() && !policy.expansion.is_recursive),
         ]
     };
     table.each_policy().map(row).collect()

@@ -61,6 +61,8 @@ pub struct RequestMeta<'a> {
     pub writing_calls: WritingCalls,
     /// Whether the variables of a new routine may take their types from tables that do not exist yet.
     pub allows_missing_tables: bool,
+    /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
+    pub is_postgres_listener: bool,
     pub lock_wait: LockWait,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,

@@ -48,7 +48,7 @@ pub struct CreatePolicy {
     pub command: PolicyCommand,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
-    pub security_invoker: Option<bool>,
+    pub security_invoker: Option<SubqueryMode>,
 }
 
 /// A parsed ALTER POLICY statement. The parts of the policy that it omits stay unchanged.
@@ -59,7 +59,15 @@ pub struct AlterPolicy {
     pub new_name: Option<String>,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
-    pub security_invoker: Option<bool>,
+    pub security_invoker: Option<SubqueryMode>,
+}
+
+/// The value of `security_invoker`, which decides the rows that a policy's subqueries see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubqueryMode {
+    Bypass,
+    Invoker,
+    Auto,
 }
 
 /// A parsed GRANT UPDATE or REVOKE UPDATE statement for the role `user`.
@@ -168,15 +176,18 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
     Ok(statement)
 }
 
-/// Parses `(security_invoker = true | false)`.
-fn security_invoker(input: &mut TokenReader<'_>) -> Result<bool, Error> {
+/// Parses `(security_invoker = true | false | auto)`.
+fn security_invoker(input: &mut TokenReader<'_>) -> Result<SubqueryMode, Error> {
     input.expect_token(&Token::LParen)?;
     input.expect("security_invoker")?;
     input.expect_token(&Token::Eq)?;
-    let value = input.eat("TRUE");
-    if !value && !input.eat("FALSE") {
-        return Err(input.expected("true or false"));
-    }
+    let value = match input.word(0).as_deref() {
+        Some("TRUE") => SubqueryMode::Invoker,
+        Some("FALSE") => SubqueryMode::Bypass,
+        Some("AUTO") => SubqueryMode::Auto,
+        _ => return Err(input.expected("true, false or auto")),
+    };
+    input.parser.advance_token();
     input.expect_token(&Token::RParen)?;
     Ok(value)
 }

@@ -300,6 +300,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     if table.needs_format_9() {
         batch.use_format_9()?;
     }
+    if table.has_auto_policy() {
+        batch.use_format_18()?;
+    }
     if table.needs_format_16() {
         batch.use_format_16()?;
     }

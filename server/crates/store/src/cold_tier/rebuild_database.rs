@@ -317,6 +317,9 @@ impl Recovery<'_> {
             if def.needs_format_16() {
                 batch.use_format_16()?;
             }
+            if def.has_auto_policy() {
+                batch.use_format_18()?;
+            }
             if def.needs_format_9() {
                 batch.use_format_9()?;
             }

@@ -11,6 +11,7 @@ use kalam_query::request::statement_env::StatementEnv;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::policies::definition::recompiled;
+use super::policies::negated_subqueries;
 
 /// A change that is being derived from one catalog.
 pub(super) struct ChangeBuilder<'a> {
@@ -106,6 +107,7 @@ impl<'a> ChangeBuilder<'a> {
         }
         let engine = &self.env.state.engine;
         self.add_dependents()?;
+        negated_subqueries::check_change(&self.catalog, &self.catalog.with_change(&self.change))?;
         if needs_atomic_command || !self.change.expected_tables.is_empty() {
             return Ok(engine.change_definitions(self.change).await?);
         }

@@ -3,6 +3,7 @@
 
 pub(super) mod definition;
 mod expansion;
+pub(super) mod negated_subqueries;
 mod notices;
 
 use std::sync::Arc;
@@ -15,7 +16,9 @@ use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::policies;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, UpdatePrivilege};
+use kalam_sql::parse::policy::{
+    AlterPolicy, CreatePolicy, PolicyStatement, SubqueryMode, UpdatePrivilege,
+};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
@@ -43,6 +46,22 @@ pub(crate) async fn run(
         PolicyStatement::Alter(statement) => alter(env, statement).await,
         PolicyStatement::UpdatePrivilege(statement) => change_privilege(env, statement).await,
     }
+}
+
+/// Runs a schema change, and adds a warning for each policy that it leaves with a surprising meaning.
+pub(crate) async fn with_warnings(
+    env: &StatementEnv<'_>,
+    change: impl Future<Output = Result<StatementResult, Error>>,
+) -> Result<StatementResult, Error> {
+    let before = env.state.engine.catalog();
+    let mut result = change.await?;
+    let known = notices::warnings(&before);
+    for warning in notices::warnings(&env.state.engine.catalog()) {
+        if !known.contains(&warning) {
+            result.notify(Severity::Warning, warning);
+        }
+    }
+    Ok(result)
 }
 
 async fn create(
@@ -260,12 +279,12 @@ fn report(
     verb: &str,
     name: &str,
     table: &TableDef,
-    written_mode: Option<bool>,
+    written_mode: Option<SubqueryMode>,
 ) -> StatementResult {
     let id = &table.id;
     let mut result = env.message(format!("Policy '{name}' on '{id}' {verb} successfully"));
     let policy = table.each_policy().find(|policy| policy.name == name);
-    for notice in notices::after_change(&env.catalog(), table, policy, written_mode) {
+    for notice in notices::after_change(&env.catalog(), table, policy, written_mode.is_some()) {
         result.notify(Severity::Notice, notice);
     }
     result

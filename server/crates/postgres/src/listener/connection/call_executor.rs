@@ -245,6 +245,7 @@ impl Connection {
     fn meta(&mut self) -> RequestMeta<'static> {
         RequestMeta {
             client_ip: Some(self.address),
+            is_postgres_listener: true,
             bytes: BytesEncoding::Base64,
             array_bytes: match self.settings.result_style() {
                 ResultStyle::Http => BytesEncoding::Array,

@@ -4,21 +4,22 @@ use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
 use kalam_model::{
-    AccessLevel, ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion,
-    RoutineDef, TableDef,
+    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, RoutineDef, TableDef,
 };
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Ident, ObjectName, ObjectNamePart};
 use kalam_sql::parse::policy::{
-    AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, Scans, check_clauses,
+    AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, Scans, SubqueryMode, check_clauses,
     compile_condition, compile_expanded,
 };
 use kalam_sql::walk;
 
 use super::expansion::Expander;
+use super::negated_subqueries;
 use crate::statements::ddl::show_create::sql_text::{identifier, qualified};
 use crate::statements::ddl::tables;
+use crate::statements::role_comparisons;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
@@ -43,18 +44,16 @@ pub(super) fn created(
             "a table has at most {POLICIES_MAX} policies"
         )));
     }
-    let policy = Policy {
+    let mut policy = Policy {
         name: statement.name.clone(),
         command: statement.command,
         using: None,
         check: None,
         created_at: env.now,
         is_restrictive: statement.is_restrictive,
-        expansion: PolicyExpansion {
-            security_invoker: statement.security_invoker,
-            ..PolicyExpansion::default()
-        },
+        expansion: PolicyExpansion::default(),
     };
+    set_mode(&mut policy, statement.security_invoker);
     with_conditions(
         env,
         table,
@@ -73,9 +72,7 @@ pub(super) fn altered(
     if let Some(name) = &statement.new_name {
         policy.name.clone_from(name);
     }
-    policy.expansion.security_invoker = statement
-        .security_invoker
-        .or(old.expansion.security_invoker);
+    set_mode(&mut policy, statement.security_invoker);
     with_conditions(
         env,
         table,
@@ -98,6 +95,27 @@ pub(crate) fn recompiled(
     )
 }
 
+/// Fails if CREATE POLICY would reject a stored policy. `--recover` can lose its tables, indexes and functions.
+pub(crate) fn check_stored(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    policy: &Policy,
+) -> Result<(), Error> {
+    for condition in policy.conditions() {
+        role_comparisons::check(&condition.sql)?;
+    }
+    for query in policy.member_queries() {
+        if !(catalog.table_by_number(query.table)).is_some_and(|read| query.reads(&read.def)) {
+            return Err(kalam_engine::Error::TableNotFound(query.table_id.clone()).into());
+        }
+    }
+    match policy.expansion.is_empty() {
+        true => checked(env, table, policy.clone()).map(drop),
+        false => recompiled(env, catalog, table, policy).map(drop),
+    }
+}
+
 /// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
 /// the creating request.
 pub(crate) fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
@@ -116,6 +134,13 @@ pub(crate) fn with_qualified_tables(condition: &Condition) -> Result<String, Err
     Ok(kalam_sql::canonical(&expr))
 }
 
+fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
+    if let Some(mode) = mode {
+        policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
+        policy.expansion.is_auto = mode == SubqueryMode::Auto;
+    }
+}
+
 /// Replaces the conditions for which a clause is given.
 fn with_conditions(
     env: &StatementEnv<'_>,
@@ -123,41 +148,33 @@ fn with_conditions(
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
+    for clause in clauses.into_iter().flatten() {
+        role_comparisons::check(&kalam_sql::canonical(clause))?;
+    }
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
-        // The forms that older releases accept keep their meaning. The expansion reports the errors of all other forms.
-        if let Ok(policy) = unexpanded(env, table, policy.clone(), clauses) {
-            return checked(env, table, policy);
-        }
-        let is_new = policy.conditions().next().is_none();
-        policy.expansion.security_invoker = Some(is_new);
+        let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
+        let follows_postgres = env.meta.is_postgres_listener && !has_subquery(&policy);
+        // The forms that older releases accept keep their meaning, except on the listener. The expansion reports the errors
+        // of all other forms.
+        let mode = match unexpanded(env, table, policy.clone(), clauses) {
+            Ok(basic) if follows_postgres && has_subquery(&basic) => {
+                checked(env, table, basic)?;
+                SubqueryMode::Auto
+            }
+            Ok(basic) => return checked(env, table, basic),
+            Err(_) if follows_postgres || policy.conditions().next().is_none() => {
+                SubqueryMode::Invoker
+            }
+            Err(_) => SubqueryMode::Bypass,
+        };
+        set_mode(&mut policy, Some(mode));
     }
     let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
     if has_default_mode {
-        reject_negated_private_table(&env.catalog(), &policy)?;
+        negated_subqueries::check_new(&env.catalog(), &policy)?;
     }
     checked(env, table, policy)
-}
-
-/// Rejects a subquery below NOT that can find no row, such as one on a private list of bans. It would allow every user.
-fn reject_negated_private_table(catalog: &Catalog, policy: &Policy) -> Result<(), Error> {
-    let negated = policy.member_queries().filter(|query| query.is_negated);
-    let mut tables = negated.filter_map(|query| Some(&catalog.table_by_number(query.table)?.def));
-    let Some(private) = tables.find(|def| {
-        def.policies.is_none()
-            && def.options.access_level != AccessLevel::Public
-            && policy.expansion.tables.contains(&def.id)
-    }) else {
-        return Ok(());
-    };
-    Err(kalam_sql::Error::invalid_with_hint(
-        format!(
-            "users cannot read `{}`, so the negated subquery on it would always be satisfied",
-            private.id
-        ),
-        "add WITH (security_invoker = false), or create the table's SELECT policy first",
-    )
-    .into())
 }
 
 /// Returns the USING and the WITH CHECK condition, each with the operations that it applies to.
@@ -199,7 +216,7 @@ fn expanded(
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    let mut expander = Expander::new(env, catalog, policy.expansion.security_invoker);
+    let mut expander = Expander::new(env, catalog, &policy.expansion);
     let scans = if policy.expansion.is_invoker() {
         Scans::Allowed
     } else {
@@ -224,7 +241,9 @@ fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<P
     let (using, check) = (policy.using.as_ref(), policy.check.as_ref());
     check_clauses(policy.command, policy.is_restrictive, using, check)?;
     let engine = &env.state.engine;
-    if !policy.expansion.is_empty() {
+    if policy.expansion.is_auto {
+        engine.require_level(15, "a policy with security_invoker = auto")?;
+    } else if !policy.expansion.is_empty() {
         engine.require_level(RoutineDef::LEVEL, "this form of policy")?;
     } else if policy.needs_format_9() {
         engine.require_level(4, "this form of policy")?;

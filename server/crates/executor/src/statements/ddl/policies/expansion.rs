@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
-use kalam_model::{AccessLevel, PolicyExpansion, RoutineDef, TableDef, TableId};
+use kalam_model::{AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
@@ -32,6 +32,7 @@ const DEPTH_MAX: usize = 16;
 const ADDED_BYTES_MAX: usize = 256 << 10;
 
 /// The state of expanding the conditions of one policy.
+#[derive(Clone)]
 pub(super) struct Expander<'a> {
     env: &'a StatementEnv<'a>,
     catalog: &'a Catalog,
@@ -42,6 +43,14 @@ pub(super) struct Expander<'a> {
     open_tables: Vec<&'a TableId>,
     depth: usize,
     added_bytes: usize,
+    trial: Option<Trial<'a>>,
+}
+
+/// An attempt to give a condition PostgreSQL's meaning.
+#[derive(Clone, Copy)]
+struct Trial<'a> {
+    table: &'a TableId,
+    has_recursed: bool,
 }
 
 /// The rewriting that a text gets.
@@ -51,6 +60,8 @@ enum Mode {
     Qualify,
     BypassPolicies,
     ApplyPolicies,
+    /// Applies policies, but no access levels.
+    Auto,
 }
 
 /// A table whose columns a text can name.
@@ -73,22 +84,20 @@ struct Rewriter<'a, 'e> {
 }
 
 impl<'a> Expander<'a> {
-    pub fn new(
-        env: &'a StatementEnv<'a>,
-        catalog: &'a Catalog,
-        security_invoker: Option<bool>,
-    ) -> Self {
+    pub fn new(env: &'a StatementEnv<'a>, catalog: &'a Catalog, mode: &PolicyExpansion) -> Self {
         Self {
             env,
             catalog,
             used: PolicyExpansion {
-                security_invoker,
+                security_invoker: mode.security_invoker,
+                is_auto: mode.is_auto,
                 ..PolicyExpansion::default()
             },
             aliases: BTreeMap::new(),
             open_tables: Vec::new(),
             depth: 0,
             added_bytes: 0,
+            trial: None,
         }
     }
 
@@ -105,7 +114,48 @@ impl<'a> Expander<'a> {
     ) -> Result<Expr, Error> {
         self.aliases = BTreeMap::from([(table.id.name.to_string(), table)]);
         self.open_tables = Vec::from_iter((usage == ConditionUse::Reads).then_some(&table.id));
-        self.condition(table, &table.id.name, condition, Mode::of(&self.used))
+        self.policy_condition(table, &table.id.name, condition, Mode::of(&self.used))
+    }
+
+    /// Like [`Self::condition`], but [`Mode::Auto`] bypasses all policies if PostgreSQL would report infinite recursion.
+    fn policy_condition(
+        &mut self,
+        def: &'a TableDef,
+        alias: &str,
+        condition: Expr,
+        mode: Mode,
+    ) -> Result<Expr, Error> {
+        if mode != Mode::Auto || self.trial.is_some() {
+            return self.condition(def, alias, condition, mode);
+        }
+        let mut attempt = self.clone();
+        attempt.trial = Some(Trial {
+            table: &def.id,
+            has_recursed: false,
+        });
+        let result = attempt.condition(def, alias, condition.clone(), mode);
+        if !attempt.trial.take().is_some_and(|trial| trial.has_recursed) {
+            *self = attempt;
+            return result;
+        }
+        // A change to any of these tables can end the recursion.
+        self.used.tables = attempt.used.tables;
+        self.used.is_recursive |= self.depth == 0;
+        self.condition(def, alias, condition, Mode::BypassPolicies)
+    }
+
+    /// Returns whether expanding the SELECT policies of a table would recurse, and records that in the trial.
+    fn recurses(&mut self, def: &TableDef) -> bool {
+        let is_open = self.open_tables.contains(&&def.id);
+        let Some(trial) = &mut self.trial else {
+            return is_open;
+        };
+        // PostgreSQL also rejects a policy for writes that reads its own table, if a SELECT policy has a subquery.
+        let mut conditions = def.conditions(PolicyPurpose::Read);
+        trial.has_recursed = is_open
+            || (*trial.table == def.id
+                && conditions.any(|one| kalam_sql::code_pieces(&one.sql).1.contains(&"SELECT")));
+        trial.has_recursed
     }
 
     fn condition(
@@ -159,15 +209,19 @@ impl<'a> Expander<'a> {
     }
 
     /// Returns the conditions that a row must satisfy for a user to read it.
-    fn read_conditions(&mut self, table: &VisibleTable<'a>) -> Result<Vec<Expr>, Error> {
+    fn read_conditions(
+        &mut self,
+        table: &VisibleTable<'a>,
+        mode: Mode,
+    ) -> Result<Vec<Expr>, Error> {
         let def = table.def;
-        if self.open_tables.contains(&&def.id) {
+        self.used.tables.insert(def.id.clone());
+        if self.recurses(def) {
             return Err(kalam_sql::Error::invalid_with_hint(
                 format!("infinite recursion in the SELECT policies of `{}`", def.id),
                 "read the table in a SECURITY DEFINER function, or add WITH (security_invoker = false)",
             ).into());
         }
-        self.used.tables.insert(def.id.clone());
         self.open_tables.push(&def.id);
         let own_functions = self.used.functions.clone();
         let (mut required, mut permissive) = (Vec::new(), Vec::new());
@@ -179,7 +233,7 @@ impl<'a> Expander<'a> {
             };
             if let Some(using) = &policy.using {
                 let written = kalam_sql::parse_expr(&with_qualified_tables(using)?)?;
-                list.push(nested(self.condition(
+                list.push(nested(self.policy_condition(
                     def,
                     &table.alias,
                     written,
@@ -190,8 +244,8 @@ impl<'a> Expander<'a> {
         self.used.functions = own_functions;
         self.open_tables.pop();
         if permissive.is_empty() {
-            let is_public =
-                def.policies.is_none() && def.options.access_level == AccessLevel::Public;
+            let is_public = def.policies.is_none()
+                && (mode == Mode::Auto || def.options.access_level == AccessLevel::Public);
             permissive.push(Expr::value(ast::Value::Boolean(is_public)));
         }
         required.push(nested(balanced(permissive, &BinaryOperator::Or)));
@@ -201,7 +255,9 @@ impl<'a> Expander<'a> {
 
 impl Mode {
     fn of(policy: &PolicyExpansion) -> Self {
-        if policy.is_invoker() {
+        if policy.is_auto {
+            Self::Auto
+        } else if policy.is_invoker() {
             Self::ApplyPolicies
         } else {
             Self::BypassPolicies
@@ -282,9 +338,9 @@ impl Rewriter<'_, '_> {
         if let SetExpr::Select(select) = &mut *query.body
             && !select.from.is_empty()
             && let Some(table) = self.tables.pop()
-            && self.mode == Mode::ApplyPolicies
+            && matches!(self.mode, Mode::ApplyPolicies | Mode::Auto)
         {
-            let mut conditions = self.expander.read_conditions(&table)?;
+            let mut conditions = self.expander.read_conditions(&table, self.mode)?;
             conditions.extend(select.selection.take().map(nested));
             select.selection = Some(balanced(conditions, &BinaryOperator::And));
         }

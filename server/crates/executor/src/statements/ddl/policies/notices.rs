@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 
 use kalam_engine::Catalog;
-use kalam_model::{AccessLevel, MemberLookup, Policy, PolicyPurpose, TableDef};
+use kalam_model::{MemberLookup, Policy, PolicyPurpose, TableDef};
 use kalam_sql::parse::policy::is_scan;
 
 use super::definition::missing_index;
+use super::negated_subqueries::{
+    always_satisfied, has_false_filter, is_unreadable, unreadable_tables,
+};
 
 /// Returns the notices for a changed policy of `table`, and for the policies that read `table`. `changed` is `None` after a
-/// DROP, and `written_mode` is the statement's `security_invoker`.
+/// DROP, and `names_mode` says whether the statement has `security_invoker`.
 pub(super) fn after_change(
     catalog: &Catalog,
     table: &TableDef,
     changed: Option<&Policy>,
-    written_mode: Option<bool>,
+    names_mode: bool,
 ) -> BTreeSet<String> {
     let mut notices = BTreeSet::new();
     let affects_reads =
@@ -27,19 +30,17 @@ pub(super) fn after_change(
                 .filter_map(|query| catalog.table_by_number(query.table));
             let read = read
                 .filter(|inner| is_changed || (affects_reads && inner.def.number == table.number));
-            let mode = if is_changed {
-                written_mode
+            let has_mode = if is_changed {
+                names_mode
             } else {
-                policy.expansion.security_invoker
+                policy.expansion.security_invoker.is_some()
             };
             for inner in read.map(|inner| &*inner.def) {
                 let subject = format!("a subquery of policy '{}' on `{}`", policy.name, owner.id);
                 if policy.expansion.is_invoker() {
                     notices.extend(scan(catalog, policy));
                     notices.extend(no_rows(&subject, policy, inner));
-                } else if mode.is_none()
-                    && !inner.read_policies().any(|own| std::ptr::eq(own, policy))
-                {
+                } else if !has_mode && !inner.read_policies().any(|own| std::ptr::eq(own, policy)) {
                     notices.extend(bypass(&subject, inner));
                 }
             }
@@ -47,6 +48,25 @@ pub(super) fn after_change(
     }
     notices.extend(changed.and_then(|policy| scan(catalog, policy)));
     notices
+}
+
+/// Returns the warnings about the policies that allow more than their text suggests.
+pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    for table in catalog.tables().map(|table| &table.def) {
+        for policy in table.each_policy() {
+            let subject = format!("policy '{}' on `{}`", policy.name, table.id);
+            if policy.expansion.is_recursive {
+                warnings.insert(format!(
+                    "the subqueries of {subject} see all rows, because the policies of their tables would recurse: choose WITH (security_invoker = false) to confirm this, or use a SECURITY DEFINER function"
+                ));
+            }
+            for inner in unreadable_tables(catalog, policy) {
+                warnings.insert(format!("in {subject}, {}", always_satisfied(inner)));
+            }
+        }
+    }
+    warnings
 }
 
 fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
@@ -61,11 +81,9 @@ fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
 }
 
 fn no_rows(subject: &str, policy: &Policy, inner: &TableDef) -> Option<String> {
-    let is_closed = match inner.policies {
-        Some(_) => inner.read_policies().all(|one| one.is_restrictive),
-        None => inner.options.access_level != AccessLevel::Public,
-    };
-    (is_closed && policy.expansion.tables.contains(&inner.id)).then(|| {
+    let mut queries = policy.member_queries();
+    let is_empty = queries.any(|query| query.reads(inner) && has_false_filter(query));
+    (is_empty && is_unreadable(inner) && policy.expansion.tables.contains(&inner.id)).then(|| {
         format!("{subject} finds no rows, because users cannot read `{}`: add a SELECT policy, or use a SECURITY DEFINER function", inner.id)
     })
 }

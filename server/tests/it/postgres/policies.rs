@@ -1,0 +1,93 @@
+//! A policy that is created on the listener has PostgreSQL's meaning.
+
+use serde_json::{Value, json};
+
+use super::start;
+use crate::harness::PgClient;
+
+const TABLES: &str = "CREATE SHARED TABLE teams (id INT PRIMARY KEY, owner TEXT, is_active BOOLEAN);
+    CREATE INDEX ON teams (owner); CREATE SHARED TABLE docs (team INT PRIMARY KEY, author TEXT); CREATE INDEX ON docs (author);
+    INSERT INTO teams VALUES (1, 'alice', true), (2, 'alice', false), (3, 'bob', true);
+    INSERT INTO docs VALUES (1, 'bob'), (2, 'bob'), (3, 'alice')";
+const OWN_TEAMS: &str = "team IN (SELECT id FROM teams WHERE owner = auth.uid())";
+
+async fn docs(client: &mut PgClient) -> Value {
+    client.ok("SELECT team FROM docs ORDER BY 1").await
+}
+
+#[tokio::test]
+async fn subqueries_apply_row_level_security_unless_it_recurses() {
+    let (node, mut root) = start(TABLES).await;
+    node.create_user("alice", "user").await;
+    let mut alice = PgClient::open(&node, "alice").await;
+    root.ok("SET client_min_messages = warning").await;
+    let create = format!("CREATE POLICY p ON docs USING ({OWN_TEAMS})");
+    let negate = format!("ALTER POLICY p ON docs USING (NOT {OWN_TEAMS})");
+    for (sql, rows, warning) in [
+        (create.as_str(), json!([[1], [2]]), ""),
+        ("ALTER TABLE teams ENABLE ROW LEVEL SECURITY", json!([]), ""),
+        (
+            "CREATE POLICY active ON teams USING (is_active)",
+            json!([[1]]),
+            "",
+        ),
+        (
+            "CREATE POLICY cycle ON teams USING (id IN (SELECT team FROM docs WHERE author = auth.uid()))",
+            json!([[1], [2]]),
+            "policy 'p' on `default.docs` see all rows",
+        ),
+        ("DROP POLICY cycle ON teams", json!([[1]]), ""),
+        (negate.as_str(), json!([[2], [3]]), ""),
+        (
+            "DROP POLICY active ON teams",
+            json!([[1], [2], [3]]),
+            "is always satisfied",
+        ),
+    ] {
+        let response = root.sql(sql).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
+        let notices = response["notices"].to_string();
+        assert!(
+            notices.contains(warning) && warning.is_empty() == (notices == "[]"),
+            "{sql}: {notices}"
+        );
+        assert_eq!(docs(&mut alice).await, rows, "{sql}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_meaning_is_stored_with_the_policy() {
+    let (node, mut root) = start(TABLES).await;
+    node.create_user("alice", "user").await;
+    let mut alice = PgClient::open(&node, "alice").await;
+    root.ok("CREATE POLICY active ON teams USING (is_active)")
+        .await;
+    let create = format!("CREATE POLICY p ON docs USING ({OWN_TEAMS})");
+    node.sql_ok("root", &create).await;
+    root.ok(&format!("ALTER POLICY p ON docs USING ({OWN_TEAMS})"))
+        .await;
+    assert_eq!(docs(&mut alice).await, json!([[1], [2]]));
+
+    root.ok(&format!(
+        "DROP POLICY p ON docs; DO $$ BEGIN {create}; END $$"
+    ))
+    .await;
+    let shown = root.ok("SHOW CREATE TABLE docs").await;
+    let shown = shown.as_array().unwrap().last().unwrap()[0]
+        .as_str()
+        .unwrap();
+    assert!(
+        shown.ends_with("WITH (security_invoker = auto);"),
+        "{shown}"
+    );
+    node.sql_ok("root", &format!("DROP POLICY p ON docs; {shown}"))
+        .await;
+    assert_eq!(docs(&mut alice).await, json!([[1]]));
+
+    // A policy that recurses does not prevent others from reading its table.
+    root.ok("CREATE POLICY mates ON teams USING (id IN (SELECT id FROM teams WHERE owner = auth.uid()));
+        ALTER POLICY p ON docs USING (team IN (SELECT id FROM teams)) WITH (security_invoker = true)").await;
+    assert_eq!(docs(&mut alice).await, json!([[1], [2], [3]]));
+    node.stop().await;
+}
