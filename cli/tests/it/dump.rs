@@ -186,3 +186,35 @@ fn routines_survive_a_round_trip_and_triggers_skip_the_imported_rows() {
         "{described}"
     );
 }
+
+#[test]
+fn a_broken_routine_and_its_trigger_become_comments() {
+    let source = Server::start();
+    source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY);
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE r t%ROWTYPE; BEGIN RETURN NEW; END $$;
+        GRANT EXECUTE ON FUNCTION keep TO user;
+        CREATE TRIGGER keep BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION keep(); ALTER TABLE t RENAME TO u"]);
+    let (dump, _) = copy_schema(&source);
+    assert!(
+        dump.contains("-- CREATE FUNCTION \"default\".keep()"),
+        "{dump}"
+    );
+    let warnings = String::from_utf8(source.run(&["dump", "--schema"], "").stderr).unwrap();
+    for subject in ["routine `default.keep`", "trigger 'keep' on `default.u`"] {
+        assert!(
+            warnings.contains(&format!("{subject} is broken")),
+            "{warnings}"
+        );
+    }
+}
+
+#[test]
+fn a_list_of_bans_loads_after_the_policy_that_reads_it() {
+    let source = Server::start();
+    source.out(&["-c", "CREATE SHARED TABLE a (id INT PRIMARY KEY);
+        CREATE SHARED TABLE ban (name TEXT PRIMARY KEY) WITH (ACCESS_LEVEL='PUBLIC');
+        CREATE POLICY read ON ban FOR SELECT USING (true); CREATE POLICY add ON ban FOR INSERT WITH CHECK (true);
+        CREATE POLICY p ON a USING (CURRENT_USER() NOT IN (SELECT name FROM ban)) WITH (security_invoker = true)"]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+}

@@ -136,3 +136,35 @@ async fn if_not_exists_warns_of_an_index_with_another_definition() {
     );
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovered_schema_is_dumped_without_its_broken_objects() {
+    let mut server = crate::harness::ServerProcess::start(&[]).await;
+    server.sql_ok("CREATE NAMESPACE app; USE app; CREATE SHARED TABLE t (id INT PRIMARY KEY, owner TEXT); CREATE INDEX ON t (owner);
+        CREATE SHARED TABLE hot (name TEXT PRIMARY KEY);
+        CREATE FUNCTION is_odd(n INT) RETURNS BOOLEAN RETURN n % 2 = 1;
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+        CREATE TRIGGER keep BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION keep();
+        CREATE POLICY intact ON t USING (true);
+        CREATE POLICY calls ON t AS RESTRICTIVE USING (is_odd(id));
+        CREATE POLICY indexed ON t USING (id IN (SELECT id FROM t WHERE owner = CURRENT_USER()));
+        CREATE POLICY listed ON t FOR INSERT WITH CHECK (CURRENT_USER() IN (SELECT name FROM hot));
+        INSERT INTO t VALUES (1, 'a'); STORAGE FLUSH TABLE t").await;
+    let manifest = server.data().join("storage/shared/app.t/manifest.json");
+    crate::harness::eventually("the manifest", async || manifest.exists().then_some(())).await;
+    server.kill();
+    std::fs::rename(server.data().join("db"), server.data().join("lost")).unwrap();
+    let server = server.start_again_with(&["--recover"]).await;
+    let response = server.sql_ok("SHOW CREATE NAMESPACE app").await;
+    let result = &response["results"][0];
+    let message = result["message"].as_str().unwrap();
+    assert_eq!(message.matches("is broken").count(), 4, "{message}");
+    let rows = result["rows"].as_array().unwrap().iter();
+    let script = Vec::from_iter(rows.map(|row| row[0].as_str().unwrap())).join("\n");
+    let denial = "\nCREATE POLICY calls ON app.t AS RESTRICTIVE FOR ALL\n  USING (false);";
+    assert!(script.contains(denial), "{script}");
+    server
+        .sql_ok(&format!("DROP NAMESPACE app CASCADE; {script}"))
+        .await;
+    server.stop().await;
+}

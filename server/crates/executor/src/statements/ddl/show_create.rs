@@ -16,7 +16,10 @@ use kalam_link_core::quote::literal;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::connector::{ConnectorDef, ConnectorState};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
-use kalam_model::{Action, EnumType, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
+use kalam_model::{
+    AccessLevel, Action, EnumType, Namespace, NamespaceDef, TableDef, TableId, TableOptions,
+    ViewDef,
+};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
@@ -24,8 +27,10 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ShowCreate, TableRef};
 
 use self::sql_text::{commented_out, escape_strings, identifier, qualified};
+use super::policies::definition::check_stored;
 use super::views::dependents;
 use super::{enum_types, namespaces, require_permission, routines};
+use crate::statements::routines::{check_definition, check_trigger};
 use crate::statements::schedules;
 
 /// The rows of the result, and the notes for its message.
@@ -88,7 +93,7 @@ impl Script {
         }
         let table = table_lookup::visible_table(catalog, env.caller, &env.namespace, reference)?;
         self.add_tables(env, catalog, &[table.as_ref()]);
-        self.add_policies_and_triggers(env, &[table.as_ref()])
+        self.add_policies_and_triggers(env, catalog, &[table.as_ref()])
     }
 
     async fn add_namespaces(
@@ -111,9 +116,14 @@ impl Script {
         tables.sort_by(|a, b| a.def.id.cmp(&b.def.id));
         self.add_tables(env, catalog, &tables);
         for def in catalog.routines().filter(|def| is_chosen(&def.id)) {
-            self.add(routine::statements(def));
+            let subject = format!("routine `{}`", def.id);
+            self.add_checked(
+                &subject,
+                routine::statements(def),
+                check_definition(env, def),
+            );
         }
-        self.add_policies_and_triggers(env, &tables)?;
+        self.add_policies_and_triggers(env, catalog, &tables)?;
         let mut views: Vec<&ViewDef> = catalog.views().map(|view| &**view).collect();
         views.retain(|view| is_chosen(&view.id));
         views.sort_by_cached_key(|view| (view::views_below(catalog, view), view.id.clone()));
@@ -185,11 +195,26 @@ impl Script {
     fn add_policies_and_triggers(
         &mut self,
         env: &StatementEnv<'_>,
+        catalog: &Catalog,
         tables: &[&Table],
     ) -> Result<(), Error> {
+        // A public table cannot become unreadable once a negated subquery reads it.
+        for def in tables.iter().map(|table| &*table.def) {
+            let mut policies = tables.iter().flat_map(|table| table.def.each_policy());
+            if def.options.access_level == AccessLevel::Public
+                && def.policies.is_some()
+                && policies.any(|policy| {
+                    policy.expansion.tables.contains(&def.id)
+                        && policy.member_queries().any(|query| query.is_negated)
+                })
+                && env.caller.may(Action::ChangeTable)
+            {
+                self.add(vec![table::enable_row_security(def)]);
+            }
+        }
         for table in tables.iter().filter(|table| table.def.policies.is_some()) {
             if env.caller.may(Action::ChangeTable) {
-                self.add(table::policies(&table.def)?);
+                self.add_policies(env, catalog, &table.def)?;
             } else {
                 let note = "The table's policies are shown only to administrators";
                 self.notes.push(note.to_owned());
@@ -197,13 +222,57 @@ impl Script {
         }
         for table in tables.iter().filter(|table| !table.def.triggers.is_empty()) {
             if env.caller.may(Action::ChangeTable) {
-                self.add(routine::triggers(&table.def));
+                self.add_triggers(env, catalog, &table.def);
             } else {
                 let note = "The table's triggers are shown only to administrators";
                 self.notes.push(note.to_owned());
             }
         }
         Ok(())
+    }
+
+    /// Adds the policies of a table with row-level security. A broken one denies access, because omitting it could grant access.
+    fn add_policies(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        def: &TableDef,
+    ) -> Result<(), Error> {
+        let mut policies = Vec::from_iter(def.each_policy());
+        if policies.is_empty() {
+            self.add(vec![table::enable_row_security(def)]);
+        }
+        policies.sort_by(|a, b| a.name.cmp(&b.name));
+        for policy in policies {
+            let check = (policy.expansion.functions.iter())
+                .try_for_each(|id| check_function(env, catalog, id))
+                .and_then(|()| check_stored(env, catalog, def, policy));
+            let replacement = check.is_err().then(|| table::denying_policy(def, policy));
+            let subject = format!("policy '{}' on `{}`", policy.name, def.id);
+            self.add_checked(&subject, vec![table::policy(def, policy)?], check);
+            self.add(Vec::from_iter(replacement));
+        }
+        Ok(())
+    }
+
+    fn add_triggers(&mut self, env: &StatementEnv<'_>, catalog: &Catalog, def: &TableDef) {
+        for trigger in &def.triggers {
+            let check = check_function(env, catalog, &trigger.function)
+                .and_then(|()| check_trigger(env, def, trigger));
+            let subject = format!("trigger '{}' on `{}`", trigger.name, def.id);
+            self.add_checked(&subject, vec![routine::trigger(def, trigger)], check);
+        }
+    }
+
+    /// Adds the statements that create an object, as a comment if they would fail with the error of `check`.
+    fn add_checked(&mut self, subject: &str, statements: Vec<String>, check: Result<(), Error>) {
+        match check {
+            Ok(()) => self.add(statements),
+            Err(error) => self.add_broken(
+                format!("{subject} is broken: {error}"),
+                &(statements.join(";\n") + ";"),
+            ),
+        }
     }
 
     /// Adds a view. A broken view cannot be created, so it becomes a comment and a warning.
@@ -245,6 +314,15 @@ impl Script {
         let finish = |statement: &String| escape_strings(statement) + ";";
         self.statements.extend(statements.iter().map(finish));
     }
+}
+
+/// Fails if a dump cannot create a function. `--recover` keeps triggers and policies, but not their functions.
+fn check_function(env: &StatementEnv<'_>, catalog: &Catalog, id: &TableId) -> Result<(), Error> {
+    let def = catalog.routine(id).ok_or_else(|| Error::FunctionNotFound {
+        name: id.to_string(),
+        suggestion: None,
+    })?;
+    check_definition(env, def)
 }
 
 /// Returns whether the error is about a definition, and not about the server's state.

@@ -31,29 +31,26 @@ pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
     statements
 }
 
-pub(super) fn triggers(table: &TableDef) -> Vec<String> {
-    let statement = |trigger: &TriggerDef| {
-        let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
-        let columns = list(columns.map(|column| identifier(&column.name)));
-        let events = trigger.events.iter().map(|event| match event {
-            TriggerEvent::Update if !columns.is_empty() => format!("UPDATE OF {columns}"),
-            _ => event.to_string(),
-        });
-        let condition = trigger
-            .condition
-            .as_ref()
-            .map(|sql| format!(" WHEN ({sql})"));
-        format!(
-            "CREATE TRIGGER {} {} {} ON {}\n  FOR EACH ROW{} EXECUTE FUNCTION {}()",
-            identifier(&trigger.name),
-            trigger.timing,
-            Vec::from_iter(events).join(" OR "),
-            qualified(&table.id),
-            condition.unwrap_or_default(),
-            qualified(&trigger.function)
-        )
-    };
-    table.triggers.iter().map(statement).collect()
+pub(super) fn trigger(table: &TableDef, trigger: &TriggerDef) -> String {
+    let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
+    let columns = list(columns.map(|column| identifier(&column.name)));
+    let events = trigger.events.iter().map(|event| match event {
+        TriggerEvent::Update if !columns.is_empty() => format!("UPDATE OF {columns}"),
+        _ => event.to_string(),
+    });
+    let condition = trigger
+        .condition
+        .as_ref()
+        .map(|sql| format!(" WHEN ({sql})"));
+    format!(
+        "CREATE TRIGGER {} {} {} ON {}\n  FOR EACH ROW{} EXECUTE FUNCTION {}()",
+        identifier(&trigger.name),
+        trigger.timing,
+        Vec::from_iter(events).join(" OR "),
+        qualified(&table.id),
+        condition.unwrap_or_default(),
+        qualified(&trigger.function)
+    )
 }
 
 fn argument(argument: &RoutineArgument) -> String {

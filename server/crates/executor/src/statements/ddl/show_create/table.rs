@@ -4,7 +4,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote::literal;
 use kalam_model::{
     AccessLevel, Caller, ColumnDef, ConstraintKind, Identity, IndexColumn, IndexDef, IndexOrigin,
-    Sequence, TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
+    Policy, Sequence, TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
 use kalam_planner::Error;
 use kalam_planner::system::constraints;
@@ -63,36 +63,49 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
     }
 }
 
-/// Returns the statements that enable row-level security for a table that has it.
-pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
-    let table = qualified(&def.id);
-    let mut policies = Vec::from_iter(def.each_policy());
-    if policies.is_empty() {
-        return Ok(vec![format!(
-            "ALTER TABLE {table} ENABLE ROW LEVEL SECURITY"
-        )]);
-    }
-    policies.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut statements = Vec::new();
-    for policy in policies {
-        let (name, command) = (identifier(&policy.name), policy.command);
-        let kind = if policy.is_restrictive {
-            " AS RESTRICTIVE"
-        } else {
-            ""
-        };
-        let mut sql = format!("CREATE POLICY {name} ON {table}{kind} FOR {command}");
-        for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
-            if let Some(condition) = condition {
-                sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
-            }
+pub(super) fn enable_row_security(def: &TableDef) -> String {
+    format!(
+        "ALTER TABLE {} ENABLE ROW LEVEL SECURITY",
+        qualified(&def.id)
+    )
+}
+
+pub(super) fn policy(def: &TableDef, policy: &Policy) -> Result<String, Error> {
+    let mut sql = policy_header(def, policy);
+    for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
+        if let Some(condition) = condition {
+            sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
         }
-        if let Some(value) = policy.expansion.security_invoker {
-            sql += &format!("\n  WITH (security_invoker = {value})");
-        }
-        statements.push(sql);
     }
-    Ok(statements)
+    if policy.expansion.is_auto {
+        sql += "\n  WITH (security_invoker = auto)";
+    } else if let Some(value) = policy.expansion.security_invoker {
+        sql += &format!("\n  WITH (security_invoker = {value})");
+    }
+    Ok(sql)
+}
+
+/// Returns a replacement for a policy that no row satisfies.
+pub(super) fn denying_policy(def: &TableDef, policy: &Policy) -> String {
+    let clause = if policy.using.is_some() {
+        "USING"
+    } else {
+        "WITH CHECK"
+    };
+    format!("{}\n  {clause} (false)", policy_header(def, policy))
+}
+
+fn policy_header(def: &TableDef, policy: &Policy) -> String {
+    let (name, table) = (identifier(&policy.name), qualified(&def.id));
+    let kind = if policy.is_restrictive {
+        " AS RESTRICTIVE"
+    } else {
+        ""
+    };
+    format!(
+        "CREATE POLICY {name} ON {table}{kind} FOR {}",
+        policy.command
+    )
 }
 
 fn column(def: &TableDef, column: &ColumnDef) -> String {
