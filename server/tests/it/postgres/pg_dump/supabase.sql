@@ -28,6 +28,20 @@ CREATE POLICY joined ON teams FOR SELECT
 USING (EXISTS (SELECT 1 FROM members WHERE team_id = teams.id AND user_id = auth.uid()));
 GRANT ALL ON ALL TABLES IN SCHEMA public TO authenticated;
 
+-- Access rules that are easy to lose: privileges, and the policies of a subquery's table. `uuid` is also a name and a key.
+CREATE TABLE projects (id int PRIMARY KEY, owner uuid, is_active boolean, uuid uuid, meta jsonb);
+CREATE INDEX ON projects (owner);
+CREATE TABLE notes (project int PRIMARY KEY, body text, is_pinned boolean);
+CREATE FUNCTION is_me(uuid) RETURNS boolean LANGUAGE sql AS 'SELECT CAST($1 AS uuid) = auth.uid()';
+ALTER TABLE projects ENABLE ROW LEVEL SECURITY;
+ALTER TABLE notes ENABLE ROW LEVEL SECURITY;
+CREATE POLICY visible ON projects USING (is_active AND meta->>'uuid' = 'x');
+CREATE POLICY own ON notes USING (project IN (SELECT id FROM projects WHERE owner = auth.uid()));
+GRANT SELECT ON projects, notes TO authenticated;
+GRANT UPDATE (body) ON notes TO authenticated;
+INSERT INTO projects SELECT n, 'aaaaaaaa-0000-4000-8000-000000000001', n <> 2, NULL, '{"uuid": "x"}' FROM generate_series(1, 3) n;
+INSERT INTO notes VALUES (1, 'a', false), (2, 'b', false);
+
 INSERT INTO auth.users VALUES
     ('aaaaaaaa-0000-4000-8000-000000000001', 'ada@example.com'),
     ('bbbbbbbb-0000-4000-8000-000000000002', NULL);
