@@ -10,6 +10,7 @@ mod error;
 mod files;
 mod history;
 mod lock;
+mod queued_writes;
 mod runner;
 mod step_request;
 mod steps;
@@ -142,6 +143,15 @@ async fn status(
         rows: &rows,
     };
     output::write(rows, &style, &mut io::stdout().lock()).map_err(Error::Output)?;
+    for migration in migrations {
+        let pending = migration
+            .steps
+            .iter()
+            .skip(records.of(migration).checksums.len());
+        for warning in pending.filter_map(|step| queued_writes::warning(migration, step)) {
+            let _ = writeln!(io::stderr(), "{}", output::escape_for_terminal(&warning));
+        }
+    }
     Ok(records.check(migrations)?)
 }
 

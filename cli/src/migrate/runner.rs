@@ -13,6 +13,7 @@ use super::data_loss::DataLossCheck;
 use super::files::Migration;
 use super::history::{History, Progress};
 use super::lock::Lock;
+use super::queued_writes;
 use super::step_request::{StepOutcome, StepRequest, is_fenced};
 use crate::error::{Error, is_connection_error};
 use crate::format_error::{Origin, render};
@@ -213,7 +214,10 @@ impl Runner<'_> {
             }
             match request.send().await? {
                 StepOutcome::Applied(_) if self.options.notices == Notices::Hide => {}
-                StepOutcome::Applied(messages) => messages.iter().for_each(|one| print(one)),
+                StepOutcome::Applied(mut messages) => {
+                    messages.extend(queued_writes::warning(migration, request.step));
+                    messages.iter().for_each(|one| print(one));
+                }
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),
                 StepOutcome::Failed(error) => {
                     return Err(self.report(&request, &error, "had no effect. Correct it, then"));

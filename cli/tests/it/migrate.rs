@@ -215,3 +215,20 @@ fn encodings_and_line_endings_change_neither_checksums_nor_strings() {
     project.write("2.sql", b"-- Windows-1252\nINSERT INTO t VALUES ('\xe9');");
     project.check("up", 1, "2.sql is not valid UTF-8 in line 2");
 }
+
+#[test]
+fn a_removed_name_is_reported_before_and_after_it_is_applied() {
+    let project = Project::start();
+    project.write(
+        "1.sql",
+        "CREATE TABLE t (id INT PRIMARY KEY, a INT DEFAULT 1);\nALTER TABLE t ALTER a DROP DEFAULT;
+        ALTER TABLE t RENAME a TO b;\nALTER TABLE t DROP COLUMN b;\nALTER TABLE t RENAME TO u",
+    );
+    for (args, warnings) in [("status", 3), ("up", 3), ("status", 0)] {
+        let output = project.command(args).output().unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{text}");
+        assert_eq!(text.matches("offline clients").count(), warnings, "{text}");
+        assert_eq!(text.contains("1.sql:3 removes"), warnings > 0, "{text}");
+    }
+}
