@@ -1,5 +1,7 @@
 //! Runs an [`ArrayOperation`] on Arrow lists, with one call per row.
 
+use std::ops::Range;
+
 use arrow::array::{Array as _, ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::{Result, exec_datafusion_err, exec_err, not_impl_err};
@@ -7,7 +9,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
-use kalam_model::{ColumnType, DataType, Value};
+use kalam_model::{ColumnDef, ColumnType, DataType, Value};
 use kalam_sql::array_operation::{ArrayOperand, ArrayOperation};
 use kalam_store::arrow_types::arrow_type;
 use kalam_store::arrow_values::value_reader;
@@ -28,8 +30,10 @@ pub(crate) struct ArrayCall {
     signature: Signature,
 }
 
-/// A function that reads the operand at a row index.
-type OperandReader = Box<dyn Fn(usize) -> Result<ArrayOperand>>;
+/// A function that reads the operand at a row index. Of a list, it reads only the elements in the range.
+type OperandReader = Box<dyn Fn(usize, Range<usize>) -> Result<ArrayOperand>>;
+
+const ALL: Range<usize> = 0..usize::MAX;
 
 impl ArrayCall {
     pub fn call(operation: ArrayOperation, element: &ColumnType, arguments: Vec<Expr>) -> Expr {
@@ -61,6 +65,27 @@ impl ArrayCall {
         })
     }
 
+    /// Computes the result of a row. `columns` reads the operands that are not constant.
+    fn apply(
+        &self,
+        element: &ColumnDef,
+        operands: &mut [ArrayOperand],
+        columns: &[(usize, OperandReader)],
+        row: usize,
+    ) -> Result<ArrayOperand> {
+        for (position, read) in columns.iter().rev() {
+            // Reading the whole list for each subscript would make a query over its positions quadratic.
+            if (self.operation, *position) == (ArrayOperation::Subscript, 0)
+                && let Some(number @ 1..) = operands.get(1).and_then(subscript)
+                && let ArrayOperand::List(mut found) = read(row, number - 1..number)?
+            {
+                return Ok(ArrayOperand::Scalar(found.pop().unwrap_or(Value::Null)));
+            }
+            operands[*position] = read(row, ALL)?;
+        }
+        self.operation.apply(element, operands).map_err(sql_error)
+    }
+
     fn reader(&self, position: usize, column: &ArrayRef) -> Result<OperandReader> {
         let lists = column
             .as_list_opt::<i32>()
@@ -80,16 +105,25 @@ impl ArrayCall {
             true => Ok(Value::Null),
             false => read(index).map_err(|error| exec_datafusion_err!("{error}")),
         };
-        Ok(Box::new(move |row| match &lists {
+        Ok(Box::new(move |row, wanted: Range<usize>| match &lists {
             None => read(row).map(ArrayOperand::Scalar),
             Some(lists) if lists.is_null(row) => Ok(ArrayOperand::Scalar(Value::Null)),
             Some(lists) => {
                 let offsets = lists.value_offsets();
-                let items = (offsets[row] as usize..offsets[row + 1] as usize).map(&read);
+                let all = offsets[row] as usize..offsets[row + 1] as usize;
+                let items = all.take(wanted.end).skip(wanted.start).map(&read);
                 kalam_sql::array::check_count(items.len()).map_err(sql_error)?;
                 items.collect::<Result<_>>().map(ArrayOperand::List)
             }
         }))
+    }
+}
+
+fn subscript(operand: &ArrayOperand) -> Option<usize> {
+    match operand {
+        ArrayOperand::Scalar(Value::Int(number)) => usize::try_from(*number).ok(),
+        ArrayOperand::Scalar(Value::BigInt(number)) => usize::try_from(*number).ok(),
+        _ => None,
     }
 }
 
@@ -115,7 +149,7 @@ impl ScalarUDFImpl for ArrayCall {
         for (position, argument) in args.args.iter().enumerate() {
             operands.push(match argument {
                 ColumnarValue::Scalar(constant) => {
-                    self.reader(position, &constant.to_array()?)?(0)?
+                    self.reader(position, &constant.to_array()?)?(0, ALL)?
                 }
                 ColumnarValue::Array(column) => {
                     columns.push((position, self.reader(position, column)?));
@@ -131,14 +165,7 @@ impl ScalarUDFImpl for ArrayCall {
         };
         let mut results = (0..rows).map(|row| {
             cancellation::check()?;
-            for (position, read) in &columns {
-                operands[*position] = read(row)?;
-            }
-            let values = match self
-                .operation
-                .apply(&element, &operands)
-                .map_err(sql_error)?
-            {
+            let values = match self.apply(&element, &mut operands, &columns, row)? {
                 ArrayOperand::Scalar(Value::Null) => return Ok(None),
                 ArrayOperand::Scalar(value) => vec![value],
                 ArrayOperand::List(items) => items,
