@@ -6,6 +6,8 @@
 //! - `-- params ["1", null]` supplies parameters.
 //! - `-- error 23505` is required if PostgreSQL rejects the statement, so that a mistake in a file cannot pass.
 
+mod shared_names;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

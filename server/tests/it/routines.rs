@@ -35,6 +35,13 @@ async fn calls_are_atomic_idempotent_and_replayable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn variables_never_hide_columns_and_assignments_follow_types() {
+    let mut database = one_node().await;
+    database.run("names", &[]).await;
+    database.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i14_triggers_fire_for_hot_and_cold_rows() {
     let mut database = one_node().await;
     check_triggers(&mut database, [Tier::Cold, Tier::Hot]).await;

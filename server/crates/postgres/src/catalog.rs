@@ -22,6 +22,7 @@ use crate::protocol::error::sqlstate;
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Type};
 use execute::Execution;
+pub(crate) use relations::system_relations;
 pub(crate) use schema::{Schema, Table, View};
 pub(crate) use session::{LockKey, LockRequest, Session};
 use value::Value;

@@ -1,5 +1,6 @@
 //! The compiler's entry points and its state. The submodules add the grammar of PL/pgSQL and the search for holes.
 
+mod array_reads;
 mod blocks;
 mod column_scopes;
 mod control_flow;
@@ -12,11 +13,12 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_link_core::DataType;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::routine::{Language, ResultRow, ReturnType, ValueType};
 use kalam_model::{Namespace, RoutineDef, TableDef, TableId, TriggerDef};
 use kalam_planner::Error;
 use kalam_sql::parse::call::{Call, CallForm, parse_unchecked};
-use kalam_sql::{PublicSchema, ast};
+use kalam_sql::{PUBLIC_SCHEMA, PublicSchema, ast};
 
 use crate::conditions::Failure;
 use crate::fragment::{SELECT, Slot};
@@ -51,7 +53,8 @@ pub fn routine(catalog: &Catalog, def: &RoutineDef) -> Result<Program, Error> {
 /// Compiles a client's CALL, SELECT or DO.
 pub fn statement(catalog: &Catalog, namespace: &Namespace, call: &Call) -> Result<Program, Error> {
     if call.form == CallForm::Do {
-        return do_block(catalog, namespace, &call.text);
+        return Compiler::new(catalog, Origin::Do, namespace, &call.text)
+            .finish("DO block".to_owned(), Compiler::plpgsql_body);
     }
     let mut compiler = Compiler::new(catalog, Origin::Client, namespace, "");
     compiler.program.public = PublicSchema::Literal;
@@ -61,9 +64,17 @@ pub fn statement(catalog: &Catalog, namespace: &Namespace, call: &Call) -> Resul
     Ok(compiler.program)
 }
 
+/// Compiles a DO block that contains DDL.
 pub fn do_block(catalog: &Catalog, namespace: &Namespace, body: &str) -> Result<Program, Error> {
-    Compiler::new(catalog, Origin::Do, namespace, body)
-        .finish("DO block".to_owned(), Compiler::plpgsql_body)
+    let mut compiler = Compiler::new(catalog, Origin::Do, namespace, body);
+    compiler.has_ddl = true;
+    compiler.finish("DO block".to_owned(), Compiler::plpgsql_body)
+}
+
+/// Returns whether a table or a view has a column, or could have it.
+pub fn may_have_column(catalog: &Catalog, relation: &TableId, column: &str) -> bool {
+    let compiler = Compiler::new(catalog, Origin::Routine, &relation.namespace, "");
+    column_scopes::may_have_column(&compiler, relation, column)
 }
 
 /// Compiles the WHEN clause of a trigger to a trigger function that returns a boolean.
@@ -145,6 +156,8 @@ struct Scope {
 struct Compiler<'a> {
     catalog: &'a Catalog,
     origin: Origin,
+    /// Whether the body can change the catalog before its later statements run.
+    has_ddl: bool,
     cursor: Cursor<'a>,
     program: Program,
     scopes: Vec<Scope>,
@@ -152,8 +165,8 @@ struct Compiler<'a> {
     /// The line of the current statement.
     line: u64,
     depth: usize,
-    /// The names of the variables of `RETURNS TABLE`.
-    output_variables: Vec<String>,
+    /// The variables of `RETURNS TABLE`.
+    output_variables: Vec<Slot>,
 }
 
 impl<'a> Compiler<'a> {
@@ -161,11 +174,13 @@ impl<'a> Compiler<'a> {
         let mut compiler = Self {
             catalog,
             origin,
+            has_ddl: false,
             cursor: Cursor::new(body),
             program: Program {
                 name: None,
                 namespace: namespace.clone(),
                 public: catalog.public_schema(),
+                reports_public: false,
                 variables: Vec::new(),
                 defaults: Vec::new(),
                 instructions: Vec::new(),
@@ -226,6 +241,13 @@ impl<'a> Compiler<'a> {
             ReturnType::Void => return Ok(()),
             ReturnType::Trigger => {
                 self.declare_trigger_variables();
+                // A body that tests for the real name of the default namespace must keep working.
+                let has_string = |name: &str| {
+                    let mut strings = self.cursor.pieces.iter();
+                    strings.any(|piece| piece.split(['\'', '.']).take(2).eq(["", name]))
+                };
+                self.program.reports_public = def.has_public_alias
+                    && (has_string(PUBLIC_SCHEMA) || !has_string(DEFAULT_NAMESPACE));
                 self.program.result.is_record = true;
                 return Ok(());
             }
@@ -243,8 +265,8 @@ impl<'a> Compiler<'a> {
         };
         if matches!(row, ResultRow::Columns(_)) && def.language == Language::PlPgSql {
             for column in &*columns {
-                self.declare_scalar(column.clone());
-                self.output_variables.push(column.name.clone());
+                let slot = self.declare_scalar(column.clone());
+                self.output_variables.push(slot);
             }
         }
         self.program.result = ResultShape {

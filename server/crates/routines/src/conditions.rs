@@ -43,6 +43,13 @@ pub fn error(condition: &'static str, message: impl Into<String>) -> Error {
     raised(sqlstate, ServerError::new(code, message))
 }
 
+pub fn ambiguous(name: &str) -> Error {
+    let message = format!(
+        "`{name}` is both a variable and a column: qualify the column, or rename the variable"
+    );
+    error("ambiguous_column", message)
+}
+
 /// Returns an error that the caller sees as it is.
 pub fn raised(sqlstate: &str, mut error: ServerError) -> Error {
     error.fields.sqlstate = Some(sqlstate.to_owned());

@@ -4,6 +4,7 @@
 //! expression if possible, and otherwise an ordinary statement with typed parameters.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -40,6 +41,8 @@ pub struct Fragment {
     pub is_volatile: bool,
     /// The highest `$n` that is a parameter of the client's request.
     pub parameters: usize,
+    /// The names that were taken for variables, each with a relation that must not have such a column when the fragment runs.
+    pub absent_columns: BTreeSet<(TableId, String)>,
     pub(crate) bindings: RwLock<Vec<Arc<Binding>>>,
 }
 
@@ -65,6 +68,16 @@ pub struct Hole {
     pub source: Source,
     /// The name that the replacement needs, as a column of a select list or as a table.
     pub(crate) alias: Option<String>,
+    /// The text around the hole that needs only a part of its value, if that is an array.
+    pub(crate) array_read: Option<(Range<usize>, ArrayRead)>,
+}
+
+/// A part of an array that can be read without its other elements.
+pub(crate) enum ArrayRead {
+    /// `array[subscript]`, with a subscript of variables and constants.
+    Element(Box<Fragment>),
+    /// `cardinality(array)` or `array_length(array, 1)`.
+    Length,
 }
 
 /// The origin of a hole's value.
@@ -83,6 +96,8 @@ pub enum Source {
     RecordSlot(Slot),
     /// A name of both a variable and a column. As in PostgreSQL, it is an error only if the statement runs.
     Ambiguous(String),
+    /// The name of a variable, which a column could also have.
+    Undecided(String),
     /// `auth.email()`, the verified address of the caller.
     Email,
     Call(Box<RoutineCall>),
@@ -114,12 +129,15 @@ pub struct Inputs {
     pub types: Vec<(usize, InputType)>,
     /// The position and the type of each value that is an enum.
     enums: Vec<(usize, Arc<EnumType>)>,
+    /// The holes whose value is the result of their [`ArrayRead`], each with the text that it replaces.
+    pub(crate) array_reads: Vec<(usize, Range<usize>)>,
 }
 
 /// A fragment for one combination of input types.
 pub struct Binding {
     types: Vec<(usize, InputType)>,
     enums: Vec<(usize, Arc<EnumType>)>,
+    array_reads: Vec<(usize, Range<usize>)>,
     /// The expression on the input values, unless the fragment needs a query.
     pub expr: Option<Expr>,
     /// The statement whose parameters follow those of the request.
@@ -222,17 +240,17 @@ impl Fragment {
     }
 
     pub fn bind(&self, inputs: &Inputs) -> Arc<Binding> {
-        if let Some(known) = self
-            .bindings
-            .read()
-            .iter()
-            .find(|known| known.types == inputs.types && known.enums == inputs.enums)
-        {
+        if let Some(known) = self.bindings.read().iter().find(|known| {
+            known.types == inputs.types
+                && known.enums == inputs.enums
+                && known.array_reads == inputs.array_reads
+        }) {
             return Arc::clone(known);
         }
         let binding = Arc::new(Binding {
             types: inputs.types.clone(),
             enums: inputs.enums.clone(),
+            array_reads: inputs.array_reads.clone(),
             expr: self.compile(inputs),
             prepared: OnceLock::new(),
             sql: self.to_sql(inputs, |index| format!("${}", self.parameters + index + 1)),
@@ -283,8 +301,14 @@ impl Fragment {
     fn render(&self, inputs: &Inputs, append: impl Fn(usize, &Hole, &mut String)) -> String {
         let (mut sql, mut copied, mut next, mut tables) = (String::new(), 0, 0, 0);
         for (number, hole) in self.holes.iter().enumerate() {
-            sql.push_str(&self.text[copied..hole.range.start]);
-            copied = hole.range.end;
+            let array_read = inputs.array_reads.iter().find(|read| read.0 == number);
+            let range = array_read.map_or(&hole.range, |read| &read.1);
+            // The holes of a subscript that was evaluated have no values.
+            if range.start < copied {
+                continue;
+            }
+            sql.push_str(&self.text[copied..range.start]);
+            copied = range.end;
             if hole.is_table() {
                 let _ = write!(sql, " {}._{tables} ", CteWrites::NAMESPACE);
                 hole.append_alias(&mut sql);

@@ -1,15 +1,18 @@
 //! The variables of one call, and the rules for reading and assigning them.
 
+mod arrays;
+
 use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
 use kalam_planner::Error;
 use kalam_sql::EvalContext;
 
-use crate::conditions::error;
-use crate::fragment::{Inputs, Slot, Source};
+use crate::conditions::{ambiguous, error};
+use crate::fragment::{Fragment, Hole, Inputs, Slot, Source};
 use crate::program::{FOUND, NEW, OLD, Program, ROW_COUNT, Target, VariableKind};
 use crate::values::{Column, Columns, Datum, not_a_record};
+use arrays::DecodedArray;
 
 /// The current values of a program's variables.
 pub struct Frame<'a> {
@@ -17,6 +20,7 @@ pub struct Frame<'a> {
     pub slots: Vec<Datum>,
     /// The columns of NEW and OLD, in a trigger function.
     pub trigger_columns: Option<&'a Columns>,
+    pub arrays: Vec<DecodedArray>,
 }
 
 impl<'a> Frame<'a> {
@@ -26,6 +30,7 @@ impl<'a> Frame<'a> {
             program,
             slots,
             trigger_columns: None,
+            arrays: Vec::new(),
         };
         frame.set_row_count(0);
         frame
@@ -39,6 +44,25 @@ impl<'a> Frame<'a> {
 
     /// Adds the values of a hole that is not a call.
     pub fn read(
+        &mut self,
+        fragment: &Fragment,
+        hole: usize,
+        context: &EvalContext<'_>,
+        inputs: &mut Inputs,
+    ) -> Result<(), Error> {
+        let Hole { range, source, .. } = &fragment.holes[hole];
+        let last_read = inputs.array_reads.last();
+        if last_read.is_some_and(|(_, read)| read.contains(&range.start))
+            || self
+                .read_from_array(fragment, hole, context, inputs)
+                .is_some()
+        {
+            return Ok(());
+        }
+        self.read_whole(hole, source, context, inputs)
+    }
+
+    fn read_whole(
         &self,
         hole: usize,
         source: &Source,
@@ -83,9 +107,10 @@ impl<'a> Frame<'a> {
                 push(Value::Null, Some(DataType::BigInt))
             }
             Source::RecordSlot(slot) => push(Value::BigInt(*slot as i64), None),
-            Source::Ambiguous(name) => {
+            Source::Ambiguous(name) => return Err(ambiguous(name)),
+            Source::Undecided(name) => {
                 let message = format!(
-                    "`{name}` is both a variable and a column: qualify the column, or rename the variable"
+                    "`{name}` is a variable, and could also be a column: rename the variable, or name the column with AS"
                 );
                 return Err(error("ambiguous_column", message));
             }
@@ -98,6 +123,9 @@ impl<'a> Frame<'a> {
 
     pub fn assign(&mut self, target: &Target, datum: Datum) -> Result<(), Error> {
         let (slot, variable) = (target.slot, &self.program.variables[target.slot]);
+        self.arrays.retain(|array| {
+            array.slot != slot || (target.field.is_some() && array.field != target.field)
+        });
         if let Some(name) = &target.field {
             let (index, column) = self.field(slot, name)?;
             let value = column.convert(datum.into_scalar()?)?;
@@ -151,6 +179,18 @@ impl<'a> Frame<'a> {
             .iter()
             .zip(row)
             .try_for_each(|(target, value)| self.assign(target, Datum::Scalar(value)))
+    }
+
+    /// Returns the value of a scalar variable or of a field, with its type.
+    fn scalar(&self, slot: Slot, field: Option<&String>) -> Option<(&Value, &Column)> {
+        match (&self.slots[slot], field) {
+            (Datum::Scalar(value), None) => Some((value, &self.program.variables[slot].column)),
+            (Datum::Record(_, values), Some(name)) => {
+                let (index, column) = self.field(slot, name).ok()?;
+                Some((values.get(index)?, column))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the values of a record, of which a NULL record has none.

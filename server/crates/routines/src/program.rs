@@ -44,6 +44,8 @@ pub struct Program {
     pub name: Option<String>,
     pub namespace: Namespace,
     pub public: PublicSchema,
+    /// Whether TG_TABLE_SCHEMA is `public` for a table of the default namespace.
+    pub reports_public: bool,
     pub variables: Vec<Variable>,
     /// The default of each argument.
     pub defaults: Vec<Option<Fragment>>,

@@ -20,7 +20,8 @@ pub struct Column {
     pub name: String,
     /// `None` accepts a value of any type.
     pub value_type: Option<ValueType>,
-    pub max_chars: Option<u32>,
+    /// The complete type of a table's column or of a declaration, whose rules an assignment follows.
+    pub column_type: Option<ColumnType>,
     pub enum_type: Option<Arc<EnumType>>,
     /// The type of a one-dimensional array, whose `value_type` is JSON.
     pub array: Option<DeclaredType>,
@@ -50,7 +51,7 @@ impl Column {
         Self {
             name: name.into(),
             value_type,
-            max_chars: None,
+            column_type: None,
             enum_type: None,
             array: None,
         }
@@ -62,7 +63,7 @@ impl Column {
 
     pub fn of_table(table: &TableDef) -> Columns {
         Columns::from_iter(table.visible_columns().iter().map(|column| Self {
-            max_chars: column.max_chars,
+            column_type: Some(column.column_type()),
             enum_type: scalar_enum(column.declared.as_ref()),
             array: flat_array(column.declared.as_ref()),
             ..Self::typed(&column.name, column.data_type)
@@ -126,13 +127,10 @@ impl Column {
         if let (Value::Text(text), Some(of)) = (&value, &self.enum_type) {
             find_label(of, text)?;
         }
-        match (&value, self.max_chars) {
-            (Value::Text(text), Some(max)) if text.chars().nth(max as usize).is_some() => {
-                let column = self.name.clone();
-                Err(kalam_sql::Error::TextTooLong { column, max }.into())
-            }
-            _ => Ok(value),
-        }
+        Ok(match &self.column_type {
+            Some(own) => kalam_sql::coerce(value, &own.column(&self.name))?,
+            None => value,
+        })
     }
 }
 

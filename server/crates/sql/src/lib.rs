@@ -94,6 +94,6 @@ pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription};
 pub use token_reader::fold;
 pub use tokenize::{EXPRESSION_DEPTH_MAX, SET_OPERATIONS_MAX};
 pub use type_names::{
-    cast_type, column_type, element_type, is_unconstrained_decimal, is_unsized_vector,
+    cast_type, column_type, defined_type, element_type, is_unconstrained_decimal, is_unsized_vector,
 };
 pub use vector_distance::{metric_of_function, metric_of_operator, parse_vector};

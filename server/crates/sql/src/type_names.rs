@@ -14,7 +14,7 @@ pub(crate) const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, B
                     TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
 
 /// Resolves the type in a column definition.
-pub(crate) fn defined_type(written: &Written) -> Result<ColumnType, Error> {
+pub fn defined_type(written: &Written) -> Result<ColumnType, Error> {
     if is_unsized_vector(written) {
         return Ok(ColumnType::declared(DataType::Json, DeclaredType::Vector));
     }

@@ -70,4 +70,8 @@ impl CteResult {
         let table = MemTable::try_new(schema, vec![batches]).map_err(Error::library)?;
         Ok(Self(Arc::new(table)))
     }
+
+    pub fn has_column(&self, name: &str) -> bool {
+        self.0.schema().column_with_name(name).is_some()
+    }
 }

@@ -18,7 +18,9 @@ use super::advisory_locks::HeldLocks;
 use super::client::{after, statement_timeout};
 use super::rows::Rows;
 use super::{Context, internal_error, query_error};
-use crate::catalog::{CatalogQuery, LockKey, LockRequest, Schema, Session, Table, View};
+use crate::catalog::{
+    CatalogQuery, LockKey, LockRequest, Schema, Session, Table, View, system_relations,
+};
 use crate::protocol::error::sqlstate;
 use crate::protocol::parameters::Parameter;
 use crate::protocol::settings::{Scope, Settings};
@@ -219,6 +221,13 @@ impl CatalogRunner {
 }
 
 impl CatalogQueries for Context {
+    fn has_column(&self, relation: &kalam_model::TableId, column: &str) -> bool {
+        let parts = [relation.namespace.to_string(), relation.name.to_string()];
+        system_relations::find(&parts)
+            .or_else(|| system_relations::find(&parts[1..]))
+            .is_some_and(|found| found.columns.iter().any(|own| own.name == column))
+    }
+
     fn is_true<'a>(
         &'a self,
         caller: &'a Caller,

@@ -45,4 +45,7 @@ pub trait CatalogQueries: Send + Sync {
         namespace: &'a Namespace,
         sql: &'a str,
     ) -> BoxFuture<'a, Result<bool, ServerError>>;
+
+    /// Returns whether a relation of the catalog has a column. A relation of `pg_catalog` can have any namespace.
+    fn has_column(&self, relation: &kalam_model::TableId, column: &str) -> bool;
 }

@@ -260,7 +260,9 @@ impl Compiler<'_> {
             _ => ValueType::Fixed(resolved.data_type),
         };
         Ok(Column {
-            max_chars: resolved.max_chars,
+            column_type: Some(kalam_sql::defined_type(&written)?)
+                .filter(|own| own.max_chars.is_some() || own.declared.is_some())
+                .filter(|own| value_type == ValueType::Fixed(own.data_type)),
             ..Column::new("", Some(value_type))
         })
     }

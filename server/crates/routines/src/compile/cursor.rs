@@ -55,8 +55,8 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the index of the piece that begins at a line and a column.
-    pub fn index_at(&self, line: u64, column: u64) -> Option<usize> {
-        self.locations.binary_search(&(line, column)).ok()
+    pub fn index_at(&self, location: (u64, u64)) -> Option<usize> {
+        self.locations.binary_search(&location).ok()
     }
 
     /// Returns the bytes of a non-empty range of pieces.

@@ -1,14 +1,16 @@
 //! Compiles an expression or a SQL statement to a fragment, by turning its variables and calls into holes.
 
+use std::collections::BTreeSet;
+
 use kalam_link_core::Value;
-use kalam_model::TriggerEvent;
+use kalam_model::{TableId, TriggerEvent};
 use kalam_planner::names::table_lookup;
 use kalam_planner::{Error, system};
 use kalam_sql::functions::VOLATILE_FUNCTIONS;
 use kalam_sql::parse::call::parse_unchecked;
 use kalam_sql::statement::Statement;
 
-use super::column_scopes::{self, Findings, Reference, ReferenceKind};
+use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};
 use super::cursor::Cursor;
 use super::{Compiler, Origin, VariableConflict};
 use crate::conditions::error;
@@ -133,53 +135,17 @@ impl Compiler<'_> {
         })
     }
 
-    fn fragment(&mut self, text: String, mut kind: FragmentKind) -> Result<Fragment, Error> {
+    pub(super) fn fragment(
+        &mut self,
+        text: String,
+        mut kind: FragmentKind,
+    ) -> Result<Fragment, Error> {
         let text = fill_select_lists(text);
         let mut cursor = Cursor::new(&text);
         let references = self.find_references(&cursor, kind)?;
-        let (mut holes, mut parameters) = (Vec::new(), 0);
-        // The name and the depth of the last call. The references before the cursor are in its arguments.
-        let (mut last_call, mut first_piece) = ((String::new(), 0), 0);
-        for reference in references {
-            let Some(start) = cursor.index_at(reference.line, reference.column) else {
-                continue;
-            };
-            if start < cursor.at {
-                self.check_argument(&reference, &last_call)?;
-                continue;
-            }
-            cursor.at = start + 2 * reference.parts.len() - 1;
-            let source = match &reference.kind {
-                ReferenceKind::Name { is_column } => {
-                    self.variable(&reference.parts, *is_column, kind, &mut cursor)
-                }
-                ReferenceKind::Call { .. } if kind == FragmentKind::CatalogCondition => None,
-                ReferenceKind::Call { site, alias } => {
-                    last_call = (reference.parts.join("."), reference.depth);
-                    Some(self.call(&reference.parts, *site, alias.clone(), &mut cursor)?)
-                }
-            };
-            if let Some(source) = source {
-                let has_name = reference.needs_alias && !matches!(source, Source::Fields(_));
-                let alias = reference.parts.last().filter(|_| has_name).cloned();
-                holes.push(Hole {
-                    range: cursor.bytes(start..cursor.at),
-                    source,
-                    alias,
-                });
-                first_piece = start;
-            } else if let Some(Ok(number)) = reference.parts[0].strip_prefix('$').map(str::parse) {
-                if self.origin != Origin::Client {
-                    return Err(error(
-                        "undefined_parameter",
-                        format!("there is no argument ${number}"),
-                    ));
-                }
-                parameters = parameters.max(number);
-            }
-        }
+        let (mut holes, parameters) = self.holes(&references, kind, &mut cursor)?;
         if let [hole] = &mut holes[..]
-            && is_whole_fragment(hole, first_piece, kind, &cursor)
+            && is_whole_fragment(hole, kind, &cursor)
         {
             kind = FragmentKind::Hole;
             if let Source::RecordSlot(slot) = hole.source {
@@ -200,8 +166,83 @@ impl Compiler<'_> {
             holes,
             kind,
             parameters,
+            absent_columns: self.absent_columns(&references),
             bindings: Default::default(),
         })
+    }
+
+    /// Returns the holes of a fragment, and its highest `$n` that is a parameter of the client's request.
+    fn holes(
+        &mut self,
+        references: &[Reference],
+        kind: FragmentKind,
+        cursor: &mut Cursor<'_>,
+    ) -> Result<(Vec<Hole>, usize), Error> {
+        let (mut holes, mut parameters, mut last_call) = (Vec::new(), 0, None);
+        for (index, reference) in references.iter().enumerate() {
+            let Some(start) = cursor.index_at(reference.location) else {
+                continue;
+            };
+            // A reference before the cursor is in the arguments of a call, or the parser has repeated it.
+            if start < cursor.at {
+                if let Some(call) = last_call {
+                    self.check_argument(reference, call)?;
+                }
+                continue;
+            }
+            last_call = None;
+            cursor.at = start + 2 * reference.parts.len() - 1;
+            let source = match &reference.kind {
+                ReferenceKind::Name(meaning) => {
+                    self.variable(&reference.parts, meaning, kind, cursor)
+                }
+                ReferenceKind::Call { site, alias } if kind != FragmentKind::CatalogCondition => {
+                    last_call = Some(reference);
+                    Some(self.call(&reference.parts, *site, alias.clone(), cursor)?)
+                }
+                ReferenceKind::Call { .. } | ReferenceKind::Cte(_) => None,
+            };
+            if let Some(source) = source {
+                let has_name = reference.needs_alias && !matches!(source, Source::Fields(_));
+                let array_read = matches!(source, Source::Variable(_) | Source::Field(..))
+                    .then(|| self.array_read(start, &references[index + 1..], kind, cursor));
+                holes.push(Hole {
+                    range: cursor.bytes(start..cursor.at),
+                    source,
+                    alias: reference.parts.last().filter(|_| has_name).cloned(),
+                    array_read: array_read.flatten(),
+                });
+            } else if let Some(Ok(number)) = reference.parts[0].strip_prefix('$').map(str::parse) {
+                if self.origin != Origin::Client {
+                    return Err(error(
+                        "undefined_parameter",
+                        format!("there is no argument ${number}"),
+                    ));
+                }
+                parameters = parameters.max(number);
+            }
+        }
+        Ok((holes, parameters))
+    }
+
+    /// Returns what the choice of variables has assumed about the relations whose columns are not known yet.
+    fn absent_columns(&self, references: &[Reference]) -> BTreeSet<(TableId, String)> {
+        let mut absent = BTreeSet::new();
+        for reference in references {
+            if self.conflict != VariableConflict::UseVariable
+                && let ReferenceKind::Name(Meaning::Variable(late)) = &reference.kind
+                && let Some(name) = reference.parts.last()
+            {
+                absent.extend(late.iter().map(|relation| (relation.clone(), name.clone())));
+            }
+        }
+        absent
+    }
+
+    pub(super) fn is_variable(&self, reference: &Reference) -> bool {
+        matches!(&reference.kind, ReferenceKind::Name(meaning)
+            if meaning.is_variable() || self.conflict == VariableConflict::UseVariable)
+            && self.resolve(&reference.parts).is_some()
     }
 
     /// Parses a fragment, records its tables, and returns its references in the order of the text.
@@ -229,7 +270,7 @@ impl Compiler<'_> {
             references,
             relations,
             writes,
-        } = column_scopes::find(self, &statement);
+        } = column_scopes::find(self, cursor, &statement);
         let reads = Vec::from_iter(relations.iter().filter_map(|parts| self.object_id(parts)));
         let system_table = reads
             .iter()
@@ -269,16 +310,19 @@ impl Compiler<'_> {
     fn variable(
         &mut self,
         parts: &[String],
-        is_column: bool,
+        meaning: &Meaning,
         kind: FragmentKind,
         cursor: &mut Cursor<'_>,
     ) -> Option<Source> {
         let (slot, field) = self.resolve(parts)?;
-        match self.conflict {
-            _ if !is_column || cursor.is(". *") => {}
-            VariableConflict::Error => return Some(Source::Ambiguous(parts.join("."))),
-            VariableConflict::UseColumn => return None,
-            VariableConflict::UseVariable => {}
+        match (meaning, self.conflict) {
+            (Meaning::Variable(_), _) | (_, VariableConflict::UseVariable) => {}
+            (Meaning::Column { .. }, VariableConflict::UseColumn) => return None,
+            (Meaning::Column { .. }, VariableConflict::Error) => {
+                cursor.eat(". *");
+                return Some(Source::Ambiguous(parts.join(".")));
+            }
+            (Meaning::Undecided { .. }, _) => return Some(Source::Undecided(parts.join("."))),
         }
         let variable = &mut self.program.variables[slot];
         variable.is_used = true;
@@ -358,22 +402,27 @@ impl Compiler<'_> {
     }
 
     /// Rejects a column in the arguments of a call, because a call runs once, before its statement.
-    fn check_argument(
-        &self,
-        reference: &Reference,
-        (name, call_depth): &(String, usize),
-    ) -> Result<(), Error> {
-        let ReferenceKind::Name { is_column } = reference.kind else {
-            return Ok(());
+    fn check_argument(&self, reference: &Reference, call: &Reference) -> Result<(), Error> {
+        let is_outside = match reference.kind {
+            _ if self.is_variable(reference) || reference.parts[0].starts_with('$') => false,
+            ReferenceKind::Name(Meaning::Column { depth } | Meaning::Undecided { depth }) => {
+                depth <= call.depth
+            }
+            ReferenceKind::Name(Meaning::Variable(_)) => reference.depth <= call.depth,
+            ReferenceKind::Cte(definition) => definition < call.location,
+            ReferenceKind::Call { .. } => false,
         };
-        let is_variable = self.resolve(&reference.parts).is_some()
-            && (!is_column || self.conflict == VariableConflict::UseVariable);
-        if is_variable || reference.depth > *call_depth || reference.parts[0].starts_with('$') {
+        if !is_outside {
             return Ok(());
         }
         let what = format!(
-            "the column `{}` as an argument of the stored function `{name}`",
-            reference.parts.join(".")
+            "the {} `{}` as an argument of the stored function `{}`",
+            match reference.kind {
+                ReferenceKind::Cte(_) => "WITH query",
+                _ => "column",
+            },
+            reference.parts.join("."),
+            call.parts.join(".")
         );
         Err(kalam_sql::Error::unsupported_with_hint(
             what,
@@ -408,12 +457,8 @@ fn fill_select_lists(mut text: String) -> String {
 }
 
 /// Returns whether a fragment is `SELECT hole [AS name]` or `SELECT * FROM hole [AS name]`.
-fn is_whole_fragment(
-    hole: &Hole,
-    first_piece: usize,
-    kind: FragmentKind,
-    cursor: &Cursor<'_>,
-) -> bool {
+fn is_whole_fragment(hole: &Hole, kind: FragmentKind, cursor: &Cursor<'_>) -> bool {
+    let first_piece = Cursor::new(&cursor.text[..hole.range.start]).pieces.len();
     let rest = Cursor::new(&cursor.text[hole.range.end..]);
     match &hole.source {
         Source::Call(call) => {

@@ -1,12 +1,11 @@
 //! Dispatches the statements of PL/pgSQL, and compiles assignments, RETURN and SQL with INTO.
 
-use kalam_link_core::quote;
 use kalam_planner::Error;
 use kalam_sql::parse::call::is_definition;
 
-use super::{Compiler, Origin};
+use super::{Compiler, Origin, Scope};
 use crate::conditions::error;
-use crate::fragment::{Fragment, FragmentKind, SELECT};
+use crate::fragment::{Fragment, FragmentKind, SELECT, Slot};
 use crate::program::{Destination, ExpectedRows, Instruction, Target};
 
 const SQL_KEYWORDS: [&str; 9] = [
@@ -125,9 +124,9 @@ impl Compiler<'_> {
         } else if is_set && self.cursor.eat("NEXT") {
             Instruction::ReturnNext(match &self.output_variables.clone()[..] {
                 [] => vec![self.assigned_value(is_record)?],
-                names => names
+                slots => slots
                     .iter()
-                    .map(|name| self.expression(&quote::identifier(name)))
+                    .map(|slot| self.output_variable(*slot))
                     .collect::<Result<_, _>>()?,
             })
         } else if self.cursor.is_any(&["QUERY", "NEXT"]) {
@@ -147,6 +146,17 @@ impl Compiler<'_> {
         };
         self.emit(instruction);
         Ok(())
+    }
+
+    /// Compiles a read of a variable of `RETURNS TABLE`, whose name an inner variable can hide.
+    fn output_variable(&mut self, slot: Slot) -> Result<Fragment, Error> {
+        self.scopes.push(Scope {
+            names: vec![("_output".to_owned(), slot)],
+            ..Scope::default()
+        });
+        let fragment = self.expression("_output");
+        self.scopes.pop();
+        fragment
     }
 
     /// Compiles a statement that must return rows.

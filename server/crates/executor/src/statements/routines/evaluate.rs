@@ -4,14 +4,15 @@ use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use kalam_link_core::{BytesEncoding, DataType, Value, quote};
-use kalam_model::Field;
+use kalam_model::connector::Schedule;
 use kalam_model::routine::ValueType;
-use kalam_planner::Error;
+use kalam_model::{Field, TableId};
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
+use kalam_planner::{Error, system};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_routines::conditions::error;
+use kalam_routines::conditions::{ambiguous, error};
 use kalam_routines::fragment::{Fragment, FragmentKind, Inputs, RoutineCall, Source, parameter};
 use kalam_routines::values::{Column, Datum, Rows, convert_row, not_a_record, row_bytes};
 use kalam_sql::{EvalContext, RowValues, ScanBudget};
@@ -122,6 +123,11 @@ impl Interpreter<'_, '_> {
 
     /// Reads the variables of a fragment. Its calls are pending.
     pub(super) fn inputs(&mut self, fragment: &Fragment) -> Result<Inputs, Error> {
+        for (relation, column) in &fragment.absent_columns {
+            if self.has_column(fragment, relation, column) {
+                return Err(ambiguous(column));
+            }
+        }
         let (mut inputs, mut bytes) = (Inputs::default(), 0);
         for (number, hole) in fragment
             .holes
@@ -144,14 +150,37 @@ impl Interpreter<'_, '_> {
                         inputs.note_declared(only);
                     }
                 }
-                source => self
-                    .frame
-                    .read(number, source, &self.env.eval(), &mut inputs)?,
+                _ => {
+                    let decoded = self.frame.arrays.len();
+                    let context = self.env.eval();
+                    self.frame.read(fragment, number, &context, &mut inputs)?;
+                    let added = self.frame.arrays[decoded..].iter();
+                    self.unmeasured_bytes += added.map(|array| array.bytes).sum::<usize>();
+                }
             }
             bytes += row_bytes(&inputs.values[start..]);
             self.check_memory(bytes)?;
         }
         Ok(inputs)
+    }
+
+    /// Looks a column up in a relation that the compiler did not know, or that the body's DDL can have changed.
+    fn has_column(&self, fragment: &Fragment, relation: &TableId, column: &str) -> bool {
+        let (env, catalog) = (self.env, self.env.catalog());
+        if fragment.kind == FragmentKind::CatalogCondition {
+            let queries = env.state.catalog_queries.get().and_then(Weak::upgrade);
+            return queries.is_some_and(|queries| queries.has_column(relation, column));
+        }
+        if catalog.is_taken(relation) {
+            return kalam_routines::compile::may_have_column(&catalog, relation, column);
+        }
+        match system::fields_of(env.caller, relation.namespace.as_str(), &relation.name) {
+            Some(fields) => fields.iter().any(|field| field.name == column),
+            None => {
+                *relation.name == *Schedule::BATCH
+                    && env.batch.is_some_and(|batch| batch.has_column(column))
+            }
+        }
     }
 
     async fn resolve(

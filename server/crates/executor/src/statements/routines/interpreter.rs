@@ -428,6 +428,7 @@ impl<'a, 't> Interpreter<'a, 't> {
         let variables = self.frame.slots.iter().map(Datum::memory_bytes);
         let own: usize = variables
             .chain(self.cursors.values().map(|cursor| cursor.bytes))
+            .chain(self.frame.arrays.iter().map(|array| array.bytes))
             .sum();
         self.host.reserve_writes(self.env)?;
         reserve(

@@ -7,6 +7,7 @@ use kalam_engine::Table;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Notice;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{ColumnId, Row, TriggerEvent, TriggerTiming};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
@@ -267,7 +268,10 @@ impl Firing<'_> {
         let texts = [
             self.all.event.as_str(),
             &table.name,
-            table.namespace.as_str(),
+            match table.namespace.as_str() {
+                DEFAULT_NAMESPACE if program.reports_public => kalam_sql::PUBLIC_SCHEMA,
+                namespace => namespace,
+            },
             &def.name,
             def.timing.as_str(),
             "ROW",
