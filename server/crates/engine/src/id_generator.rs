@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_sql::IdSource;
-use kalam_state::Error;
+use kalam_state::{Error, FreshIds};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -132,16 +132,8 @@ impl IdGenerator {
         id
     }
 
-    fn new_uuid_v7(&self, now: Timestamp) -> u128 {
-        let mut random = random();
-        // The first 48 bits are the time. The snowflake generator supplies a counter that increases within a
-        // millisecond.
-        let counter = self.engine.snowflakes().next(now) & 0xfff;
-        random[0..2].copy_from_slice(&u16::try_from(counter).unwrap_or_default().to_be_bytes());
-        let tail: [u8; 10] = random[..10].try_into().expect("10 of 16 bytes");
-        uuid::Builder::from_unix_timestamp_millis(now.unix_ms(), &tail)
-            .into_uuid()
-            .as_u128()
+    fn fresh(&self) -> FreshIds<'_> {
+        FreshIds(self.engine.snowflakes())
     }
 }
 
@@ -153,27 +145,16 @@ impl IdSource for IdGenerator {
     }
 
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16] {
-        self.draw(IdKind::UuidV7, || self.new_uuid_v7(now))
-            .to_be_bytes()
+        let generate = || u128::from_be_bytes(self.fresh().uuid_v7(now));
+        self.draw(IdKind::UuidV7, generate).to_be_bytes()
     }
 
     fn random_uuid(&self) -> [u8; 16] {
-        let generate = || {
-            uuid::Builder::from_random_bytes(random())
-                .into_uuid()
-                .as_u128()
-        };
+        let generate = || u128::from_be_bytes(self.fresh().random_uuid());
         self.draw(IdKind::RandomUuid, generate).to_be_bytes()
     }
 
     fn ulid(&self, now: Timestamp) -> String {
-        let generate = || ulid::Ulid::from_parts(now.unix_ms(), u128::from_be_bytes(random())).0;
-        ulid::Ulid(self.draw(IdKind::Ulid, generate)).to_string()
+        ulid::Ulid(self.draw(IdKind::Ulid, || FreshIds::ulid_bits(now))).to_string()
     }
-}
-
-fn random() -> [u8; 16] {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the system's random source worked at startup");
-    bytes
 }

@@ -46,7 +46,7 @@ pub use kalam_state::concurrency::{run_blocking, supervise};
 pub use kalam_state::{
     Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
     ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions, PolicyCache, Table,
-    cluster, first_stale_read,
+    cluster, first_stale_read, outdated_tables, recovery_warnings,
 };
 
 pub use audit_scope::audited;

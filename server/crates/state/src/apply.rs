@@ -67,7 +67,7 @@ pub use merge_groups::merge_groups;
 pub use overlay::{ConstraintChecks, Overlay};
 pub use read_validation::first_stale_read;
 pub use reconcile_schemas::reconcile_schemas;
-pub use recover_group::{recover_group, stale_indexes};
+pub use recover_group::{outdated_tables, recover_group, recovery_warnings};
 pub use topic::partition_of;
 use topic_sources::{DeferredMessages, TopicSources};
 

@@ -15,6 +15,7 @@
 //! | `clock_jumps` | Decides when the server's clock and the expiry of data follow a jump of the system clock. |
 //! | `concurrency` | Per-key semaphores, blocking work, and tasks that restart after a panic. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
+//! | `fresh_ids` | The values of `SNOWFLAKE_ID()` and the other functions that generate ids. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate, `kalam-live`, `kalam-jobs` and `kalam-engine`. |
@@ -25,6 +26,7 @@ pub mod clock_jumps;
 pub mod cluster;
 pub mod concurrency;
 mod error;
+mod fresh_ids;
 mod injected_bugs;
 mod node_state;
 mod options;
@@ -34,11 +36,12 @@ pub mod usage_cache;
 
 pub use apply::{
     Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, SliceName, first_stale_read,
-    membership_changes, merge_groups, partition_of, reconcile_schemas, recover_group,
-    stale_indexes,
+    membership_changes, merge_groups, outdated_tables, partition_of, reconcile_schemas, recover_group,
+    recovery_warnings,
 };
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use error::Error;
+pub use fresh_ids::FreshIds;
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub use node_state::{
     Activities, Activity, LAST_SEEN_RESOLUTION_MS, NodeState, SLICES_MAX, consumers, disk_reserve,

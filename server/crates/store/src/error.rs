@@ -106,11 +106,6 @@ pub enum Error {
     UnknownSchema { table: u32, version: u32 },
     #[error("a primary key was added to `{table}` concurrently: try again")]
     SnapshotPredatesKey { table: String },
-    /// Only the recovery of a user group applies a definition without the commands before it.
-    #[error(
-        "the replica has rows of `{table}` from before its primary key was added: use a newer replica or a backup"
-    )]
-    ReplicaPredatesKey { table: String },
     /// The caller did not coerce the row to the table's column types.
     #[error("value does not have the type of column '{column}'")]
     RowMismatch { column: String },
@@ -154,7 +149,6 @@ impl Error {
             | Self::Unrecoverable { .. }
             | Self::ConflictingTables { .. }
             | Self::Corrupt { .. }
-            | Self::ReplicaPredatesKey { .. }
             | Self::UnknownSchema { .. } => ErrorCode::DataCorrupt,
             Self::NoFiles | Self::Filter(_) | Self::RowMismatch { .. } | Self::RowLength { .. } => {
                 ErrorCode::InternalError

@@ -123,8 +123,8 @@ fn put(batch: &mut Batch, slice: &Slice, seq: SeqId, index_key: Vec<u8>, row: Ve
     batch.put(Family::Keys, index_key, encode_seq(seq));
 }
 
-/// Writes the primary key entry for a row that is in a segment.
-pub(crate) fn put_key(batch: &mut Batch, slice: &Slice, key: &RowKey, seq: SeqId) {
+/// Writes the primary key entry for a row that is already stored.
+pub fn put_key(batch: &mut Batch, slice: &Slice, key: &RowKey, seq: SeqId) {
     batch.put(Family::Keys, slice.index_key(key), encode_seq(seq));
 }
 
@@ -158,6 +158,11 @@ pub fn replace(
 ) {
     batch.delete(Family::Rows, slice.seq_key(old_seq));
     insert(batch, slice, seq, key, row);
+}
+
+/// Removes a row version, but not its primary key entry.
+pub fn remove_version(batch: &mut Batch, slice: &Slice, seq: SeqId) {
+    batch.delete(Family::Rows, slice.seq_key(seq));
 }
 
 /// Removes a row and leaves a tombstone.

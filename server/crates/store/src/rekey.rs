@@ -76,10 +76,8 @@ pub fn rewrite_entries(
         })?;
     }
     rewrite(batch, table.number.0, slots, |entry| {
-        let (key, is_live) = keys.get_mut(&entry.version()).ok_or_else(|| {
-            let table = table.id.to_string();
-            Error::ReplicaPredatesKey { table }
-        })?;
+        let missing = Error::corrupt("index", "lacks a row of its new primary key");
+        let (key, is_live) = keys.get_mut(&entry.version()).ok_or(missing)?;
         *is_live = true;
         let stored = key_encoding::joined(entry.prefix, key);
         Ok(Some([stored, hot_tier::encode_seq(entry.seq)]))
@@ -98,6 +96,17 @@ pub fn rewrite_entries(
         })?;
     }
     Ok(())
+}
+
+/// Removes the primary key entries and the index entries in these slots, for a caller that computes them from the rows.
+pub fn drop_entries(
+    batch: &mut Batch,
+    table: TableNumber,
+    indexes: &[IndexDef],
+    slots: &Range<u16>,
+) -> Result<(), Error> {
+    hot_tier::drop_number(batch, Family::Keys, table, slots)?;
+    (indexes.iter()).try_for_each(|one| index::drop_index(batch, one.number, slots))
 }
 
 /// Replaces each entry of a table or an index with the stored key and value that `convert` returns.

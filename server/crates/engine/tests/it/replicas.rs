@@ -2,6 +2,7 @@
 
 mod levels;
 mod malformed_commands;
+mod recovery;
 mod split;
 
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, ReplicaStatus};
-use kalam_model::{RaftGroup, Timestamp, clock};
+use kalam_engine::{Engine, outdated_tables};
+use kalam_model::{RaftGroup, TableId, Timestamp, clock};
 use serde::{Deserialize, Serialize};
 
 use crate::context::server_facts::ServerFacts;
@@ -37,6 +37,9 @@ pub struct NodeReport {
     /// Whether the node rejects writes, because its disk or that of another voter is full.
     #[serde(default)]
     pub is_disk_full: bool,
+    /// For each user group that is behind on this node, the tables whose definition changes it has not applied.
+    #[serde(default)]
+    pub outdated_tables: BTreeMap<RaftGroup, Vec<TableId>>,
 }
 
 impl NodeReport {
@@ -46,12 +49,19 @@ impl NodeReport {
             .metrics
             .map(|_, sample| (sample.memory_bytes, sample.cpu_percent));
         let (process_memory_bytes, cpu_percent) = samples.pop().unwrap_or_default();
+        let user_groups = engine
+            .cluster()
+            .map(|cluster| cluster.user_group_statuses())
+            .unwrap_or_default();
+        let snapshot = engine.store().snapshot();
+        let outdated = user_groups.keys().filter_map(|&group| {
+            let tables = outdated_tables(&snapshot, group).ok()?;
+            (!tables.is_empty()).then_some((group, tables))
+        });
+        let outdated_tables = outdated.collect();
         Self {
             replica: engine.cluster().map(|cluster| cluster.status()),
-            user_groups: engine
-                .cluster()
-                .map(|cluster| cluster.user_group_statuses())
-                .unwrap_or_default(),
+            user_groups,
             now: clock::system_time(),
             hostname: facts.hostname.clone(),
             version: facts.version.clone(),
@@ -60,6 +70,7 @@ impl NodeReport {
             process_memory_bytes,
             cpu_percent,
             is_disk_full: engine.is_disk_full(),
+            outdated_tables,
         }
     }
 }

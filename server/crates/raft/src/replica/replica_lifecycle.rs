@@ -129,10 +129,10 @@ impl<E: Environment> ReplicaState<E> {
         }
     }
 
-    pub(super) async fn run_on_apply_thread(
+    pub(super) async fn run_on_apply_thread<T: Send + 'static>(
         &self,
-        work: impl Future<Output = Result<(), Error>> + Send + 'static,
-    ) -> Result<(), Error> {
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
         let (reply, outcome) = oneshot::channel();
         self.environment
             .spawn_worker("kalam-apply", async move { drop(reply.send(work.await)) })?;

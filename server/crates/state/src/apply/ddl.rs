@@ -163,8 +163,8 @@ impl Applier {
         check_rows_stay_readable(table, &versions)?;
         self.check_topics_fit(table)?;
         policy_dependencies::check_alter(&self.catalog, &stored.def, table)?;
-        let indexes: Vec<&IndexDef> = stored.indexes.iter().map(AsRef::as_ref).collect();
-        constraint_dependencies::check_definition(&self.catalog, table, &indexes)?;
+        let indexes = constraint_dependencies::dependable_indexes(batch, stored)?;
+        constraint_dependencies::check_definition(&self.catalog, table, &Vec::from_iter(&indexes))?;
         if table.replaces_hidden_key_of(&stored.def) {
             add_primary_key::take_index(batch, stored, table)?;
         }

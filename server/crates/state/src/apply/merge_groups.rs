@@ -11,15 +11,19 @@ use kalam_store::system_records::{EmptyKey, INDEXES, USERS};
 use kalam_store::{Batch, Store, Sync, purges, raft_groups, replicated_keys};
 
 use super::Applier;
+use super::recover_group::repair_before_merge;
 use crate::error::Error;
 
 /// Merges the groups atomically. Does nothing unless the database is split.
 pub fn merge_groups(store: &Store) -> Result<(), Error> {
-    let snapshot = store.snapshot();
-    let layout = raft_groups::layout(&snapshot)?;
+    let layout = raft_groups::layout(&store.snapshot())?;
     if !layout.is_split() {
         return Ok(());
     }
+    for group in layout.user_groups() {
+        repair_before_merge(store, group)?;
+    }
+    let snapshot = store.snapshot();
     let (mut main, mut batch) = (Applier::load(store)?, store.batch());
     for group in layout.user_groups() {
         let mut user_group = Applier::load_group(&snapshot, group)?;

@@ -173,7 +173,7 @@ impl Applier {
     ///
     /// A single node, and the leader for a bucket, release a directory after they have emptied it. The members of a
     /// cluster empty their own copies at different times, so such a directory is released here.
-    fn request_directory_work(
+    pub(super) fn request_directory_work(
         &mut self,
         batch: &mut Batch,
         directory: SliceDirectory,

@@ -15,7 +15,7 @@ use super::{Fixture, LogGenerator};
 
 /// The state machines of one node, and the commands that they have applied.
 pub(super) struct Node {
-    store: Store,
+    pub store: Store,
     groups: Vec<Fixture>,
     log: Vec<(RaftGroup, Command)>,
 }
@@ -35,11 +35,11 @@ impl Node {
         Self::on(Fixture::at_level(GroupLayout::LEVEL).store)
     }
 
-    fn layout(&self) -> GroupLayout {
+    pub fn layout(&self) -> GroupLayout {
         raft_groups::layout(&self.store.snapshot()).unwrap()
     }
 
-    fn restart(&mut self) {
+    pub fn restart(&mut self) {
         let load = |group| Fixture {
             store: self.store.clone(),
             applier: Applier::load_group(&self.store.snapshot(), group).unwrap(),
@@ -47,7 +47,7 @@ impl Node {
         self.groups = self.layout().groups().map(load).collect();
     }
 
-    fn apply(&mut self, group: RaftGroup, command: Command) -> ApplyResult {
+    pub fn apply(&mut self, group: RaftGroup, command: Command) -> ApplyResult {
         self.log.push((group, command.clone()));
         self.groups[usize::from(group.0)]
             .commit_with_follow_ups([command])

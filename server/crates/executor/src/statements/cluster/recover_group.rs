@@ -1,5 +1,8 @@
 //! CLUSTER RECOVER GROUP, which rebuilds a user group from its last replica. Repeating it has no effect.
 
+use std::time::Duration;
+
+use kalam_engine::recovery_warnings;
 use kalam_model::{ApplyResult, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup};
 use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
@@ -56,9 +59,18 @@ async fn attempt(env: &StatementEnv<'_>, group: RaftGroup) -> Result<StatementRe
     env.audited("CLUSTER_RECOVER_GROUP", &target, recovering)
         .await?;
     wait_for_leader(env, group).await?;
-    Ok(env.message(format!(
-        "Group {number} was recovered from the replica on node {survivor}"
-    )))
+    let mut message = format!("Group {number} was recovered from the replica on node {survivor}");
+    let node = overview.nodes.iter().find(|node| node.id == survivor);
+    let report = node.and_then(|node| node.report.as_ref());
+    if let Some(outdated) = report.and_then(|report| report.outdated_tables.get(&group)) {
+        // The recovery may have changed the catalog.
+        env.state.engine.catch_up(Duration::ZERO).await?;
+        for warning in recovery_warnings(&env.state.engine.catalog(), outdated) {
+            message.push_str("\nwarning: ");
+            message.push_str(&warning);
+        }
+    }
+    Ok(env.message(message))
 }
 
 /// Returns the node with the longest log. A silent node must have left the cluster, because it may have later writes.
