@@ -54,7 +54,7 @@ use kalam_model::{
 use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{self as store_meta, TableFloors};
 use kalam_store::{
-    Batch, Layouts, Outbox, Slice, Snapshot, Store, hot_tier, idempotent_requests,
+    Batch, Layouts, Outbox, Slice, Snapshot, Store, erased_users, hot_tier, idempotent_requests,
     presence_records, raft_groups, stream_table,
 };
 
@@ -340,10 +340,7 @@ impl Applier {
                 Ok(idempotent_requests::expire_answers(batch, before, slots).map(purge_result)?)
             }
             Command::PurgeRequestsOfUsers { slot, users } => {
-                self.effects.has_erasure_work = true;
-                idempotent_requests::purge_users(batch, slot, &users)
-                    .map(purge_result)
-                    .map_err(ApplyError::from)
+                self.purge_requests_of(batch, slot, &users)
             }
             Command::BeginSegment {
                 folder: directory,
@@ -502,6 +499,8 @@ impl Applier {
         } else if is_owner {
             self.outbox.purge_messages_of(batch, &user)?;
             user_group::exclude(batch, self.group, &user)?;
+            // The group may have reached this node after its erasure of the user.
+            erased_users::mark_unerased(batch, &user);
         } else {
             return Ok(ApplyResult::Done);
         }

@@ -36,3 +36,8 @@ pub fn is_erased(reader: &impl Reader, user: &UserId) -> Result<bool, Error> {
 pub fn mark_erased(batch: &mut Batch, user: &UserId) {
     ERASED_USERS.put(batch, user, &());
 }
+
+/// Makes this node erase a user again, because more of their data has been deleted.
+pub fn mark_unerased(batch: &mut Batch, user: &UserId) {
+    ERASED_USERS.delete(batch, user);
+}

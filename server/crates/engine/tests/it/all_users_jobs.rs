@@ -72,7 +72,7 @@ impl Running {
     }
 }
 
-fn account(name: &str) -> UserRecord {
+pub fn account(name: &str) -> UserRecord {
     UserRecord {
         id: user(name),
         role: Role::User,

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, TableWrite, Timestamp, UserId,
+    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, Slot, TableWrite, Timestamp, UserId,
     WriteCommand,
 };
 use kalam_store::system_records::USERS;
-use kalam_store::{Batch, Layouts, Slice, Snapshot, owned_rows, purges, uploads};
+use kalam_store::{Batch, Layouts, Slice, Snapshot, erased_users, idempotent_requests, owned_rows, purges, uploads};
 
 use super::ddl::missing;
-use super::{Applier, ApplyError};
+use super::{Applier, ApplyError, purge_result};
 use crate::usage_cache::{new_row, old_version};
 
 pub(super) fn has_markers(
@@ -56,6 +56,21 @@ impl Applier {
         purges::markers(self.group).put(batch, user, user);
         self.has_purge_markers = true;
         Ok(ApplyResult::Done)
+    }
+
+    /// Deletes stored responses. A snapshot may have brought them to this node after its erasure of the users, which is then repeated.
+    pub(super) fn purge_requests_of(
+        &mut self,
+        batch: &mut Batch,
+        slot: Slot,
+        users: &BTreeSet<UserId>,
+    ) -> Result<ApplyResult, ApplyError> {
+        self.effects.has_erasure_work = true;
+        let removed = idempotent_requests::purge_users(batch, slot, users)?;
+        for user in users.iter().filter(|_| removed > 0) {
+            erased_users::mark_unerased(batch, user);
+        }
+        Ok(purge_result(removed))
     }
 
     /// Lets every node erase the files that had the owned rows of these users.

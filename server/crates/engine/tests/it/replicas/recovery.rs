@@ -6,18 +6,20 @@ use kalam_engine::{Applier, Engine, EngineOptions, Table, outdated_tables, recov
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{
     ApplyResult, ColumnId, Command, DataType, IndexDef, IndexOrigin, MetaCommand, Mutation,
-    Namespace, RaftGroup, Row, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
+    Namespace, RaftGroup, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef, TableKind, TableNumber, UserRecord, Value, WriteOutcome,
 };
 use kalam_segment::{block_on, file_names};
 use kalam_state::recover_group;
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::{self, directories};
 use kalam_store::index::IndexEntries;
-use kalam_store::{LastSeqs, Slice, Sync, hot_tier};
+use kalam_store::system_records::USERS;
+use kalam_store::{LastSeqs, Slice, Sync, erased_users, hot_tier, idempotent_requests};
 
 use super::split::Node;
+use crate::all_users_jobs::account;
 use crate::support::{
-    Fixture, add_segment, alice, altered, at, ready_indexes, rows, table_def, table_write, write,
+    Fixture, add_segment, alice, altered, at, ready_indexes, rows, table_def, table_write, user, write,
 };
 
 /// A split node with one table `t (id, body)` and an index on `body`. Alice's group receives no further definitions.
@@ -241,4 +243,32 @@ fn missed_defaults_are_filled_in_and_a_column_with_nulls_stays_readable() {
     let rows = rows(&lost.node.store, &table, &alice());
     let [first, second] = [0, 1].map(|index| &rows[index].1.0[2]);
     assert!(!first.is_null() && !second.is_null() && first != second);
+}
+
+#[test]
+fn a_purged_user_leaves_no_stored_response_and_is_erased_again() {
+    let mut lost = LostGroup::with_rows(&[(Some(1), "cold")], &[(Some(2), "hot")]);
+    let (store, id) = (lost.node.store.clone(), user("alice"));
+    let request = RequestRecord {
+        slot: Slot::of_user(&id),
+        user: id.clone(),
+        id: "r".to_owned(),
+        hash: 0,
+        answer: b"secret".to_vec(),
+        on_behalf_of: Vec::new(),
+        expiring: None,
+    };
+    let purged = UserRecord {
+        purged_at: Some(at(2)),
+        ..account("alice")
+    };
+    let mut batch = store.batch();
+    idempotent_requests::put(&mut batch, &request, at(1), WriteOutcome::default());
+    USERS.put(&mut batch, &id, &purged);
+    erased_users::mark_erased(&mut batch, &id);
+    batch.commit(Sync::No).unwrap();
+    lost.recover();
+    let stored = idempotent_requests::get(&store.snapshot(), request.slot, &id, "r");
+    assert_eq!(stored.unwrap(), None);
+    assert_eq!(erased_users::unerased(&store.snapshot()).unwrap(), [id]);
 }
