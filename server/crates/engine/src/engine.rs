@@ -21,7 +21,7 @@ use kalam_model::{
     ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator,
     TableWrite, Timestamp, UserId, WriteCommand,
 };
-use kalam_state::cluster::{Availability, Cluster, UserRows};
+use kalam_state::cluster::{Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
 use kalam_state::{
     Applier, Catalog, EngineOptions, Error, InjectedBugs, NodeState, PolicyCache, Proposer,
@@ -198,10 +198,7 @@ impl Engine {
     /// Returns the user groups that have lost their majority.
     #[must_use]
     pub fn lost_groups(&self) -> BTreeSet<RaftGroup> {
-        let groups = self.cluster().into_iter().flat_map(Cluster::availability);
-        groups
-            .filter_map(|(group, state)| (state == Availability::Lost).then_some(group))
-            .collect()
+        self.cluster().map(Cluster::lost_groups).unwrap_or_default()
     }
 
     /// Returns whether this node runs the background jobs, as a single node and the leader of a cluster do.

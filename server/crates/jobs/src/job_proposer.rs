@@ -1,6 +1,6 @@
 //! [`JobProposer`], through which a background job's thread proposes commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +59,10 @@ impl JobProposer {
 
     pub(crate) fn layout(&self) -> GroupLayout {
         self.cluster().map(Cluster::layout).unwrap_or_default()
+    }
+
+    pub(crate) fn lost_groups(&self) -> BTreeSet<RaftGroup> {
+        self.cluster().map(Cluster::lost_groups).unwrap_or_default()
     }
 
     /// Proposes a command to one group that this node leads, and blocks until it is applied.

@@ -179,6 +179,7 @@ impl RetentionWorker {
             catalog: &self.state.catalog(),
             jobs: &self.jobs,
             is_member: self.schedule.is_member,
+            lost: &self.proposer.lost_groups(),
         };
         erasure.run(node, purged_until, propose)
     }

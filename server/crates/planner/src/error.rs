@@ -601,6 +601,9 @@ impl Error {
             Self::Engine(kalam_engine::Error::NoLeader | kalam_engine::Error::Lagging) => {
                 Some("try again, or send the request to another node".to_owned())
             }
+            Self::Engine(kalam_engine::Error::NoGroupLeader { .. }) => {
+                Some("try again; CLUSTER STATUS shows whether the group has lost its nodes".to_owned())
+            }
             Self::Engine(kalam_engine::Error::OutcomeUnknown) => {
                 Some("a write is safe to repeat with the same `request_id`, on any node".to_owned())
             }

@@ -130,6 +130,14 @@ pub trait Cluster: Send + Sync {
     /// Returns the state of each user group, as the other nodes' pings show it.
     fn availability(&self) -> BTreeMap<RaftGroup, Availability>;
 
+    /// Returns the user groups that have lost their majority.
+    fn lost_groups(&self) -> BTreeSet<RaftGroup> {
+        let groups = self.availability().into_iter();
+        groups
+            .filter_map(|(group, state)| (state == Availability::Lost).then_some(group))
+            .collect()
+    }
+
     /// Waits until [`leader`](Self::leader) returns something other than `known`.
     fn leader_changed(&self, known: Option<Leader>) -> BoxFuture<'_, ()>;
 

@@ -4,7 +4,7 @@ use kalam_model::connector::{ConnectorDef, Schedule};
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
-    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, Role,
+    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, RaftGroup, Role,
     TableId, UserId,
 };
 
@@ -69,6 +69,11 @@ pub enum Error {
     /// Nothing was sent, so the operation had no effect. Clients match the words "unknown leader".
     #[error("unknown leader: this node cannot reach a majority of the cluster")]
     NoLeader,
+    /// Like `NoLeader`, for a user group.
+    #[error(
+        "unknown leader: this node cannot reach a majority of user group {group}, so the rows of its users are unavailable"
+    )]
+    NoGroupLeader { group: u16 },
     /// A command or call was sent, and may or may not take effect.
     #[error("the cluster did not respond, so the outcome is unknown")]
     OutcomeUnknown,
@@ -252,6 +257,15 @@ impl Error {
         )
     }
 
+    /// Names the user group if this is the `NoLeader` of its replica.
+    #[must_use]
+    pub fn in_user_group(self, group: RaftGroup) -> Self {
+        match self {
+            Self::NoLeader => Self::NoGroupLeader { group: group.0 },
+            other => other,
+        }
+    }
+
     /// Returns the underlying file or storage error, if there is one.
     #[must_use]
     pub fn file_error(&self) -> Option<&kalam_segment::Error> {
@@ -276,7 +290,7 @@ impl Error {
             Self::UploadTooLarge { .. } => ErrorCode::FileTooLarge,
             Self::TooManyUploads => ErrorCode::TooManyFiles,
             Self::OnLeader { code, .. } => *code,
-            Self::NoLeader => ErrorCode::LeaderNotAvailable,
+            Self::NoLeader | Self::NoGroupLeader { .. } => ErrorCode::LeaderNotAvailable,
             Self::OutcomeUnknown
             | Self::Lagging
             | Self::NotLeader

@@ -4,7 +4,7 @@
 //! whichever node proposed it. Other removals, such as expiry, are not reported, so the cached usage can be too high. It
 //! is then measured again before it causes a rejection. Nothing here is stored or affects the result of `apply` (I2).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -152,12 +152,13 @@ impl UsageCache {
     }
 
     /// Measures a user, unless the cached usage is recent and exact. Blocks. The caller must hold
-    /// [`UserUsage::measuring`].
+    /// [`UserUsage::measuring`]. Rows in `lost` groups count only if this node has them.
     pub fn refresh(
         &self,
         store: &Store,
         user: &UserId,
         usage: &UserUsage,
+        lost: &BTreeSet<RaftGroup>,
     ) -> Result<(), kalam_store::Error> {
         let (started, removals) = (Instant::now(), self.removals.load(Ordering::Relaxed));
         let mut counts = usage.counts.lock();
@@ -166,7 +167,8 @@ impl UsageCache {
             return Ok(());
         }
         // The snapshot is taken under the lock, so each commit is either in it or is added to it.
-        let (snapshot, scope) = (store.cluster_snapshot(), Scope::User(user.clone()));
+        let snapshot = store.cluster_snapshot().without_remote(lost);
+        let scope = Scope::User(user.clone());
         let scopes = [&Scope::Shared, &scope];
         let last_seqs = LastSeqs::read_for(&snapshot, scopes)?;
         *counts = Counts {

@@ -70,8 +70,8 @@ pub fn last_seq(reader: &impl Reader, slice: &Slice) -> Result<SeqId, Error> {
         .unwrap_or_default())
 }
 
-/// Returns whether this node's replicas of user groups have applied every record in the main group's outbox.
-pub fn are_up_to_date(reader: &impl Reader) -> Result<bool, Error> {
+/// Returns whether this node's replicas of user groups have applied every record in the main group's outbox, except for `lost` ones.
+pub fn are_up_to_date(reader: &impl Reader, lost: &BTreeSet<RaftGroup>) -> Result<bool, Error> {
     let end = Outbox::read(reader, RaftGroup::MAIN)?.end();
     for group in layout(reader)?.user_groups() {
         let is_behind = match LAST_SEQ.get(reader, &group.data())? {
@@ -79,7 +79,7 @@ pub fn are_up_to_date(reader: &impl Reader) -> Result<bool, Error> {
             // A node that has missed the split still has the group's rows from before it.
             None => RaftKey::Generation.of(group).get(reader)?.is_none(),
         };
-        if is_behind {
+        if is_behind && !lost.contains(&group) {
             return Ok(false);
         }
     }

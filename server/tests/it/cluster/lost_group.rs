@@ -14,11 +14,17 @@ use crate::ws::test_client::Client;
 
 const SCHEMA: &str = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT);
     CREATE NAMESPACE old; CREATE TABLE old.a (id INT PRIMARY KEY); CREATE TABLE old.b (id INT PRIMARY KEY);
-    CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";
+    CREATE SHARED TABLE posts (id INT PRIMARY KEY, author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+    CREATE TABLE tags (name TEXT); CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";
 
 async fn get(node: &ClusterProcess, path: &str) -> TestResponse {
     let Session { client, url, token } = node.session();
     TestResponse::of(client.get(format!("{url}{path}")).bearer_auth(token)).await
+}
+
+fn group_of(user: &str) -> u16 {
+    let layout = GroupLayout::split_into(4).unwrap();
+    layout.group_of_user(&UserId::new(user).unwrap()).0
 }
 
 fn has_segment_of(node: &ClusterProcess, user: &str) -> bool {
@@ -61,29 +67,33 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
             .filter(|(_, nodes)| nodes.is_superset(&gone))
             .map(|(group, _)| *group),
     );
-    let (_, victim) = &users[0];
+    let (owner, victim) = &users[0];
     let (name, bystander) =
         &users[(1..=4).find(|group| !lost.contains(group)).unwrap() as usize - 1];
-    let is_in_group_1 = |name: &String| {
-        GroupLayout::split_into(4)
-            .unwrap()
-            .group_of_user(&UserId::new(name).unwrap())
-            .0
-            == 1
-    };
     let erased = (0..)
         .map(|number| format!("erased{number}"))
-        .find(is_in_group_1)
+        .find(|name| group_of(name) == 1)
         .unwrap();
-    cluster[3]
-        .sql_ok(&format!(
-            "CREATE USER '{erased}' WITH PASSWORD '{USER_PASSWORD}'"
-        ))
-        .await;
+    let leaver = (0..)
+        .map(|number| format!("leaver{number}"))
+        .find(|other| group_of(other) == group_of(name))
+        .unwrap();
+    for user in [&erased, &leaver] {
+        let sql = format!("CREATE USER '{user}' WITH PASSWORD '{USER_PASSWORD}'");
+        cluster[3].sql_ok(&sql).await;
+    }
     let insert = |id| format!("EXECUTE FOR ALL USERS (INSERT INTO notes VALUES ({id}, 'text'))");
     run(
         &cluster[3],
-        &[SCHEMA, &insert(1), "STORAGE FLUSH ALL", &insert(2)],
+        &[
+            SCHEMA,
+            &format!("ALTER USER '{owner}' SET QUOTA '10MB'; INSERT INTO posts VALUES (1, '{owner}', '')"),
+            "EXECUTE FOR ALL USERS (INSERT INTO old.a VALUES (1))",
+            "EXECUTE FOR ALL USERS (INSERT INTO tags VALUES ('a'), ('a'))",
+            &insert(1),
+            "STORAGE FLUSH ALL",
+            &insert(2),
+        ],
     )
     .await;
     rows_as(&cluster[0], victim, "SELECT * FROM notes").await;
@@ -101,6 +111,9 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
             &insert(3),
             "CREATE INDEX ON notes (body)",
             "CREATE TABLE later (id INT PRIMARY KEY)",
+            "EXECUTE FOR ALL USERS (DELETE FROM tags)",
+            "ALTER TABLE tags ADD PRIMARY KEY (name)",
+            "ALTER TABLE tags ADD COLUMN token UUID NOT NULL DEFAULT gen_random_uuid()",
         ],
     )
     .await;
@@ -137,16 +150,17 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
             (200, json!({"status": "group_unavailable"}))
         );
         assert_eq!(get(node, "/health").await.json()["status"], "degraded");
-        assert_eq!(
-            node.sql_as(victim, "SELECT * FROM notes").await["error"]["code"],
-            "LEADER_NOT_AVAILABLE"
-        );
+        let error = node.sql_as(victim, "SELECT * FROM notes").await["error"].take();
+        assert_eq!(error["code"], "LEADER_NOT_AVAILABLE");
+        assert!(error.to_string().contains("user group 1"), "{error}");
+        node.sql_ok("UPDATE posts SET body = body || 'longer'").await;
         assert_eq!(
             rows_as(node, bystander, "SELECT id FROM notes ORDER BY id").await,
             json!([[1], [2], [3]])
         );
     }
     check_other_users_are_served(&cluster[3], name).await;
+    check_other_user_is_erased([0, 3, 4].map(|index| &cluster[index]), &leaver).await;
 
     let rejected = cluster[3].sql("CLUSTER RECOVER GROUP 1").await;
     assert!(
@@ -170,6 +184,8 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
             lost.contains(&group),
             "{response}"
         );
+        let is_named = response.to_string().contains("tags_displaced");
+        assert!(is_named || group != 1, "{response}");
     }
     // The subscriber has seen a row that is lost, so it must not continue.
     subscriber.read_until_closed().await;
@@ -179,6 +195,11 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
         "INSERT INTO notes VALUES (4, 'text'); INSERT INTO later VALUES (1)",
     )
     .await;
+    for table in ["tags", "tags_displaced"] {
+        let query = format!("SELECT name, token IS NULL FROM {table}");
+        let rows = rows_as(&cluster[3], victim, &query).await;
+        assert_eq!(rows, json!([["a", false]]));
+    }
     eventually("a healthy cluster", async || {
         cluster[3]
             .sql("CLUSTER STATUS")
@@ -213,6 +234,7 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
         .as_u64()
         .unwrap();
     assert_eq!(messages["results"][0]["row_count"], accounts * 3 + 1);
+    run(&cluster[3], &["STORAGE FLUSH ALL"]).await;
     cluster[3].assert_replicas_agree(3).await;
     eventually("the erasure on the survivors", async || {
         [0, 3, 4]
@@ -251,4 +273,16 @@ async fn check_other_users_are_served(node: &ClusterProcess, user: &str) {
         .post(format!("{}/v1/api/auth/logout", node.url()))
         .bearer_auth(token);
     assert!(logout.send().await.unwrap().status().is_success());
+}
+
+/// Erases a user who has files of a table that was dropped during the outage.
+async fn check_other_user_is_erased(nodes: [&ClusterProcess; 3], user: &str) {
+    run(nodes[1], &[&format!("DROP USER '{user}' PURGE"), "STORAGE FLUSH TABLE rooms"]).await;
+    let erasures = format!(
+        "SELECT count(DISTINCT node_id)::INT FROM system.jobs WHERE job_type = 'user_erasure' AND status = 'completed' AND parameters LIKE '%{user}%'"
+    );
+    eventually("the erasure on every running node", async || {
+        (nodes[1].rows(&erasures).await == json!([[3]])).then_some(())
+    })
+    .await;
 }

@@ -1,12 +1,12 @@
 //! Checks a write against the disk reserve and the storage quotas before it is proposed. A write that only deletes is
 //! admitted, unless it stores a large response.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kalam_model::{Quota, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand};
+use kalam_model::{Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand};
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
 use kalam_state::concurrency::run_blocking;
@@ -54,6 +54,8 @@ pub(super) struct UserQuota {
     usage: Arc<UserUsage>,
     /// Whether `usage` misses the writes to the user's group, and so is valid only as long as its measurement.
     is_partial: bool,
+    /// The lost groups, if the write does not need them. It is then checked against the usage that can be measured.
+    lost: BTreeSet<RaftGroup>,
     store: Store,
     cache: Arc<UsageCache>,
 }
@@ -79,7 +81,7 @@ impl UserQuota {
             }
             quota
                 .cache
-                .refresh(&quota.store, &quota.user, &quota.usage)?;
+                .refresh(&quota.store, &quota.user, &quota.usage, &quota.lost)?;
             let reserved = quota.usage.reserve(bytes, quota.bytes);
             reserved.map_err(|used_bytes| Error::QuotaExceeded {
                 user: quota.user,
@@ -194,6 +196,7 @@ impl Engine {
         scope: &Scope,
     ) -> Result<Option<UserQuota>, Error> {
         let is_remote = self.store.remote_group_of(user).is_some();
+        let is_partial = is_remote && *scope == Scope::Shared;
         Ok(self.quota_bytes_of(user)?.map(|bytes| UserQuota {
             user: user.clone(),
             bytes,
@@ -202,7 +205,12 @@ impl Engine {
                 Scope::User(_) if is_remote => Arc::default(),
                 _ => self.state.usage.of(user),
             },
-            is_partial: is_remote && *scope == Scope::Shared,
+            is_partial,
+            lost: if is_partial {
+                self.lost_groups()
+            } else {
+                BTreeSet::new()
+            },
             store: self.store.clone(),
             cache: Arc::clone(&self.state.usage),
         }))

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    Command, FileRecordChange, FileTask, SeqId, StorageLocation, TableNumber, Timestamp, UserId,
+    Command, ErrorCode, FileRecordChange, FileTask, SeqId, StorageLocation, TableNumber, Timestamp, UserId,
 };
 use kalam_state::disk_reserve::room_bytes;
 use kalam_state::{Error, SliceName};
@@ -79,51 +79,27 @@ impl MaintenancePass {
         }
         let page = self.next_tasks(handles, maintainer)?;
         let (mut slices, mut purged, mut changes) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let lost = handles.proposer.lost_groups();
         for requested in page {
+            let owner = (requested.0.directory()).map(|one| handles.layout.group_of(&one.scope));
             match &requested.0 {
-                FileTask::Folder(directory) => {
-                    slices.extend(
-                        self.includes_storage(handles, &directory.place.storage)
-                            .then(|| (directory.table, directory.scope.clone())),
-                    );
-                    continue;
-                }
-                // Each page records more directory work, which triggers the next pass.
-                FileTask::DroppedTable(table) if !clear_dropped_slices(handles, *table)? => {
-                    continue;
-                }
-                FileTask::DroppedTable(_) => {}
-                FileTask::AlteredTable(table) => {
-                    changes.extend(one_manifest_tasks(
-                        handles,
-                        maintainer,
-                        *table,
-                        requested.1,
-                    )?);
-                }
-                FileTask::RecheckFolder(directory)
-                    if requested.1 > handles.hour_old_seqs.of(&directory.scope) =>
-                {
-                    continue;
-                }
-                FileTask::RecheckFolder(directory) => {
-                    changes.push(FileRecordChange::PutTask((
-                        FileTask::Folder(directory.clone()),
-                        requested.1,
-                    )));
-                }
-                FileTask::Upload(_)
-                | FileTask::AbandonedUpload(_)
-                | FileTask::OrphanedUploads { .. } => {
-                    changes.extend(upload_tasks::step(handles, maintainer, requested)?);
-                    continue;
-                }
-                FileTask::PurgedUser(user) => {
-                    purged.push((user.clone(), requested.clone()));
-                    continue;
-                }
+                // The task stays until the group returns, and must not delay the tasks after it.
+                _ if maintainer == Maintainer::Leader
+                    && owner.is_some_and(|group| lost.contains(&group)) => {}
+                FileTask::Folder(directory) => slices.extend(
+                    self.includes_storage(handles, &directory.place.storage)
+                        .then(|| (directory.table, directory.scope.clone())),
+                ),
+                FileTask::PurgedUser(user) => purged.push((user.clone(), requested.clone())),
+                _ => match task_changes(handles, maintainer, requested) {
+                    Err(error)
+                        if !lost.is_empty() && error.code() == ErrorCode::ClusterUnavailable =>
+                    {
+                        self.failure.get_or_insert(error);
+                    }
+                    done => changes.extend(done?),
+                },
             }
-            changes.push(FileRecordChange::DeleteTask(requested));
         }
         handles.commit(maintainer, &changes)?;
         self.expire_purged(handles, maintainer, purged)?;
@@ -272,7 +248,49 @@ impl MaintenancePass {
     }
 }
 
-/// Clears some directories of dropped tables. Returns true if there were none. Jobs wait for this, so that an export
+/// Works on a task that is not batched with others, and returns the changes to commit. They delete the task if it is done.
+fn task_changes(
+    handles: &mut ColdTierHandles,
+    maintainer: Maintainer,
+    requested: (FileTask, SeqId),
+) -> Result<Vec<FileRecordChange>, Error> {
+    let mut changes = Vec::new();
+    match &requested.0 {
+        // Each page records more directory work, which triggers the next pass.
+        FileTask::DroppedTable(table) => {
+            if clear_dropped_slices(handles, *table)? != Clearing::Done {
+                return Ok(changes);
+            }
+        }
+        FileTask::AlteredTable(table) => {
+            changes = one_manifest_tasks(handles, maintainer, *table, requested.1)?;
+        }
+        FileTask::RecheckFolder(directory) => {
+            if requested.1 > handles.hour_old_seqs.of(&directory.scope) {
+                return Ok(changes);
+            }
+            let task = FileTask::Folder(directory.clone());
+            changes.push(FileRecordChange::PutTask((task, requested.1)));
+        }
+        FileTask::Upload(_) | FileTask::AbandonedUpload(_) | FileTask::OrphanedUploads { .. } => {
+            return upload_tasks::step(handles, maintainer, requested);
+        }
+        FileTask::Folder(_) | FileTask::PurgedUser(_) => return Ok(changes),
+    }
+    changes.push(FileRecordChange::DeleteTask(requested));
+    Ok(changes)
+}
+
+/// The progress of removing a dropped table's segments.
+#[derive(PartialEq, Eq)]
+enum Clearing {
+    Unfinished,
+    /// Only lost groups can have further segments.
+    WaitsForGroup,
+    Done,
+}
+
+/// Clears some directories of dropped tables. Returns true if no more can be cleared. Jobs wait for this, so that an export
 /// contains no dropped table and a new table with the same name gets the same directories.
 pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool, Error> {
     // Dropped tables sort before all other work.
@@ -284,7 +302,8 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
         return Ok(true);
     };
     handles.catch_up_with_tasks(maintainer)?;
-    if clear_dropped_slices(handles, table)? {
+    let clearing = clear_dropped_slices(handles, table)?;
+    if clearing == Clearing::Done {
         handles.commit(
             maintainer,
             &[FileRecordChange::DeleteTask((
@@ -293,29 +312,36 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
             ))],
         )?;
     }
-    Ok(false)
+    Ok(clearing == Clearing::WaitsForGroup)
 }
 
-/// Removes the segments of some slices of a dropped table, and empties their directories. Returns true if none were
-/// left. A directory whose storage fails keeps its record for a later pass.
-fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Result<bool, Error> {
+/// Removes the segments of some slices of a dropped table, and empties their directories. A directory whose storage
+/// fails keeps its record for a later pass.
+fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Result<Clearing, Error> {
+    let lost = handles.proposer.lost_groups();
     let (mut lister, started) = (
         SliceLister::new(table, SlicesWith::Segments),
         Instant::now(),
     );
     loop {
-        let page = lister.next_page(&handles.store.cluster_snapshot())?;
-        if page.is_empty() {
-            return Ok(true);
+        let page = lister.next_page(&handles.store.cluster_snapshot().without_remote(&lost))?;
+        match (page.is_empty(), lost.is_empty()) {
+            (true, true) => return Ok(Clearing::Done),
+            (true, false) => return Ok(Clearing::WaitsForGroup),
+            (false, _) => {}
         }
-        let scopes: Vec<_> = page.into_iter().map(|found| found.scope).collect();
+        let mut scopes: Vec<_> = page.into_iter().map(|found| found.scope).collect();
+        scopes.retain(|scope| !lost.contains(&handles.layout.group_of(scope)));
+        if scopes.is_empty() {
+            continue;
+        }
         let slices = scopes.iter().map(|scope| (table, scope.clone())).collect();
         handles
             .proposer
             .propose_blocking(Command::ForgetSegments { table, scopes })?;
         reconcile_slices(handles, &slices)?;
         if started.elapsed() > CLEARING_TIME {
-            return handles.check_open().map(|()| false);
+            return handles.check_open().map(|()| Clearing::Unfinished);
         }
     }
 }

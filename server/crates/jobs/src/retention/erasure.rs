@@ -34,6 +34,9 @@ pub(super) struct Erasure {
     owners: BTreeMap<UserId, Option<Instant>>,
     /// The last known values of [`purges::PARTIAL_ERASURES`].
     partial_erasures: BTreeMap<UserId, u64>,
+    /// The users who have data in one of the `lost` groups. They wait separately, so that they delay no other user.
+    postponed: BTreeSet<UserId>,
+    lost: BTreeSet<RaftGroup>,
     /// The unfinished job, and its users.
     job: Option<(Job, BTreeSet<UserId>)>,
 }
@@ -45,6 +48,7 @@ pub(super) struct ErasedNode<'a> {
     pub catalog: &'a Catalog,
     pub jobs: &'a Jobs,
     pub is_member: bool,
+    pub lost: &'a BTreeSet<RaftGroup>,
 }
 
 impl Erasure {
@@ -55,7 +59,8 @@ impl Erasure {
 
     /// Returns whether work is left to a later call of [`run`](Self::run).
     pub fn is_waiting(&self) -> bool {
-        self.may_be_incomplete || !self.users.is_empty() || self.job.is_some()
+        let has_users = !self.users.is_empty() || !self.postponed.is_empty();
+        self.may_be_incomplete || has_users || self.job.is_some()
     }
 
     /// Erases the queued accounts, and those that any node has purged since. While a snapshot from before the purge keeps
@@ -69,9 +74,10 @@ impl Erasure {
         let store = node.store;
         if self.not_before.is_none_or(|time| time <= Instant::now()) {
             self.queue_users(node)?;
+            self.postpone_users_of_lost_groups(node)?;
             // A user group deletes the rows only when the purge reaches it.
             if !self.users.is_empty()
-                && raft_groups::are_up_to_date(&store.snapshot())?
+                && raft_groups::are_up_to_date(&store.snapshot(), node.lost)?
                 && let Some(deleted_at) = self.delete_requests(store, propose)?
                 && !store.has_snapshot_before(deleted_at)?
             {
@@ -120,6 +126,37 @@ impl Erasure {
             .filter_map(|(user, due)| due.take_if(|due| *due <= now).map(|_| user.clone()));
         for user in Vec::from_iter(due) {
             self.add(user);
+        }
+        Ok(())
+    }
+
+    fn postpone_users_of_lost_groups(&mut self, node: ErasedNode<'_>) -> Result<(), Error> {
+        if self.lost != *node.lost {
+            self.lost.clone_from(node.lost);
+            for user in std::mem::take(&mut self.postponed) {
+                self.add(user);
+            }
+        }
+        if node.lost.is_empty() || self.users.is_empty() || self.deleted_at.is_some() {
+            return Ok(());
+        }
+        let snapshot = node.store.snapshot();
+        let layout = raft_groups::layout(&snapshot)?;
+        let is_lost = |slot: Slot| node.lost.contains(&layout.group_of_slot(slot));
+        let has_lost_requests = |users: &BTreeSet<UserId>| {
+            idempotent_requests::slots_of_users(&snapshot, users)
+                .map(|slots| slots.into_iter().any(is_lost))
+        };
+        let residents = (self.users).extract_if(.., |user| is_lost(Slot::of_user(user)));
+        self.postponed.extend(residents);
+        // A service's requests are stored with the rows that they have written.
+        if !self.users.is_empty() && has_lost_requests(&self.users)? {
+            for user in self.users.clone() {
+                if has_lost_requests(&BTreeSet::from([user.clone()]))? {
+                    self.users.remove(&user);
+                    self.postponed.insert(user);
+                }
+            }
         }
         Ok(())
     }

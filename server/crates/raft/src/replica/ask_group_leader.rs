@@ -80,7 +80,7 @@ impl<E: Environment> ReplicaState<E> {
             }
             sleep::<E>(RETRY_PAUSE).await;
         }
-        Err(Error::NoLeader)
+        Err(Error::NoGroupLeader { group: group.0 })
     }
 
     /// Sends a message, and waits for its response as long as the other node echoes pings.

@@ -166,9 +166,10 @@ impl<E: Environment> ReplicaState<E> {
     ) -> Result<ApplyResult, Error> {
         let awaits_relay = has_awaited_records(&command);
         let result = match replica.propose(command).await {
-            Err(Error::ShuttingDown) if replica.is_stopped.get() => return Err(Error::NoLeader),
-            result => result?,
+            Err(Error::ShuttingDown) if replica.is_stopped.get() => Err(Error::NoLeader),
+            result => result,
         };
+        let result = result.map_err(|error| error.in_user_group(replica.group))?;
         if awaits_relay {
             replica.wait_until_relayed(self, RELAY_WAIT_MAX).await;
         }

@@ -39,7 +39,7 @@ impl<E: Environment> ReplicaState<E> {
                     self.propose_through(&replica, command)
                         .await
                         .map_err(|error| match error {
-                            Error::NoLeader => Refusal::NotLeader,
+                            Error::NoGroupLeader { .. } => Refusal::NotLeader,
                             other => Refusal::failed(other),
                         })
                 };

@@ -107,7 +107,7 @@ impl<E: Environment> ReplicaState<E> {
             .await
         {
             Some(true) => Ok(Some(replica)),
-            Some(false) => Err(Error::NoLeader),
+            Some(false) => Err(Error::NoGroupLeader { group: group.0 }),
             None => Ok(None),
         }
     }
@@ -181,7 +181,8 @@ impl<E: Environment> ReplicaState<E> {
             Some(replica) => replica
                 .while_serving(replica.catch_up(age_max))
                 .await
-                .unwrap_or(Ok(Duration::ZERO)),
+                .unwrap_or(Ok(Duration::ZERO))
+                .map_err(|error| error.in_user_group(group)),
             None => Ok(Duration::ZERO),
         }
     }

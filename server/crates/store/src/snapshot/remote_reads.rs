@@ -1,6 +1,6 @@
 //! The methods of a snapshot that concern its [remote groups](crate::remote).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,6 +25,17 @@ impl Snapshot {
             remote: earlier.remote.clone(),
             ..self
         }
+    }
+
+    /// Stops reading these groups from other nodes. The snapshot shows this node's keys of them, if any. Call it before any read.
+    #[must_use]
+    pub fn without_remote(mut self, groups: &BTreeSet<RaftGroup>) -> Self {
+        let Some(view) = self.remote.take_if(|_| !groups.is_empty()) else {
+            return self;
+        };
+        let mut remote = RemoteGroups::clone(&view.remote);
+        remote.groups.retain(|group| !groups.contains(group));
+        self.with_remote_groups(&Arc::new(remote))
     }
 
     /// Returns the user groups that this snapshot reads from other nodes.
