@@ -32,6 +32,14 @@ const RESULT_WAIT_MAX: Duration = Duration::from_secs(10);
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 const RESEND_BYTES: usize = 4 << 20;
 
+/// The further periods for more than `SLOW_TRANSFER_BYTES_MIN` in flight, because a link needs time to report a slow transfer.
+const SLOW_TRANSFER_PERIODS: usize = 2;
+const SLOW_TRANSFER_BYTES_MIN: usize = 64 << 10;
+
+/// The lowest transfer rate for which the time limits of a proposal are extended. The limit matters if the leader has dropped
+/// the proposal, and the slow transfers are those of others.
+const TRANSFER_BYTES_PER_SECOND_MIN: usize = 16 << 10;
+
 /// The result of a command, and the log index at which it was applied.
 pub(crate) type CommandOutcome = Result<(ApplyResult, u64), Error>;
 
@@ -81,6 +89,8 @@ struct InFlight {
     /// One waiter per command. Empty once they have timed out.
     waiters: Vec<Waiter>,
     first_sent: Duration,
+    /// The time at which the waiters time out.
+    deadline: Duration,
 }
 
 impl SendQueue {
@@ -207,6 +217,23 @@ impl SendQueue {
         }
     }
 
+    /// Restarts the time limits of the proposals in flight, if they are large enough to be the slow transfer that has just advanced.
+    /// A resend would start that transfer over, or put a second copy into the log.
+    pub fn record_slow_transfer(&self, now: Duration) {
+        let mut state = self.state.lock();
+        let may_be_in_transit = |proposal: &InFlight| {
+            let seconds = proposal.commands.bytes() / TRANSFER_BYTES_PER_SECOND_MIN;
+            now < proposal.first_sent + Duration::from_secs(seconds as u64)
+        };
+        if state.in_flight.iter().any(may_be_in_transit) {
+            // The next hop of the proposal takes a moment to count as slow.
+            state.waiting_since.1 = now + RESEND_AFTER;
+            for proposal in &mut state.in_flight {
+                proposal.deadline = now + RESULT_WAIT_MAX;
+            }
+        }
+    }
+
     /// Fails the commands that have waited too long. Returns whether the proposals in flight should be resent.
     pub fn expire(&self, now: Duration) -> bool {
         let mut state = self.state.lock();
@@ -217,7 +244,7 @@ impl SendQueue {
             let _ = queued.waiter.reply.send(Err(Error::NoLeader));
         }
         for proposal in &mut state.in_flight {
-            if proposal.first_sent + RESULT_WAIT_MAX <= now {
+            if proposal.deadline <= now {
                 // Later proposals wait for this number, so it is still sent, but without its commands.
                 proposal.commands = Commands::default();
                 fail_as_unknown(std::mem::take(&mut proposal.waiters));
@@ -285,6 +312,7 @@ impl State {
             commands: Commands::join(&commands),
             waiters,
             first_sent: now,
+            deadline: now + RESULT_WAIT_MAX,
         });
     }
 
@@ -297,7 +325,8 @@ impl State {
             .iter()
             .map(|proposal| proposal.commands.bytes())
             .sum();
-        let periods = u32::try_from(1 + bytes / RESEND_BYTES).unwrap_or(u32::MAX);
+        let further = SLOW_TRANSFER_PERIODS * usize::from(bytes > SLOW_TRANSFER_BYTES_MIN);
+        let periods = u32::try_from(1 + further + bytes / RESEND_BYTES).unwrap_or(u32::MAX);
         let (number, since) = self.waiting_since;
         let is_due = number == oldest && since + RESEND_AFTER * periods <= now;
         if is_due || number != oldest {

@@ -232,7 +232,11 @@ impl<E: Environment> ReplicaState<E> {
             if self.send_queue.is_idle() {
                 self.send_queue.busy.notified().await;
             }
+            let progress = self.peers.links.progress();
             sleep::<E>(EXPIRY_INTERVAL).await;
+            if self.peers.links.progress() != progress {
+                self.send_queue.record_slow_transfer(self.uptime());
+            }
             if self.send_queue.expire(self.uptime()) {
                 self.resend.notify_one();
             }

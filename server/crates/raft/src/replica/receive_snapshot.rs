@@ -47,12 +47,9 @@ impl<E: Environment> ReplicaState<E> {
                 StagedSnapshot::begin(environment, store, group, state)
             })
             .await?;
-        while let Some(part) = timeout::<E, _>(
-            SNAPSHOT_PART_WAIT_MAX,
-            connection.receive::<Option<Bytes>>(),
-        )
-        .await
-        .ok_or(io::ErrorKind::TimedOut)??
+        while let Some(part) = connection
+            .receive_unless_stalled::<E, Option<Bytes>>(SNAPSHOT_PART_WAIT_MAX)
+            .await?
         {
             let add = move |environment: &E, store: &Store, group| {
                 staged

@@ -1,6 +1,7 @@
 //! A connection that sends and receives whole messages.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
@@ -10,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use super::link::Channel;
+use crate::environment::{Environment, timeout};
 use crate::error::invalid_data;
 use crate::records;
 
@@ -94,5 +96,65 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub fn is_reusable(&mut self) -> bool {
         !matches!(self, Self::Multiplexed(channel) if channel.is_retired())
             && self.closed().now_or_never().is_none()
+    }
+}
+
+/// Time limits that apply to a lack of progress, so that a large message can cross a slow network.
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
+    /// Works like [`send`](Self::send), but fails after a period of `stall_max` without progress.
+    pub async fn send_unless_stalled<E: Environment>(
+        &mut self,
+        message: &(impl Serialize + Sync),
+        stall_max: Duration,
+    ) -> io::Result<()> {
+        let mut progress = self.progress();
+        let mut sent = timeout::<E, _>(stall_max, self.send(message)).await;
+        loop {
+            if let Some(sent) = sent {
+                return sent;
+            }
+            self.check_progress(&mut progress)?;
+            sent = timeout::<E, _>(stall_max, self.flush()).await;
+        }
+    }
+
+    /// Works like [`receive`](Self::receive), but fails after a period of `stall_max` without progress.
+    pub async fn receive_unless_stalled<E: Environment, T: DeserializeOwned>(
+        &mut self,
+        stall_max: Duration,
+    ) -> io::Result<T> {
+        let mut progress = self.progress();
+        loop {
+            if let Some(message) = timeout::<E, _>(stall_max, self.receive_encoded()).await {
+                return records::decode(&message?);
+            }
+            self.check_progress(&mut progress)?;
+        }
+    }
+
+    /// Continues a send whose future was dropped.
+    async fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Multiplexed(channel) => channel.flush().await,
+            Self::Dedicated(framed) => futures::SinkExt::<Bytes>::flush(&mut **framed).await,
+        }
+    }
+
+    /// Returns a number that changes while a large message is being transferred.
+    fn progress(&self) -> u64 {
+        match self {
+            Self::Multiplexed(channel) => channel.progress(),
+            Self::Dedicated(framed) => {
+                (framed.read_buffer().len() + framed.write_buffer().len()) as u64
+            }
+        }
+    }
+
+    fn check_progress(&self, last: &mut u64) -> io::Result<()> {
+        let progress = self.progress();
+        if std::mem::replace(last, progress) == progress {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
     }
 }

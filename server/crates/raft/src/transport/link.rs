@@ -5,12 +5,15 @@
 //!
 //! There is no flow control, because every protocol on a channel limits its own messages in flight. The link therefore never stops
 //! reading, and a group that waits for another cannot block it (I21).
+//!
+//! A sender cannot see how far a message has come, because buffers on the way can hold megabytes. The receiver of a *slow transfer*,
+//! a message that takes longer than a keepalive interval, therefore reports its progress in the keepalive frames.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -44,6 +47,7 @@ enum FrameType {
     Message,
     /// Nothing, or the reason why the greeting was rejected.
     Close,
+    /// Nothing, or one byte if a slow transfer has advanced. Older releases ignore the payload.
     Keepalive,
 }
 
@@ -64,6 +68,8 @@ pub(crate) struct Link {
     has_read: AtomicBool,
     has_written: AtomicBool,
     is_retired: AtomicBool,
+    /// A counter that increases while a slow transfer in either direction advances.
+    progress: AtomicU64,
 }
 
 #[derive(Default)]
@@ -83,6 +89,8 @@ struct ChannelState {
     unread: VecDeque<Bytes>,
     /// The parts of the message that is arriving.
     incomplete: BytesMut,
+    /// The length of `incomplete` at the last keepalive interval, or zero if that was another message.
+    incomplete_before: usize,
     /// The rest of the large message that is being sent.
     unsent: Bytes,
     /// The payload of the other end's `Close` frame, once the channel is closed.
@@ -107,6 +115,7 @@ impl Link {
             has_read: false.into(),
             has_written: false.into(),
             is_retired: false.into(),
+            progress: AtomicU64::new(0),
         })
     }
 
@@ -133,6 +142,11 @@ impl Link {
     /// Decides whether idle channels may be used again.
     pub fn set_retired(&self, is_retired: bool) {
         self.is_retired.store(is_retired, Ordering::Relaxed);
+    }
+
+    /// Returns a number that changes while a slow transfer advances.
+    pub fn progress(&self) -> u64 {
+        self.progress.load(Ordering::Relaxed)
     }
 
     /// Exchanges frames until the stream fails or is silent. `accept` receives each new channel with its greeting. Call
@@ -193,6 +207,8 @@ impl Link {
                         .insert(number, ChannelState::default());
                     let link = Arc::clone(self);
                     accept(Channel { link, number }, &payload);
+                } else if matches!(frame_type, FrameType::Keepalive) && !payload.is_empty() {
+                    self.progress.fetch_add(1, Ordering::Relaxed);
                 } else if let Some(channel) = self.state.lock().channels.get_mut(&number) {
                     channel.receive(frame_type, payload);
                 }
@@ -221,7 +237,12 @@ impl Link {
         let mut silent_intervals = 0;
         while silent_intervals < SILENT_INTERVALS_MAX {
             sleep::<E>(KEEPALIVE_INTERVAL).await;
-            if !self.has_written.swap(false, Ordering::Relaxed) {
+            let has_written = self.has_written.swap(false, Ordering::Relaxed);
+            let has_advanced = self.state.lock().has_slow_transfer_advanced();
+            if has_advanced {
+                self.progress.fetch_add(1, Ordering::Relaxed);
+                self.queue(&mut self.state.lock(), 0, FrameType::Keepalive, &[1]);
+            } else if !has_written {
                 self.queue(&mut self.state.lock(), 0, FrameType::Keepalive, &[]);
             }
             let has_read = self.has_read.swap(false, Ordering::Relaxed);
@@ -231,6 +252,17 @@ impl Link {
 }
 
 impl LinkState {
+    /// Returns whether a message that was arriving at the last call has grown, and is still incomplete.
+    fn has_slow_transfer_advanced(&mut self) -> bool {
+        let mut has_advanced = false;
+        for channel in self.channels.values_mut() {
+            let length = channel.incomplete.len();
+            let before = std::mem::replace(&mut channel.incomplete_before, length);
+            has_advanced |= 0 < before && before < length;
+        }
+        has_advanced
+    }
+
     /// Swaps the queued frames, and the next part of a large message, with an empty buffer. Returns whether there were any.
     fn take_output(&mut self, frames: &mut Vec<u8>) -> bool {
         std::mem::swap(&mut self.output, frames);
@@ -270,6 +302,7 @@ impl ChannelState {
             FrameType::Part | FrameType::Message if is_full => self.close(Bytes::new()),
             FrameType::Part => self.incomplete.put_slice(&payload),
             FrameType::Message => {
+                self.incomplete_before = 0;
                 self.unread.push_back(if self.incomplete.is_empty() {
                     payload
                 } else {
@@ -321,6 +354,11 @@ impl Channel {
             state.turns.push_back(self.number);
             self.link.has_output.notify_one();
         }
+        self.flush().await
+    }
+
+    /// Waits until the link has taken the last part of a large message.
+    pub async fn flush(&mut self) -> io::Result<()> {
         self.wait_for(|channel| {
             channel
                 .error()
@@ -345,6 +383,11 @@ impl Channel {
     /// Closes a new channel, and tells the other end why none of its messages was read.
     pub fn reject(self, reason: &str) {
         self.close(reason.as_bytes());
+    }
+
+    /// Returns the [progress](Link::progress) of the link, because a slow transfer delays all its channels.
+    pub fn progress(&self) -> u64 {
+        self.link.progress()
     }
 
     /// Returns whether a better link has replaced this channel's.

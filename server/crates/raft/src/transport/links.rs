@@ -187,6 +187,13 @@ impl<E: Environment> Links<E> {
         .await;
     }
 
+    /// Returns a number that changes while a slow transfer on any link advances.
+    pub fn progress(&self) -> u64 {
+        let by_peer = self.by_peer.lock();
+        let links = by_peer.values().flat_map(|state| &state.links);
+        links.map(|routed| routed.link.progress()).sum()
+    }
+
     fn route_to(&self, member: MemberId) -> Option<Route> {
         Some(self.best_link(member, TrafficClass::Control)?.route.clone())
     }

@@ -23,7 +23,7 @@ use super::messages::{
 };
 use super::peers::{Peer, Peers};
 use super::send_snapshot::SnapshotTransfers;
-use crate::environment::{Environment, timeout};
+use crate::environment::Environment;
 use crate::state_machine::SnapshotData;
 use crate::types::{NodeId, Vote, entry_bytes};
 
@@ -31,7 +31,8 @@ use crate::types::{NodeId, Vote, entry_bytes};
 /// fit into the socket's buffer, and sending cannot deadlock with the follower's responses.
 const APPENDS_IN_FLIGHT_MAX: usize = 16;
 
-/// How long an append connection may make no progress. One second is added for every `BYTES_PER_SECOND_MIN` in flight.
+/// How long an append connection may make no progress. One second is added for every `BYTES_PER_SECOND_MIN` in flight,
+/// because the follower must store them, and an older release does not report its progress.
 const APPEND_WAIT_MAX: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
@@ -242,9 +243,7 @@ impl<E: Environment, S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + U
                     connection.closed().await;
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                timeout::<E, _>(wait_max, connection.receive())
-                    .await
-                    .ok_or(io::ErrorKind::TimedOut)?
+                connection.receive_unless_stalled::<E, _>(wait_max).await
             };
             let can_send = requests.is_some() && self.in_flight < APPENDS_IN_FLIGHT_MAX;
             let request = tokio::select! {
@@ -270,9 +269,9 @@ impl<E: Environment, S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + U
         self.in_flight += 1;
         self.bytes_in_flight += request.entries.iter().map(entry_bytes).sum::<usize>();
         let (wait_max, request) = (self.wait_max(), AppendRequest::new::<E>(&request));
-        timeout::<E, _>(wait_max, self.connection.send(&request))
+        self.connection
+            .send_unless_stalled::<E>(&request, wait_max)
             .await
-            .ok_or(io::ErrorKind::TimedOut)?
     }
 
     fn wait_max(&self) -> Duration {

@@ -15,7 +15,7 @@ use crate::records::{AppliedState, VoteRecord};
 use crate::state_machine::SnapshotData;
 use crate::types::Vote;
 
-/// The time limit for transferring one part. The receiver has this long per part to install the snapshot.
+/// How long a transfer may make no progress. The receiver has this long per part to install the snapshot.
 pub(crate) const SNAPSHOT_PART_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The snapshots that this node sends and receives.
@@ -82,10 +82,12 @@ impl SnapshotTransfers {
             let read = move || Ok((parts.next().transpose().map_err(io::Error::other)?, parts));
             let (part, rest) = peers.links.environment.run_blocking(read).await?;
             let part = part.map(Bytes::from);
-            timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.send(&part))
-                .await
-                .ok_or(io::ErrorKind::TimedOut)??;
-            (parts, count) = (rest, count + 1);
+            connection
+                .send_unless_stalled::<E>(&part, SNAPSHOT_PART_WAIT_MAX)
+                .await?;
+            // A part with one large value counts as several, because it may still be in the network's buffers.
+            let megabytes = part.as_ref().map_or(0, |part| part.len() >> 20);
+            (parts, count) = (rest, count + megabytes.max(1) as u32);
             if part.is_none() {
                 break;
             }

@@ -21,6 +21,7 @@ mod random;
 mod report;
 mod runtime;
 mod scenario;
+mod slow_network;
 mod subscriber;
 mod tables;
 mod world;

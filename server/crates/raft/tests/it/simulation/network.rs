@@ -18,6 +18,9 @@ use super::runtime::{now, sleep};
 /// The interval at which a connection attempt is repeated while the other host is unreachable.
 const CONNECT_RETRY: Duration = Duration::from_millis(200);
 
+/// The unit in which bytes arrive if the bandwidth is limited. It is the size of a TLS record.
+const PACKET_BYTES: usize = 16 << 10;
+
 /// One direction between two hosts: the sender, then the receiver.
 pub type Link = (usize, usize);
 
@@ -41,6 +44,8 @@ struct State {
     /// The additional delay of all links, and the time until which it lasts.
     delay: (Duration, Duration),
     listeners: BTreeMap<usize, Listener>,
+    /// The rate at which each pipe delivers, if that is limited. The bytes that wait are buffered.
+    bytes_per_second: Option<u32>,
 }
 
 /// One direction of a connection.
@@ -85,6 +90,10 @@ impl Network {
 
     pub fn delay(&self, one_way: Duration, until: Duration) {
         self.state.lock().delay = (one_way, until);
+    }
+
+    pub fn limit_bandwidth(&self, bytes_per_second: u32) {
+        self.state.lock().bytes_per_second = Some(bytes_per_second);
     }
 
     /// Ends all blocks and delays.
@@ -170,8 +179,19 @@ impl Pipe {
 impl Stream {
     fn send(&self, bytes: Bytes) {
         let arrival = now() + self.network.latency();
-        if let Some(pipe) = self.network.state.lock().pipes.get_mut(&(self.pipe ^ 1)) {
-            pipe.push(arrival, bytes);
+        let mut state = self.network.state.lock();
+        let rate = state.bytes_per_second.filter(|_| !bytes.is_empty());
+        match (state.pipes.get_mut(&(self.pipe ^ 1)), rate) {
+            (None, _) => {}
+            (Some(pipe), None) => pipe.push(arrival, bytes),
+            (Some(pipe), Some(rate)) => {
+                for packet in bytes.chunks(PACKET_BYTES) {
+                    let last = pipe.chunks.back().map(|(last, _)| *last);
+                    let start = last.unwrap_or_default().max(arrival);
+                    let duration = Duration::from_secs(packet.len() as u64) / rate;
+                    pipe.push(start + duration, bytes.slice_ref(packet));
+                }
+            }
         }
     }
 }

@@ -55,14 +55,30 @@ impl Simulator {
 
     /// Runs a seed to its end, or until one of `stopping` is violated.
     pub fn run(&self, seed: u64, bug: Option<Bug>, stopping: &[Check]) -> Report {
-        self.run_on(&mut SimRuntime::with_seed(seed), seed, bug, stopping)
+        let mut executor = SimRuntime::with_seed(seed);
+        self.run_on(&mut executor, seed, bug, stopping, simulate)
+    }
+
+    /// Runs a script on three members, once they have formed a cluster.
+    pub fn run_script(&self, seed: u64, script: impl AsyncFnOnce(&Arc<World>)) -> Report {
+        let with_cluster = async |world: &Arc<World>| {
+            for host in 0..3 {
+                world.hosts[host].state.lock().duty = Duty::Member;
+            }
+            (0..3).for_each(|host| world.start(host));
+            let settled = wait_until(SETTLE_WAIT_MAX, || world.is_settled()).await;
+            settled.expect("the cluster has formed");
+            script(world).await;
+        };
+        let mut executor = SimRuntime::with_seed(seed);
+        self.run_on(&mut executor, seed, None, &[], with_cluster)
     }
 
     /// Returns every poll, wake-up and timer of a run.
     pub fn trace(&self, seed: u64) -> Vec<String> {
         let mut executor = SimRuntime::with_seed(seed);
         executor.record_trace(true);
-        self.run_on(&mut executor, seed, None, &[]);
+        self.run_on(&mut executor, seed, None, &[], simulate);
         executor.take_trace()
     }
 
@@ -72,6 +88,7 @@ impl Simulator {
         seed: u64,
         bug: Option<Bug>,
         stopping: &[Check],
+        script: impl AsyncFnOnce(&Arc<World>),
     ) -> Report {
         random::set_seed(seed);
         let world = Arc::new(World::new(&self.stores, bug));
@@ -82,7 +99,7 @@ impl Simulator {
         let running = async {
             tokio::select! {
                 biased;
-                () = simulate(&world) => {}
+                () = script(&world) => {}
                 _ = wait_until(RUN_DURATION_MAX, must_stop) => {
                     check!(Recovery, must_stop(), "a request has never returned");
                 }
