@@ -191,6 +191,9 @@ pub trait Cluster: Send + Sync {
     /// Returns the time since another member last responded. Until the cluster is split, only the leader knows that.
     fn silence_of(&self, member: MemberId) -> Option<Duration>;
 
+    /// Returns the members that this node reaches only through other nodes.
+    fn proxied_members(&self) -> BTreeSet<MemberId>;
+
     /// Returns the Raft state of each of this node's replicas of user groups.
     fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus>;
 

@@ -4,8 +4,8 @@ use kalam_model::connector::{ConnectorDef, Schedule};
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
-    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, RaftGroup, Role,
-    TableId, UserId,
+    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList,
+    RaftGroup, Role, TableId, UserId,
 };
 
 /// An error from an engine operation.

@@ -110,6 +110,11 @@ async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
         network.cut.send_replace(Some(*link));
         eventually("a detour", async || (detours() > before).then_some(())).await;
         wait_until_stable(&cluster, &users, 3).await;
+        let status = cluster[leader].sql_ok("CLUSTER STATUS").await.to_string();
+        assert!(
+            status.contains("is degraded") && status.contains("only through other nodes"),
+            "{status}"
+        );
         for node in link {
             let sql = format!(
                 "CREATE TABLE t{}_{}_{node} (id INT PRIMARY KEY); STORAGE FLUSH ALL",
@@ -119,6 +124,11 @@ async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
         }
     }
     network.cut.send_replace(None);
+    eventually("direct links", async || {
+        let status = cluster[leader].sql("CLUSTER STATUS").await.to_string();
+        status.contains("is healthy").then_some(())
+    })
+    .await;
     cluster[0].assert_replicas_agree(5).await;
 }
 

@@ -87,7 +87,9 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
         &cluster[3],
         &[
             SCHEMA,
-            &format!("ALTER USER '{owner}' SET QUOTA '10MB'; INSERT INTO posts VALUES (1, '{owner}', '')"),
+            &format!(
+                "ALTER USER '{owner}' SET QUOTA '10MB'; INSERT INTO posts VALUES (1, '{owner}', '')"
+            ),
             "EXECUTE FOR ALL USERS (INSERT INTO old.a VALUES (1))",
             "EXECUTE FOR ALL USERS (INSERT INTO tags VALUES ('a'), ('a'))",
             &insert(1),
@@ -153,7 +155,8 @@ async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_r
         let error = node.sql_as(victim, "SELECT * FROM notes").await["error"].take();
         assert_eq!(error["code"], "LEADER_NOT_AVAILABLE");
         assert!(error.to_string().contains("user group 1"), "{error}");
-        node.sql_ok("UPDATE posts SET body = body || 'longer'").await;
+        node.sql_ok("UPDATE posts SET body = body || 'longer'")
+            .await;
         assert_eq!(
             rows_as(node, bystander, "SELECT id FROM notes ORDER BY id").await,
             json!([[1], [2], [3]])
@@ -277,7 +280,14 @@ async fn check_other_users_are_served(node: &ClusterProcess, user: &str) {
 
 /// Erases a user who has files of a table that was dropped during the outage.
 async fn check_other_user_is_erased(nodes: [&ClusterProcess; 3], user: &str) {
-    run(nodes[1], &[&format!("DROP USER '{user}' PURGE"), "STORAGE FLUSH TABLE rooms"]).await;
+    run(
+        nodes[1],
+        &[
+            &format!("DROP USER '{user}' PURGE"),
+            "STORAGE FLUSH TABLE rooms",
+        ],
+    )
+    .await;
     let erasures = format!(
         "SELECT count(DISTINCT node_id)::INT FROM system.jobs WHERE job_type = 'user_erasure' AND status = 'completed' AND parameters LIKE '%{user}%'"
     );

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    Command, ErrorCode, FileRecordChange, FileTask, SeqId, StorageLocation, TableNumber, Timestamp, UserId,
+    Command, ErrorCode, FileRecordChange, FileTask, SeqId, StorageLocation, TableNumber, Timestamp,
+    UserId,
 };
 use kalam_state::disk_reserve::room_bytes;
 use kalam_state::{Error, SliceName};
@@ -317,7 +318,10 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
 
 /// Removes the segments of some slices of a dropped table, and empties their directories. A directory whose storage
 /// fails keeps its record for a later pass.
-fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Result<Clearing, Error> {
+fn clear_dropped_slices(
+    handles: &mut ColdTierHandles,
+    table: TableNumber,
+) -> Result<Clearing, Error> {
     let lost = handles.proposer.lost_groups();
     let (mut lister, started) = (
         SliceLister::new(table, SlicesWith::Segments),

@@ -1,10 +1,10 @@
 //! The report in which a node describes itself to the other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_engine::cluster::{Call, ReplicaStatus};
 use kalam_engine::{Engine, outdated_tables};
-use kalam_model::{RaftGroup, TableId, Timestamp, clock};
+use kalam_model::{MemberId, RaftGroup, TableId, Timestamp, clock};
 use serde::{Deserialize, Serialize};
 
 use crate::context::server_facts::ServerFacts;
@@ -40,6 +40,9 @@ pub struct NodeReport {
     /// For each user group that is behind on this node, the tables whose definition changes it has not applied.
     #[serde(default)]
     pub outdated_tables: BTreeMap<RaftGroup, Vec<TableId>>,
+    /// The members that the node reaches only through other nodes.
+    #[serde(default)]
+    pub proxied_members: BTreeSet<MemberId>,
 }
 
 impl NodeReport {
@@ -71,6 +74,10 @@ impl NodeReport {
             cpu_percent,
             is_disk_full: engine.is_disk_full(),
             outdated_tables,
+            proxied_members: engine
+                .cluster()
+                .map(|cluster| cluster.proxied_members())
+                .unwrap_or_default(),
         }
     }
 }

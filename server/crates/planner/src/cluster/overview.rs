@@ -123,7 +123,7 @@ impl ClusterOverview {
         ))
     }
 
-    /// Returns `healthy`, `degraded` if a member, a disk or a user group needs attention, or `unhealthy` if there is no leader.
+    /// Returns `healthy`, `degraded` if a member, a link, a disk or a user group needs attention, or `unhealthy` if there is no leader.
     #[must_use]
     pub fn health(&self) -> &'static str {
         let is_fine = |node: &NodeOverview| {
@@ -134,7 +134,9 @@ impl ClusterOverview {
             Some(_) if self.is_disk_full() || self.groups_without_majority().next().is_some() => {
                 "degraded"
             }
-            Some(_) if self.nodes.iter().all(is_fine) => "healthy",
+            Some(_) if self.nodes.iter().all(is_fine) && self.broken_links().is_empty() => {
+                "healthy"
+            }
             Some(_) => "degraded",
         }
     }
@@ -160,6 +162,19 @@ impl ClusterOverview {
             .iter()
             .filter(|placement| !self.has_majority(placement));
         lost.map(|placement| placement.group)
+    }
+
+    /// Returns the pairs of nodes that reach each other only through other nodes, each with the lower id first.
+    fn broken_links(&self) -> BTreeSet<(MemberId, MemberId)> {
+        let mut links = BTreeSet::new();
+        for node in &self.nodes {
+            let others = node
+                .report
+                .iter()
+                .flat_map(|report| &report.proxied_members);
+            links.extend(others.map(|&other| (node.id.min(other), node.id.max(other))));
+        }
+        links
     }
 
     fn is_disk_full(&self) -> bool {
@@ -225,6 +240,9 @@ impl ClusterOverview {
                 "group {} has no leader, so the rows of its users are unavailable",
                 placement.group.0
             )
+        }));
+        warnings.extend(self.broken_links().into_iter().map(|(first, second)| {
+            format!("nodes {first} and {second} reach each other only through other nodes")
         }));
         if self.is_disk_full() {
             warnings.push("writes are rejected, because a disk is full".to_owned());

@@ -171,6 +171,10 @@ impl<E: Environment> Cluster for Replica<E> {
         }
     }
 
+    fn proxied_members(&self) -> BTreeSet<MemberId> {
+        self.0.peers.links.proxied_members()
+    }
+
     fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus> {
         self.0
             .user_replicas()

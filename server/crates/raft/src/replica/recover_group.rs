@@ -125,7 +125,9 @@ impl<E: Environment> ReplicaState<E> {
     async fn propose_in_order(self: &Arc<Self>, commands: Vec<MetaCommand>) -> Result<(), String> {
         for command in commands {
             let result = self.propose(Command::Meta(command)).await;
-            if let rejected @ ApplyResult::Rejected(_) = result.map_err(|error| error.to_string())? {
+            if let rejected @ ApplyResult::Rejected(_) =
+                result.map_err(|error| error.to_string())?
+            {
                 return Err(unexpected(rejected).to_string());
             }
         }

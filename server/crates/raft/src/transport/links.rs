@@ -3,7 +3,7 @@
 //! Either member dials when it needs a link, in a task that no caller can cancel. If the other member does not respond, the
 //! dialer asks its neighbours for their routes, and uses them as proxies. Two members that have several links agree on the best one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -185,6 +185,16 @@ impl<E: Environment> Links<E> {
             std::future::pending(),
         )
         .await;
+    }
+
+    /// Returns the members whose best link of a traffic class runs through proxies.
+    pub fn proxied_members(&self) -> BTreeSet<MemberId> {
+        let by_peer = self.by_peer.lock();
+        let proxied = by_peer.iter().filter(|(_, state)| {
+            let best = state.links.first();
+            best.is_some_and(|link| !link.route.is_empty())
+        });
+        proxied.map(|((member, _), _)| *member).collect()
     }
 
     /// Returns a number that changes while a slow transfer on any link advances.

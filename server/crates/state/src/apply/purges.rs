@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, Slot, TableWrite, Timestamp, UserId,
-    WriteCommand,
+    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, Slot, TableWrite, Timestamp,
+    UserId, WriteCommand,
 };
 use kalam_store::system_records::USERS;
-use kalam_store::{Batch, Layouts, Slice, Snapshot, erased_users, idempotent_requests, owned_rows, purges, uploads};
+use kalam_store::{
+    Batch, Layouts, Slice, Snapshot, erased_users, idempotent_requests, owned_rows, purges, uploads,
+};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError, purge_result};

@@ -6,7 +6,8 @@ use kalam_engine::{Applier, Engine, EngineOptions, Table, outdated_tables, recov
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{
     ApplyResult, ColumnId, Command, DataType, IndexDef, IndexOrigin, MetaCommand, Mutation,
-    Namespace, RaftGroup, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef, TableKind, TableNumber, UserRecord, Value, WriteOutcome,
+    Namespace, RaftGroup, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef, TableKind,
+    TableNumber, UserRecord, Value, WriteOutcome,
 };
 use kalam_segment::{block_on, file_names};
 use kalam_state::recover_group;
@@ -19,7 +20,8 @@ use kalam_store::{LastSeqs, Slice, Sync, erased_users, hot_tier, idempotent_requ
 use super::split::Node;
 use crate::all_users_jobs::account;
 use crate::support::{
-    Fixture, add_segment, alice, altered, at, ready_indexes, rows, table_def, table_write, user, write,
+    Fixture, add_segment, alice, altered, at, ready_indexes, rows, table_def, table_write, user,
+    write,
 };
 
 /// A split node with one table `t (id, body)` and an index on `body`. Alice's group receives no further definitions.
@@ -100,7 +102,11 @@ impl LostGroup {
     fn insert(&mut self, rows: &[(Option<i64>, &str)], first_key: i64) {
         let inserts = rows.iter().zip(first_key..).map(|((id, body), key)| {
             let id = id.map_or(Value::Null, Value::BigInt);
-            let row = Row(vec![id, Value::Text((*body).to_owned()), Value::BigInt(key)]);
+            let row = Row(vec![
+                id,
+                Value::Text((*body).to_owned()),
+                Value::BigInt(key),
+            ]);
             Mutation::Insert { row }
         });
         let part = table_write(self.table("t").def.number, &alice(), inserts.collect());
@@ -154,7 +160,10 @@ impl LostGroup {
             let entries = IndexEntries::new(&slice, index.number);
             let page = entries.page(&snapshot, None, 100).unwrap();
             assert_eq!(page.len(), rows.len());
-            assert!(page.iter().all(|one| entries.is_live(&snapshot, one).unwrap()));
+            assert!(
+                page.iter()
+                    .all(|one| entries.is_live(&snapshot, one).unwrap())
+            );
         }
         let mut bodies = Vec::from_iter(rows.into_iter().map(|(_, row)| match &row.0[1] {
             Value::Text(body) => body.clone(),

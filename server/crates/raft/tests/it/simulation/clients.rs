@@ -60,7 +60,8 @@ impl Client {
         let result = self.write(tables::JOURNAL, Mutation::Insert { row }).await;
         self.world.history.lock().journal[id] = match &result {
             Ok(ApplyResult::Written(outcome)) => Outcome::Acknowledged(outcome.last_seq),
-            Err(Error::NoLeader | Error::NoGroupLeader { .. }) | Ok(ApplyResult::Rejected(Rejection::Stale)) => Outcome::NotSent,
+            Err(Error::NoLeader | Error::NoGroupLeader { .. })
+            | Ok(ApplyResult::Rejected(Rejection::Stale)) => Outcome::NotSent,
             Err(Error::OutcomeUnknown) => Outcome::Unknown,
             other => panic!("unexpected result: {other:?}"),
         };

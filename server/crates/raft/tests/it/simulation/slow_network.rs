@@ -17,9 +17,13 @@ async fn write(node: &Node, bytes: usize) {
         value: "x".repeat(bytes),
     };
     let command = Command::Meta(setting);
-    let writing = node.run(|node| async move { node.proposer.propose(GroupId::Meta, command).await });
+    let writing =
+        node.run(|node| async move { node.proposer.propose(GroupId::Meta, command).await });
     let result = writing.await.unwrap();
-    assert!(matches!(result, Ok(ApplyResult::Done)), "{bytes} bytes: {result:?}");
+    assert!(
+        matches!(result, Ok(ApplyResult::Done)),
+        "{bytes} bytes: {result:?}"
+    );
 }
 
 /// The small write would time out behind a second copy of the large one.

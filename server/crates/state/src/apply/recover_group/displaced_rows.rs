@@ -47,7 +47,9 @@ pub(super) fn define(catalog: &Catalog, source: &TableDef, now: Timestamp) -> Ta
     };
     let mut def = TableDef {
         number: TableNumber(0),
-        id: ids.find(|id| !catalog.is_taken(id)).expect("some name is free"),
+        id: ids
+            .find(|id| !catalog.is_taken(id))
+            .expect("some name is free"),
         kind: source.kind,
         columns: source.columns.iter().map(unconstrained).collect(),
         primary_key: Vec::new(),
