@@ -36,6 +36,7 @@ pub use limits::yield_after_batch::yield_after_batch;
 pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
 pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
 pub use semantics::cast_types::CastTypePlanner;
+pub use semantics::char_padding::trim_char_constants;
 pub use semantics::checked_arithmetic::CheckedArithmetic;
 pub use semantics::enum_order::order_enums;
 pub use semantics::function_names::function_names;

@@ -7,6 +7,7 @@
 
 mod canonical_floats;
 pub(crate) mod cast_types;
+pub(crate) mod char_padding;
 pub(crate) mod checked_arithmetic;
 mod declared_arrays;
 pub(crate) mod enum_order;

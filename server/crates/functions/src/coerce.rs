@@ -1,7 +1,8 @@
 //! Assignment coercion: converts a value to the type of a column without loss, or fails.
 //!
 //! Values are never truncated, wrapped or rounded. The exceptions are a DOUBLE assigned to a FLOAT and a decimal
-//! assigned to either float type, which become the nearest representable value. TIMESTAMP(p) rounds too.
+//! assigned to either float type, which become the nearest representable value. TIMESTAMP(p) rounds too, and CHAR(n)
+//! drops trailing spaces.
 //!
 //! Each column type accepts these values in addition to its own:
 //!
@@ -74,6 +75,9 @@ fn to_declared(value: Value, declared: &DeclaredType, column: &ColumnDef) -> Res
         DeclaredType::Precision(digits) => {
             round_timestamp(to_type(value, column.data_type)?, *digits)
         }
+        DeclaredType::Char => {
+            check_length(without_padding(to_type(value, column.data_type)?), column)
+        }
         DeclaredType::Vector => to_unsized_vector(value),
         DeclaredType::Array(element) => Ok(array::encode(&array::parse(
             &value,
@@ -81,6 +85,15 @@ fn to_declared(value: Value, declared: &DeclaredType, column: &ColumnDef) -> Res
         )?)),
         _ => check_length(to_type(value, column.data_type)?, column),
     }
+}
+
+/// Removes the trailing spaces of a string, which do not count in CHAR(n).
+#[must_use]
+pub fn without_padding(mut value: Value) -> Value {
+    if let Value::Text(text) = &mut value {
+        text.truncate(text.trim_end_matches(' ').len());
+    }
+    value
 }
 
 /// Rounds to a number of fractional digits. As in PostgreSQL, a tie is rounded away from the start of the year 2000.

@@ -31,9 +31,11 @@ pub enum DeclaredType {
     Interval,
     /// A name that only the catalog and SHOW CREATE distinguish from the stored type, because migration tools compare it.
     Synonym(TypeSynonym),
+    /// CHAR(n), which is TEXT that never ends with a space. It needs storage format 18.
+    Char,
 }
 
-/// VARCHAR without a length, CHAR(n), or NUMERIC without a precision.
+/// VARCHAR without a length, a CHAR(n) whose values may end with spaces, or NUMERIC without a precision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TypeSynonym {
     Varchar,
@@ -71,6 +73,26 @@ impl DeclaredType {
     #[must_use]
     pub fn array_of(element: impl Into<ColumnType>) -> Self {
         Self::Array(Arc::new(element.into()))
+    }
+
+    /// Returns whether this is [`Char`](Self::Char) or an array of it.
+    #[must_use]
+    pub fn has_char(&self) -> bool {
+        let element = self.element().and_then(|own| own.declared.as_ref());
+        *element.unwrap_or(self) == Self::Char
+    }
+
+    /// Changes CHAR(n) to the form in which trailing spaces count, for a column that may store them.
+    pub fn keep_trailing_spaces(&mut self) {
+        match self {
+            Self::Char => *self = Self::Synonym(TypeSynonym::Char),
+            Self::Array(element) => {
+                if let Some(own) = &mut Arc::make_mut(element).declared {
+                    own.keep_trailing_spaces();
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Returns the element type of an array.
@@ -162,8 +184,11 @@ impl fmt::Display for ColumnType {
                 TypeSynonym::Char => write!(f, "CHAR({})", chars.unwrap_or(1)),
                 TypeSynonym::Numeric => f.write_str("NUMERIC"),
             },
-            (None | Some(DeclaredType::Synonym(_)), Some(chars)) => write!(f, "VARCHAR({chars})"),
-            (None | Some(DeclaredType::Synonym(_)), None) => write!(f, "{}", self.data_type),
+            (Some(DeclaredType::Char), Some(chars)) if f.alternate() => write!(f, "CHAR({chars})"),
+            (None | Some(DeclaredType::Synonym(_) | DeclaredType::Char), chars) => match chars {
+                Some(chars) => write!(f, "VARCHAR({chars})"),
+                None => write!(f, "{}", self.data_type),
+            },
         }
     }
 }

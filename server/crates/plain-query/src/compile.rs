@@ -94,6 +94,8 @@ struct Compiler<'a, 't> {
     obstacle: Option<Obstacle>,
     /// The enum type of the column or subquery that has just been resolved, which its expression takes.
     operand_enum: Option<Arc<EnumType>>,
+    /// Whether the column that has just been resolved is CHAR(n).
+    is_operand_char: bool,
 }
 
 /// A common table expression.
@@ -146,6 +148,7 @@ impl PlainQuery {
             blocks: 1,
             obstacle: None,
             operand_enum: None,
+            is_operand_char: false,
         };
         compiler.current.block.may_scan = true;
         compiler.current.is_result = true;

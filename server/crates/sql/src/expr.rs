@@ -23,6 +23,7 @@ pub(crate) mod arrays;
 pub(crate) mod bind_parameters;
 mod calls;
 mod casts;
+mod char_padding;
 mod choices;
 pub(crate) mod columns;
 pub(crate) mod compile;
@@ -66,11 +67,12 @@ pub enum ColumnScope<'a> {
 }
 
 /// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value. The second
-/// list has the types of those that are enums.
+/// list has the types of those that are enums, and the third has the CHAR(n) columns.
 #[derive(Debug)]
 pub struct ResolvedOperands(
     pub Vec<(ast::Expr, TypedNode)>,
     pub Vec<(ast::Expr, Arc<EnumType>)>,
+    pub Vec<ast::Expr>,
 );
 
 /// The row that an expression is evaluated against.

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use kalam_functions::cast::is_nonstandard_time;
-use kalam_functions::coerce::{normalize_f32, normalize_f64, time};
+use kalam_functions::coerce::{normalize_f32, normalize_f64, time, without_padding};
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::TableDef;
+use kalam_model::{DeclaredType, TableDef};
 use sqlparser::ast::{self, BinaryOperator};
 
 use crate::error::Error;
@@ -23,7 +23,8 @@ const KEYS_MAX: usize = kalam_functions::PARAMETERS_MAX;
 pub struct PointFilter {
     /// The candidate keys, each with one expression per key column, in key order.
     candidates: Vec<Vec<Expr>>,
-    key_types: Vec<DataType>,
+    /// The type of each key column, and whether it is CHAR(n).
+    key_types: Vec<(DataType, bool)>,
     /// The remaining conditions, which a row must also satisfy.
     pub rest: Vec<ast::Expr>,
 }
@@ -38,8 +39,12 @@ impl PointFilter {
         let mut keys = Vec::with_capacity(self.candidates.len());
         'candidates: for candidate in &self.candidates {
             let mut key = Vec::with_capacity(candidate.len());
-            for (constant, data_type) in candidate.iter().zip(&self.key_types) {
-                match equal_key(constant_value(constant, *data_type, context)?, *data_type) {
+            for (constant, &(data_type, is_char)) in candidate.iter().zip(&self.key_types) {
+                let mut value = constant_value(constant, data_type, context)?;
+                if is_char {
+                    value = without_padding(value);
+                }
+                match equal_key(value, data_type) {
                     KeyPart::Equals(value) => key.push(value),
                     KeyPart::Never => continue 'candidates,
                     KeyPart::NeedsScan => return Ok(None),
@@ -122,7 +127,8 @@ pub fn primary_key_lookup(
     };
     let key_types = key
         .iter()
-        .map(|index| table.columns[*index].data_type)
+        .map(|index| &table.columns[*index])
+        .map(|own| (own.data_type, own.declared == Some(DeclaredType::Char)))
         .collect();
     Some(PointFilter {
         candidates,

@@ -28,14 +28,16 @@ pub fn defined_type(written: &Written) -> Result<ColumnType, Error> {
 }
 
 fn with_synonym(written: &Written) -> Result<ColumnType, Error> {
-    let synonym = match written {
-        Written::Varchar(None) | Written::CharacterVarying(None) => TypeSynonym::Varchar,
-        Written::Char(_) | Written::Character(_) => TypeSynonym::Char,
-        _ if is_unconstrained_decimal(written) => TypeSynonym::Numeric,
+    let declared = match written {
+        Written::Varchar(None) | Written::CharacterVarying(None) => {
+            DeclaredType::Synonym(TypeSynonym::Varchar)
+        }
+        Written::Char(_) | Written::Character(_) => DeclaredType::Char,
+        _ if is_unconstrained_decimal(written) => DeclaredType::Synonym(TypeSynonym::Numeric),
         _ => return column_type(written),
     };
     Ok(ColumnType {
-        declared: Some(DeclaredType::Synonym(synonym)),
+        declared: Some(declared),
         ..column_type(written)?
     })
 }

@@ -159,7 +159,7 @@ impl Compiler<'_, '_> {
     /// Compiles any expression. Also returns whether it holds JSON, and whether it reads a computed number.
     pub(super) fn expr(&mut self, ast: &ast::Expr) -> Option<(ExprId, bool, bool)> {
         let (mut resolved, mut reads_computed_number) = (Vec::new(), false);
-        let mut enums = Vec::new();
+        let (mut enums, mut chars) = (Vec::new(), Vec::new());
         for operand in unresolved_operands(ast) {
             let (value, is_computed_number) = match reference(&operand) {
                 Some(parts) => self.column(&parts).or_else(|| {
@@ -170,11 +170,14 @@ impl Compiler<'_, '_> {
             };
             reads_computed_number |= is_computed_number;
             enums.extend(self.operand_enum.take().map(|of| (operand.clone(), of)));
+            if std::mem::take(&mut self.is_operand_char) && reference(&operand).is_some() {
+                chars.push(operand.clone());
+            }
             resolved.push((operand, value));
         }
         let expr = compile(
             ast,
-            &ColumnScope::Resolved(&ResolvedOperands(resolved, enums)),
+            &ColumnScope::Resolved(&ResolvedOperands(resolved, enums, chars)),
         )
         .ok()?;
         if expr.is_volatile()

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use kalam_link_core::Value;
 use kalam_model::hidden_key::ROW_ID;
-use kalam_model::{Field, TableId};
+use kalam_model::{DeclaredType, Field, TableId};
 use kalam_sql::expr_tree::{
     Node, SEQ, SEQ_COLUMN, Ty, TypedNode, boolean, constant, json_row, negate,
 };
@@ -181,7 +181,9 @@ impl Compiler<'_, '_> {
                 Lookup::Column(source, column) => {
                     let source = &names.sources[source];
                     let is_computed_number = source.columns[column].is_computed_number;
-                    self.operand_enum = source.columns[column].field.enum_type().cloned();
+                    let field = &source.columns[column].field;
+                    self.operand_enum = field.enum_type().cloned();
+                    self.is_operand_char = field.declared == Some(DeclaredType::Char);
                     break (source.node(column), is_computed_number);
                 }
                 Lookup::Seq => break (SEQ_COLUMN, false),

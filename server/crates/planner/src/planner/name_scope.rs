@@ -31,7 +31,7 @@ use kalam_dialect::{
     align_recursive_cte_metadata, check_clauses, check_nodes, check_plan, check_syntax, enum_cast,
     flatten_lateral_unnests, inherit_subquery_order, normalize_literals, number_duplicates,
     order_enums, remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names,
-    rewrite_operators, table_function,
+    rewrite_operators, table_function, trim_char_constants,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
@@ -175,6 +175,7 @@ impl<'a> NameScope<'a> {
                     Ok(plan)
                 }
             })
+            .and_then(trim_char_constants)
             .and_then(|plan| resolve_types(plan, consumer))
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)

@@ -52,7 +52,11 @@ pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr
             },
         )
     };
-    let operands = ResolvedOperands(inputs.iter().enumerate().map(operand).collect(), Vec::new());
+    let operands = ResolvedOperands(
+        inputs.iter().enumerate().map(operand).collect(),
+        Vec::new(),
+        Vec::new(),
+    );
     compile(ast, &ColumnScope::Resolved(&operands))
 }
 

@@ -67,6 +67,7 @@ impl Compiler<'_> {
         if purpose == Purpose::Comparison {
             self.read_compared_strings(operands, written)?;
             self.check_labels(operands, written)?;
+            self.trim_char_constants(operands, written)?;
         }
         if !operands
             .iter()

@@ -309,6 +309,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     if kalam_sql::table_needs_level_14(table) {
         batch.use_format_17()?;
     }
+    if table.has_char_column() {
+        batch.use_format_18()?;
+    }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
     Ok(())

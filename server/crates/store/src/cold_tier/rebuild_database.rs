@@ -311,6 +311,9 @@ impl Recovery<'_> {
             if def.has_file_column() {
                 batch.use_format_11()?;
             }
+            if def.has_char_column() {
+                batch.use_format_18()?;
+            }
             if def.needs_format_17() {
                 batch.use_format_17()?;
             }

@@ -407,6 +407,15 @@ fn modify_column(
     let index = dml_plan::column(name, table)?;
     let is_key = def.is_key(def.columns[index].id);
     let column = &mut def.columns[index];
+    // The stored values are not rewritten, so they must stay equal to the strings that they were written as.
+    if let Some(own) = &mut new_type.declared
+        && !column
+            .declared
+            .as_ref()
+            .is_some_and(kalam_model::DeclaredType::has_char)
+    {
+        own.keep_trailing_spaces();
+    }
     // Another sort order would change the meaning of constraints and policies.
     let is_allowed = new_type.allows_values_of(&column.column_type())
         && (column.enum_type().is_none() || column.declared == new_type.declared);

@@ -40,6 +40,11 @@ pub(super) fn resolve_declared(
     env: &StatementEnv<'_>,
     declared: &mut Option<DeclaredType>,
 ) -> Result<(), Error> {
+    if let Some(own) = declared
+        && env.state.engine.require_level(15, "this type").is_err()
+    {
+        own.keep_trailing_spaces();
+    }
     if matches!(
         declared,
         Some(DeclaredType::Jsonb | DeclaredType::Synonym(_))

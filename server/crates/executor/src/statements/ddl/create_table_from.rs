@@ -125,7 +125,7 @@ async fn derive_columns(
             max_chars: None,
             declared: field.declared.clone().filter(|own| match own {
                 DeclaredType::Array(_) => reads_type(env, query, own),
-                _ => *own != DeclaredType::Interval,
+                _ => !matches!(own, DeclaredType::Interval | DeclaredType::Char),
             }),
             nullable: true,
             default: None,

@@ -104,7 +104,7 @@ impl<'a> Catalog<'a> {
             ),
             (Some(DeclaredType::Synonym(TypeSynonym::Varchar)), _) => (Type::VARCHAR, NO_MODIFIER),
             (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), _) => (stored, NO_MODIFIER),
-            (Some(DeclaredType::Synonym(TypeSynonym::Char)), Some(max)) => {
+            (Some(DeclaredType::Char | DeclaredType::Synonym(TypeSynonym::Char)), Some(max)) => {
                 (Type::BPCHAR, HEADER_BYTES.saturating_add_unsigned(max))
             }
             (_, Some(max)) => (Type::VARCHAR, HEADER_BYTES.saturating_add_unsigned(max)),
