@@ -30,6 +30,7 @@ use crate::array;
 use crate::cast::{decimal_of_float, invalid};
 use crate::error::{EPOCH_HINT, Error};
 use crate::library::enums::find_label;
+use crate::library::normalize_jsonb;
 
 pub mod assignment_cast;
 pub mod time;
@@ -78,6 +79,10 @@ fn to_declared(value: Value, declared: &DeclaredType, column: &ColumnDef) -> Res
         DeclaredType::Char => {
             check_length(without_padding(to_type(value, column.data_type)?), column)
         }
+        DeclaredType::Jsonb => Ok(match to_type(value, column.data_type)? {
+            Value::Json(json) => Value::Json(normalize_jsonb(&json)?.unwrap_or(json)),
+            other => other,
+        }),
         DeclaredType::Vector => to_unsized_vector(value),
         DeclaredType::Array(element) => Ok(array::encode(&array::parse(
             &value,

@@ -36,6 +36,7 @@ pub use call::{PatternCache, Resources};
 pub use datum::Datum;
 pub use interval::{Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
+pub(crate) use json::normalize_jsonb;
 pub use json::order::{JSON_ORDER_KEY, json_choice};
 pub use regexp::translate_end_anchors;
 pub use signature::{Argument, Kind, Type};

@@ -12,10 +12,14 @@ pub(crate) mod order;
 mod path_match;
 
 use kalam_link_core::DataType;
+use kalam_model::topic::ExpressionRules;
 
 use super::Kind::{Any, Boolean, Json, Path, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT};
-use super::{Datum, Function, Type};
+use super::{Datum, Function, PatternCache, Resources, Type, named};
+use crate::error::Error;
+use crate::json_operators::replace_unpaired_surrogates;
+use crate::scan_budget::ScanBudget;
 use document::{Layout, Nulls, rewritten};
 
 /// The result type of a function that takes keys and values in turn.
@@ -155,5 +159,27 @@ impl Function {
     /// Lets a function with one parameter take any number of arguments, including NULL.
     const fn for_any_arguments(self) -> Self {
         self.optional(1).variadic().accepting_nulls()
+    }
+}
+
+/// Returns JSON as a JSONB column stores it. Returns `None` if that would change a string with half of a surrogate pair, or
+/// if the document has too many values to rewrite them with bounded memory.
+pub(crate) fn normalize_jsonb(json: &str) -> Result<Option<String>, Error> {
+    if matches!(
+        replace_unpaired_surrogates(json),
+        std::borrow::Cow::Owned(_)
+    ) {
+        return Ok(None);
+    }
+    let resources = Resources {
+        budget: &ScanBudget::new(ScanBudget::SMALL + 3 * json.len()),
+        patterns: &PatternCache::default(),
+        rules: ExpressionRules::Revised,
+    };
+    let arguments = [Datum::Json(json.into())];
+    match named("to_jsonb").evaluate(&arguments, Type::Of(DataType::Json), resources) {
+        Ok(Datum::Json(normalized)) => Ok(Some(normalized.into_owned())),
+        Ok(_) | Err(Error::TooMuchText | Error::ResultTooLarge { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }
