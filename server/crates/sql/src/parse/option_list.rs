@@ -27,6 +27,8 @@ pub(crate) fn create_options(
     parse_options(input, "CREATE TABLE", |name, value| {
         match name {
             "TYPE" => kind = Some(value.parsed(name)?),
+            // PostgreSQL accepts only this value too.
+            "OIDS" if !value.flag(name)? => {}
             "STORAGE_ID" => options.storage_id = Some(value.text(name)?),
             "DELETED_RETENTION_HOURS" => {
                 options.deleted_retention_hours = Some(value.number(name, HOURS_MAX)?)

@@ -5,9 +5,11 @@
 //!   volatile function, which is rejected.
 //! - `OVERRIDING SYSTEM VALUE` is removed, because an identity column always accepts a value.
 //! - `TRIM(BOTH FROM x)` becomes `TRIM(BOTH x)`.
+//! - `COLLATE` is removed if it names the order of code points, which all strings have.
+//! - `TABLESPACE pg_default` is removed.
 
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Whitespace};
 
 use crate::error::Error;
 use crate::functions::VOLATILE_FUNCTIONS;
@@ -20,7 +22,12 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     let is_trigger = |index| {
         matches!(
             keyword(tokens, index),
-            Keyword::FETCH | Keyword::MATERIALIZED | Keyword::SYSTEM | Keyword::TRIM
+            Keyword::FETCH
+                | Keyword::MATERIALIZED
+                | Keyword::SYSTEM
+                | Keyword::TRIM
+                | Keyword::COLLATE
+                | Keyword::TABLESPACE
         )
     };
     if !(0..tokens.len()).any(is_trigger) {
@@ -90,14 +97,38 @@ fn remove_noise_words(tokens: &mut [TokenWithSpan], at: usize) {
         {
             tokens[at + 3].token = REMOVED
         }
+        [K::COLLATE, ..] => {
+            let is_qualified = is_name(tokens, at + 1, &["pg_catalog"])
+                && token(tokens, at + 2) == Some(&Token::Period);
+            let name = at + if is_qualified { 3 } else { 1 };
+            if keyword(tokens, name) != K::DEFAULT
+                && is_name(tokens, name, &["default", "C", "POSIX", "ucs_basic"])
+            {
+                remove(&mut tokens[at..=name]);
+            }
+        }
+        [K::TABLESPACE, ..]
+            if keyword(tokens, 0) == K::CREATE && is_name(tokens, at + 1, &["pg_default"]) =>
+        {
+            remove(&mut tokens[at..at + 2]);
+        }
         [_, K::SYSTEM, K::VALUE, K::VALUES | K::SELECT | K::WITH]
             if tokens[at].to_string().eq_ignore_ascii_case("OVERRIDING") =>
         {
-            for word in &mut tokens[at..at + 3] {
-                word.token = REMOVED;
-            }
+            remove(&mut tokens[at..at + 3]);
         }
         _ => {}
+    }
+}
+
+fn is_name(tokens: &[TokenWithSpan], index: usize, names: &[&str]) -> bool {
+    matches!(token(tokens, index), Some(Token::Word(word))
+        if names.contains(&crate::fold(&word.to_ident(Span::empty())).as_str()))
+}
+
+pub(super) fn remove(tokens: &mut [TokenWithSpan]) {
+    for word in tokens {
+        word.token = REMOVED;
     }
 }
 
@@ -119,9 +150,7 @@ fn remove_materialized(tokens: &mut [TokenWithSpan], open: usize) -> bool {
         [Keyword::AS, Keyword::NOT, Keyword::MATERIALIZED] => 2,
         _ => 0,
     };
-    for word in &mut tokens[open - words..open] {
-        word.token = REMOVED;
-    }
+    remove(&mut tokens[open - words..open]);
     words == 1
 }
 

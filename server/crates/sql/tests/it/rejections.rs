@@ -43,7 +43,7 @@ fn old_forms_name_the_new_one() {
 #[test]
 fn clauses_of_create_and_alter() {
     insta::assert_snapshot!(error_texts(&[
-        "CREATE TABLE t (id TEXT COLLATE \"C\" PRIMARY KEY)",
+        "CREATE TABLE t (id TEXT COLLATE \"de_DE\" PRIMARY KEY)",
         "CREATE TABLE t (id INT PRIMARY KEY COMMENT 'x')",
         "CREATE TABLE t (id INT PRIMARY KEY, INDEX (id))",
         "CREATE TABLE t (id INT PRIMARY KEY DESC)",

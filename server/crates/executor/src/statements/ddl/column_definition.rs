@@ -89,13 +89,40 @@ pub(crate) fn set_default(
             "a FILE column cannot have a default, because each file belongs to one row",
         ));
     }
-    default_value(env, column)?;
+    if let Err(error) = default_value(env, column) {
+        column.default = Some(with_assignment_cast(env, column, default).ok_or(error)?);
+        default_value(env, column)?;
+    }
     if kalam_sql::compile_default(column)?.is_some_and(|default| default.is_extended()) {
         env.state
             .engine
             .require_level(3, "this function in a default")?;
     }
     Ok(())
+}
+
+/// Returns a default with the cast that INSERT would apply to it. The cast is written out, because older nodes of a cluster
+/// evaluate a stored default without one.
+fn with_assignment_cast(
+    env: &StatementEnv<'_>,
+    column: &ColumnDef,
+    default: &ast::Expr,
+) -> Option<String> {
+    let compiled = kalam_sql::compile_default(column).ok()??;
+    let target = match compiled.write(&RowValues::NONE, &env.eval(), column).ok()? {
+        Value::Boolean(flag) if matches!(default, ast::Expr::Value(_)) => {
+            return Some(flag.to_string());
+        }
+        Value::Text(_) => "TEXT",
+        Value::Bytes(_) => "BYTEA",
+        Value::Date(_) => "DATE",
+        Value::Time(_) => "TIME",
+        _ => return None,
+    };
+    Some(format!(
+        "CAST({} AS {target})",
+        kalam_sql::canonical(default)
+    ))
 }
 
 /// Adds a notice to the result of a statement that has created an IDENTITY column with snowflake ids.

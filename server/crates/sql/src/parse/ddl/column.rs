@@ -37,6 +37,9 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
     if serial.is_some() {
         clauses.use_counter(&name)?;
     }
+    if clauses.identity.is_some() {
+        clauses.use_counter(&name)?;
+    }
     if clauses.is_generated {
         clauses.generate(&name, data_type)?;
     }
@@ -151,10 +154,9 @@ impl ColumnClauses {
             self.is_generated = true;
         } else if input.eat("GENERATED") {
             let kind = sequence::identity_kind(input)?;
-            once(!self.is_generated, "DEFAULT")?;
+            once(!self.is_generated && self.identity.is_none(), "DEFAULT")?;
             if *input.token() == Token::LParen {
                 self.identity = Some(sequence::identity(input, kind, Some(data_type))?);
-                self.use_counter(column)?;
             } else {
                 self.is_generated = true;
                 self.is_snowflake_identity = data_type == DataType::BigInt;
