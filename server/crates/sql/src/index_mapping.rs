@@ -2,21 +2,27 @@
 //!
 //! An index that only affects speed becomes the closest kind, or none. A unique index is enforced exactly, or rejected.
 
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_model::{
-    ColumnDef, DataType, DeclaredIndex, IndexCondition, IndexDef, IndexMethod, TableDef, Value,
+    ColumnDef, ColumnId, DataType, DeclaredIndex, IndexCondition, IndexDef, IndexMethod, TableDef,
+    Value,
 };
 use sqlparser::ast;
 
 use crate::check_constraint::{identifier, rewrite_columns};
 use crate::column_restrictions::RestrictionExtractor;
 use crate::error::Error;
+use crate::eval::compare::compare;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
 use crate::parse::index::{CreateIndex, IndexedName, is_plain};
 use crate::parse::parse_expr;
+use crate::primary_key_filter::conjuncts;
 use crate::scalar_functions::Function;
+use crate::statement::OnConflict;
 use crate::token_reader::fold;
 use crate::{CheckCondition, walk};
 
@@ -69,6 +75,96 @@ pub fn declared_index(index: &IndexDef, table: &TableDef) -> Option<DeclaredInde
         *sql = rewrite_columns(expr, |name| renamed(name).map(identifier));
     }
     Some(declared)
+}
+
+/// The target of ON CONFLICT, in the terms of unique indexes.
+pub struct ConflictTarget {
+    /// The columns, each with whether it is compared in lower case.
+    keys: BTreeSet<(ColumnId, bool)>,
+    /// The parts of the predicate that an index can have.
+    conditions: Vec<IndexCondition>,
+}
+
+impl ConflictTarget {
+    /// Returns `None` if no unique index can have the keys.
+    pub fn resolve(
+        conflict: &OnConflict,
+        table: &TableDef,
+        alias: Option<&str>,
+    ) -> Result<Option<Self>, Error> {
+        let compiled = |ast: &ast::Expr| match compile(ast, &ColumnScope::Table { table, alias }) {
+            Err(Error::NeedsPlanner(_)) => Ok(None),
+            other => other.map(|expr| Some(expr.root)),
+        };
+        let column = |name: &String| Some((table.columns[table.column_index(name)?].id, false));
+        let mut keys = Vec::from_iter(conflict.target.iter().map(column));
+        for key in &conflict.expressions {
+            let column = compiled(key)?.and_then(|call| lowered_column(&call, table));
+            keys.push(column.map(|column| (column.id, true)));
+        }
+        let mut found = Vec::new();
+        for part in conflict.predicate.iter().flat_map(conjuncts) {
+            let own = compiled(part)?.and_then(|part| conditions(&part, false, table));
+            found.extend(own.unwrap_or_default());
+        }
+        let keys: Option<BTreeSet<_>> = keys.into_iter().collect();
+        Ok(keys.map(|keys| Self {
+            keys,
+            conditions: found,
+        }))
+    }
+
+    #[must_use]
+    pub fn is_primary_key(&self, table: &TableDef) -> bool {
+        let key = table.key_indexes().map(|at| (table.columns[at].id, false));
+        self.keys == key.collect::<BTreeSet<_>>()
+    }
+
+    /// Returns whether a unique index has the keys, and a predicate that the target's predicate implies.
+    #[must_use]
+    pub fn matches(&self, index: &IndexDef, table: &TableDef) -> bool {
+        let (lowered, required) = match &index.declared {
+            Some(declared) => (&declared.lowered[..], &declared.conditions[..]),
+            None => (&[][..], &[][..]),
+        };
+        let keys = index
+            .columns
+            .iter()
+            .map(|own| (own.id, lowered.contains(&own.id)));
+        self.keys == keys.collect::<BTreeSet<_>>()
+            && required.iter().all(|wanted| self.implies(wanted, table))
+    }
+
+    /// Returns whether every value that the predicate allows satisfies `wanted`.
+    fn implies(&self, wanted: &IndexCondition, table: &TableDef) -> bool {
+        let holds = |condition: &IndexCondition, value: &Value| {
+            // An index keeps its constants when a column is widened, so their types can differ.
+            let is_same =
+                |own: &Value| own == value || compare(own, value) == Ok(Some(Ordering::Equal));
+            condition.values.iter().any(is_same) != condition.is_negated
+        };
+        let given = || {
+            self.conditions
+                .iter()
+                .filter(|own| own.column == wanted.column)
+        };
+        let is_covered =
+            |value: &Value| holds(wanted, value) || given().any(|own| !holds(own, value));
+        if table
+            .column(wanted.column)
+            .is_some_and(|own| own.data_type == DataType::Boolean)
+        {
+            return [Value::Boolean(true), Value::Boolean(false), Value::Null]
+                .iter()
+                .all(is_covered);
+        }
+        // Only the excluded values, or else the listed ones, need a check.
+        let listing = match wanted.is_negated {
+            true => Some(wanted),
+            false => given().find(|own| !own.is_negated),
+        };
+        listing.is_some_and(|own| own.values.iter().all(is_covered))
+    }
 }
 
 fn resolve_columns(declared: &mut DeclaredIndex, table: &TableDef) -> Result<(), Error> {

@@ -55,7 +55,7 @@ pub use extended_functions::{
     table_calls_text_search, table_is_extended, table_needs_level_14,
 };
 pub use file_placeholders::replace_file_placeholders;
-pub use index_mapping::{declared_index, map_index};
+pub use index_mapping::{ConflictTarget, declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};

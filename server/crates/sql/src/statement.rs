@@ -241,8 +241,12 @@ pub enum Cell {
 /// The ON CONFLICT clause of an INSERT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnConflict {
-    /// The columns of the conflict target. Only DO NOTHING may have neither these nor a constraint.
+    /// The columns of the conflict target. Only DO NOTHING may have no columns, expressions or constraint.
     pub target: Vec<String>,
+    /// The keys of the conflict target that are not columns.
+    pub expressions: Vec<ast::Expr>,
+    /// The WHERE clause of the conflict target, which selects partial indexes.
+    pub predicate: Option<ast::Expr>,
     /// The name after ON CONSTRAINT.
     pub constraint: Option<String>,
     pub action: ConflictAction,

@@ -2,6 +2,7 @@
 //!
 //! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
+mod conflict_target;
 mod json_syntax;
 mod routine_syntax;
 pub(crate) mod standard_syntax;
@@ -50,6 +51,7 @@ impl Tokens {
         }
         routine_syntax::rewrite(&mut list);
         standard_syntax::rewrite(&mut list)?;
+        conflict_target::rewrite(&mut list);
         dialect.set_has_insert_alias(standard_syntax::has_insert_alias(&list));
         check_complexity(&list)?;
         Ok(Self { list, parameters })

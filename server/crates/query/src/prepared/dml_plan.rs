@@ -143,7 +143,7 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
         arbiters: statement
             .conflict
             .as_ref()
-            .map(|conflict| Arbiters::of(conflict, table))
+            .map(|conflict| Arbiters::of(conflict, table, alias))
             .transpose()?
             .unwrap_or_default(),
         returning: returning(&statement.returning, def, alias)?,

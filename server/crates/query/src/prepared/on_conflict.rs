@@ -1,11 +1,12 @@
 //! Detects the conflicts that ON CONFLICT handles: on the primary key, on one unique index, or on all of them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{IndexDef, IndexState, IndexValues, Row, RowKey};
 use kalam_planner::Error;
+use kalam_sql::ConflictTarget;
 use kalam_sql::statement::OnConflict;
 use kalam_store::index::values_of;
 
@@ -30,43 +31,32 @@ pub struct ConflictDetector<'a> {
 }
 
 impl Arbiters {
-    /// Resolves a conflict target. It names a constraint, or lists columns in any order.
-    pub fn of(conflict: &OnConflict, table: &Table) -> Result<Self, Error> {
+    /// Resolves a conflict target. It names a constraint, or lists the keys of an index in any order.
+    pub fn of(conflict: &OnConflict, table: &Table, alias: Option<&str>) -> Result<Self, Error> {
         if let Some(name) = &conflict.constraint {
             return Self::of_constraint(name, table);
         }
-        let (def, target) = (&table.def, &conflict.target);
-        let mut unique = table.indexes.iter().filter(|index| index.is_unique);
-        if target.is_empty() {
+        let def = &table.def;
+        let unique = table.indexes.iter().filter(|index| index.is_unique);
+        if conflict.target.is_empty() && conflict.expressions.is_empty() {
             return Ok(Self {
                 has_key: true,
                 indexes: unique.cloned().collect(),
             });
         }
-        let named: BTreeSet<_> = target
-            .iter()
-            .filter_map(|name| def.column_index(name))
-            .collect();
-        let is_named = |columns: BTreeSet<usize>| named == columns && named.len() == target.len();
-        if is_named(def.key_indexes().collect()) {
-            return Ok(Self {
-                has_key: true,
-                indexes: Vec::new(),
-            });
+        let no_match = || Error::ConflictTarget {
+            table: def.id.to_string(),
+        };
+        let target = ConflictTarget::resolve(conflict, def, alias)?.ok_or_else(no_match)?;
+        let has_key = target.is_primary_key(def);
+        let matching = unique.filter(|index| {
+            !has_key && index.state == IndexState::Ready && target.matches(index, def)
+        });
+        let indexes = Vec::from_iter(matching.cloned());
+        if !has_key && indexes.is_empty() {
+            return Err(no_match());
         }
-        match unique.find(|index| {
-            index.state == IndexState::Ready
-                && index.method.is_btree()
-                && is_named(index.positions(def).collect())
-        }) {
-            Some(index) => Ok(Self {
-                has_key: false,
-                indexes: vec![Arc::clone(index)],
-            }),
-            None => Err(Error::ConflictTarget {
-                table: def.id.to_string(),
-            }),
-        }
+        Ok(Self { has_key, indexes })
     }
 
     fn of_constraint(name: &str, table: &Table) -> Result<Self, Error> {

@@ -17,7 +17,9 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::TokenWithSpan;
 
 use crate::error::Error;
+use crate::functions::syntax::without_parentheses;
 use crate::limit_clause::Limit;
+use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::{
     check_column, check_expr, check_query, check_returning, check_write, reject_if,
 };
@@ -26,6 +28,7 @@ use crate::statement::{
     WriteLimit,
 };
 use crate::token_reader::{TokenReader, fold};
+use crate::tokenize::Tokens;
 use cte_writes::{convert_cte_writes, has_cte_writes};
 use set_clause::convert_assignments;
 use sources::{in_scope_of, write_sources};
@@ -258,11 +261,25 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
         ));
     };
     let (mut target, mut constraint) = (Vec::new(), None);
+    let (mut expressions, mut predicate) = (Vec::new(), None);
     match conflict_target {
         None => {}
         Some(ConflictTarget::Columns(columns)) => {
             for column in &columns {
                 target.push(simple_column(std::slice::from_ref(column))?);
+            }
+        }
+        Some(ConflictTarget::OnConstraint(ref name))
+            if let [ObjectNamePart::Identifier(text)] = &name.0[..]
+                && text.quote_style == Some('\'') =>
+        {
+            let (keys, condition) = index_target(&text.value)?;
+            predicate = condition;
+            for key in keys {
+                match without_parentheses(&key) {
+                    Expr::Identifier(column) => target.push(fold(column)),
+                    _ => expressions.push(key),
+                }
             }
         }
         Some(ConflictTarget::OnConstraint(name)) => match identifiers(&name)?.as_slice() {
@@ -284,7 +301,7 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
             assignments,
             mut selection,
         }) => {
-            if target.is_empty() && constraint.is_none() {
+            if target.is_empty() && expressions.is_empty() && constraint.is_none() {
                 return Err(Error::invalid(
                     "ON CONFLICT DO UPDATE needs the key columns: ON CONFLICT (key)",
                 ));
@@ -298,8 +315,28 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
     };
     Ok(OnConflict {
         target,
+        expressions,
+        predicate,
         constraint,
         action,
+    })
+}
+
+/// Parses the keys and the predicate of a conflict target that the tokenizer has put into a string.
+fn index_target(text: &str) -> Result<(Vec<Expr>, Option<Expr>), Error> {
+    const TARGET_BYTES_MAX: usize = 16 << 10;
+    Error::check_count(text.len(), TARGET_BYTES_MAX, "bytes in a conflict target")?;
+    let dialect = KalamDialect::default();
+    let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
+    let mut read = || {
+        let keys = input.parenthesized_list(TokenReader::expr)?;
+        let predicate = input.after("WHERE", TokenReader::expr)?;
+        input.expect_end().map(|()| (keys, predicate))
+    };
+    // The position of a syntax error would be one in the string.
+    read().map_err(|error| match error {
+        Error::Syntax { message, .. } => Error::invalid(format!("in ON CONFLICT: {message}")),
+        other => other,
     })
 }
 

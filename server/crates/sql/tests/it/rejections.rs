@@ -193,7 +193,7 @@ fn clauses_of_insert_update_delete() {
         "INSERT INTO t VALUE (1)",
         "INSERT INTO t VALUES ()",
         "INSERT INTO t VALUES (1) ON CONFLICT DO UPDATE SET a = 1",
-        "INSERT INTO t VALUES (1) ON CONFLICT (a) WHERE b DO NOTHING",
+        "INSERT INTO t VALUES (1) ON CONFLICT (a) WHERE b c DO NOTHING",
         "INSERT INTO t VALUES (1) ON DUPLICATE KEY UPDATE a = 1",
         "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET (a, b) = (1, 2, 3)",
         "INSERT INTO t VALUES (1) AS new",
