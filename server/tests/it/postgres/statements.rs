@@ -242,7 +242,7 @@ async fn prepared_statements_and_portals_are_limited() {
         });
         assert_eq!(client.sync().await["error"]["sqlstate"], code);
     }
-    for (count, code) in [(16, Value::Null), (17, json!("54000"))] {
+    for (count, code) in [(1_000, Value::Null), (1_001, json!("54000"))] {
         (0..count).for_each(|number| client.bind(&format!("p{number}"), "s0", Vec::new()));
         assert_eq!(client.sync().await["error"]["sqlstate"], code);
     }
@@ -266,6 +266,137 @@ async fn a_bigint_identity_counts_from_one_or_returns_a_notice() {
     for sql in [create, add] {
         let response = node.sql_ok("root", sql).await.to_string();
         assert!(response.contains("generates ids above 2^53"), "{response}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_can_leave_many_cursors_open() {
+    let (node, _) = start(&format!("{TABLE}; INSERT INTO t VALUES (1), (2), (3)")).await;
+    let mut client = connect(&node, "root").await;
+    let (transaction, mut portals) = (client.transaction().await.unwrap(), Vec::new());
+    let query = transaction
+        .prepare("SELECT id FROM t ORDER BY id")
+        .await
+        .unwrap();
+    for _ in 0..100 {
+        portals.push(transaction.bind(&query, &[]).await.unwrap());
+    }
+    for expected in [1, 2] {
+        for portal in &portals {
+            let rows = transaction.query_portal(portal, 1).await.unwrap();
+            assert_eq!(rows[0].get::<_, i32>(0), expected);
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_session_statements_of_frameworks_are_accepted() {
+    let (node, mut client) = start(TABLE).await;
+    for (zone, warns) in [
+        ("INTERVAL '+00:00' HOUR TO MINUTE", false),
+        ("INTERVAL '-05:30' HOUR TO MINUTE", true),
+        ("-7", true),
+    ] {
+        let response = client.sql(&format!("SET TIME ZONE {zone}")).await;
+        assert_eq!(response["error"], Value::Null, "{zone}");
+        assert_eq!(
+            response.to_string().contains("computed in UTC"),
+            warns,
+            "{response}"
+        );
+    }
+    let (first, second) = (connect(&node, "root").await, connect(&node, "root").await);
+    // These are PostgreSQL's results.
+    for (text, short, long) in [
+        ("", -1_477_818_771, 7_897_695_672_827_216_937_i64),
+        ("123456789012", -2_102_057_603, -4_298_893_152_396_791_646),
+        ("é23456789a", 943_337_610, 5_862_722_137_281_592_146),
+        (
+            "a longer key of 35 bytes in total..",
+            -1_092_911_391,
+            7_517_516_704_803_421_544,
+        ),
+    ] {
+        let sql = "SELECT hashtext($1), hashtextextended($1, -7)";
+        let row = first.query_one(sql, &[&text]).await.unwrap();
+        assert_eq!((row.get::<_, i32>(0), row.get::<_, i64>(1)), (short, long));
+    }
+    first.batch_execute("BEGIN").await.unwrap();
+    let lock = "SELECT pg_advisory_xact_lock(hashtext('runs'), hashtext($1))";
+    first.execute(lock, &[&"a"]).await.unwrap();
+    for (key, is_free) in [("a", false), ("b", true)] {
+        let sql = lock.replace("pg_", "pg_try_");
+        let row = second.query_one(&sql, &[&key]).await.unwrap();
+        assert_eq!(row.get::<_, bool>(0), is_free);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn void_arguments_and_binary_enum_arrays_are_read() {
+    use bytes::BufMut as _;
+    use postgres_protocol::IsNull;
+    const VOID: u32 = 2_278;
+    const ENUM: u32 = 20_000;
+    let (node, mut client) = start(
+        "CREATE TYPE mood AS ENUM ('a', 'b'); CREATE TABLE t (id INT PRIMARY KEY, moods mood[]);
+        CREATE FUNCTION twice(n INT) RETURNS INT LANGUAGE sql AS $$ SELECT n * 2 $$;
+        CREATE FUNCTION one() RETURNS INT LANGUAGE sql AS $$ SELECT 1 $$",
+    )
+    .await;
+    // One dimension, no NULL, the element type, one element from index 1, and that element.
+    let mut array = [1, 0, ENUM, 1, 1, 1].map(u32::to_be_bytes).concat();
+    array.push(b'b');
+    let (moods, number) = (Some(&array[..]), Some(&[0_u8, 0, 0, 21][..]));
+    for (sql, types, values, expected) in [
+        (
+            "select * from twice($1,$2) as result",
+            vec![VOID, 23],
+            vec![None, number],
+            42,
+        ),
+        (
+            "select * from twice($1, $2, $3)",
+            vec![23, VOID, VOID],
+            vec![number, None, None],
+            42,
+        ),
+        ("select * from one($1) as result", vec![VOID], vec![None], 1),
+        (
+            "INSERT INTO t VALUES (7, $1) RETURNING id",
+            vec![ENUM + 1],
+            vec![moods],
+            7,
+        ),
+        (
+            "SELECT id FROM t WHERE moods = $1 AND moods[1] = 'b'",
+            vec![0],
+            vec![moods],
+            7,
+        ),
+        (
+            "SELECT id FROM t WHERE moods[1] = ANY($1)",
+            vec![ENUM + 1],
+            vec![moods],
+            7,
+        ),
+    ] {
+        let write = |value: Option<&[u8]>, out: &mut bytes::BytesMut| {
+            out.put_slice(value.unwrap_or_default());
+            Ok(value.map_or(IsNull::Yes, |_| IsNull::No))
+        };
+        frontend::parse("", sql, types, &mut client.output).unwrap();
+        assert!(frontend::bind("", "", [1], values, write, [0], &mut client.output).is_ok());
+        frontend::describe(b'P', "", &mut client.output).unwrap();
+        frontend::execute("", 0, &mut client.output).unwrap();
+        let response = client.sync().await;
+        assert_eq!(
+            response["results"][0]["rows"],
+            json!([[expected]]),
+            "{sql}: {response}"
+        );
     }
     node.stop().await;
 }

@@ -1,6 +1,7 @@
 //! The registry of scalar and set-returning functions. The submodules implement them.
 
 mod arrays;
+mod hashes;
 mod objects;
 pub(crate) mod patterns;
 mod privileges;
@@ -28,7 +29,8 @@ type Definition = (&'static str, Implementation);
 type Implementation = fn(&mut Call<'_, '_>) -> Result<Value>;
 
 /// The functions that make a query without relations a catalog query.
-const CATALOG_FUNCTIONS: [&[Definition]; 3] = [
+const CATALOG_FUNCTIONS: [&[Definition]; 4] = [
+    hashes::FUNCTIONS,
     objects::FUNCTIONS,
     privileges::FUNCTIONS,
     session::FUNCTIONS,

@@ -91,6 +91,14 @@ impl Rows {
         }
     }
 
+    /// Returns the size of a running query's current batch, which no other budget counts.
+    pub fn batch_bytes(&self) -> usize {
+        match &self.source {
+            Source::Stream(_, lines) => lines.len(),
+            _ => 0,
+        }
+    }
+
     /// Sends up to `limit` rows through `write`, and returns their number.
     pub async fn send(
         &mut self,

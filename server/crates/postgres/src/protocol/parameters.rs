@@ -12,11 +12,8 @@ use postgres_types::{Kind, Oid, Type};
 use serde_json::Value as Json;
 
 use crate::protocol::error::{Error, sqlstate};
-use crate::protocol::types::{self, is_string};
+use crate::protocol::types::{self, USER_OID_MIN, is_string};
 use crate::protocol::values::{Formats, array, binary, bytea, parse_bool, time_input, utf8};
-
-/// PostgreSQL's `FirstNormalObjectId`. Lower oids belong to built-in objects.
-const USER_OID_MIN: Oid = 16_384;
 
 /// A parameter of a prepared statement.
 #[derive(Clone, Debug)]
@@ -32,7 +29,7 @@ pub(crate) struct Parameter {
 pub(crate) fn declared_types(oids: &[Oid]) -> Result<Vec<Option<Type>>, Error> {
     oids.iter()
         .map(|oid| match types::from_oid(*oid) {
-            // The only types that users create are enums, whose labels are text in both formats.
+            // The only types that users create are enums and their arrays. Both are read as strings.
             None if *oid >= USER_OID_MIN => Ok(Some(Type::new(
                 "enum".to_owned(),
                 *oid,

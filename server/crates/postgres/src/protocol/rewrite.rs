@@ -2,10 +2,14 @@
 //!
 //! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
 
+use std::borrow::Cow;
+
+use kalam_link_core::statements::parameter_number;
 use kalam_sql::code_pieces;
 use kalam_sql::parse::call::is_definition;
 
 use crate::protocol::command::is_any;
+use crate::protocol::{Oid, Type};
 
 /// The pieces of a statement other than whitespace and comments, with a position among them.
 #[derive(Clone, Copy)]
@@ -67,6 +71,42 @@ pub(crate) fn shared_by_default(sql: &str) -> String {
             .any(|pair| is_any(pair[0], &["TYPE"]));
         (!has_type).then(|| (1, "SHARED TABLE".to_owned()))
     })
+}
+
+/// Replaces the arguments that are parameters of the type `void` with spaces. PostgreSQL ignores them too, because JDBC sends
+/// `{? = call f(?)}` as `f($1, $2)`.
+pub(crate) fn without_void_arguments<'a>(sql: &'a str, declared: &[Oid]) -> Cow<'a, str> {
+    let (void, mut text) = (Type::VOID.oid(), Cow::Borrowed(sql));
+    if !declared.contains(&void) {
+        return text;
+    }
+    let (starts, code) = code_pieces(sql);
+    let is_void = |piece: &str| {
+        parameter_number(piece).and_then(|number| declared.get(number.checked_sub(1)?))
+            == Some(&void)
+    };
+    // The position of the last piece that stays, and of the next piece to look at.
+    let (mut kept, mut at) = (0, 1);
+    while at + 1 < code.len() {
+        let removed = match (code[kept], code[at], code[at + 1]) {
+            ("(", piece, ")") if is_void(piece) => 1,
+            ("(", piece, ",") if is_void(piece) => 2,
+            (_, ",", piece) if is_void(piece) && matches!(code.get(at + 2), Some(&("," | ")"))) => {
+                2
+            }
+            _ => {
+                (kept, at) = (at, at + 1);
+                continue;
+            }
+        };
+        for (start, piece) in starts[at..].iter().zip(&code[at..at + removed]) {
+            let spaces = " ".repeat(piece.len());
+            text.to_mut()
+                .replace_range(*start..start + piece.len(), &spaces);
+        }
+        at += removed;
+    }
+    text
 }
 
 /// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time. Defaults and policies keep their

@@ -25,6 +25,9 @@ static VECTOR_ARRAY: LazyLock<Type> = LazyLock::new(|| {
     )
 });
 
+/// PostgreSQL's `FirstNormalObjectId`. Lower oids belong to built-in objects.
+pub(crate) const USER_OID_MIN: Oid = 16_384;
+
 /// The modifier of a type without a length or precision.
 pub(crate) const NO_MODIFIER: i32 = -1;
 

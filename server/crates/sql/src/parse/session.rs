@@ -96,6 +96,12 @@ fn set(input: &mut TokenReader<'_>) -> Result<SessionStatement, Error> {
     let is_reset = input.eat("DEFAULT") || (name == "role" && input.eat("NONE"));
     let values = if is_reset {
         Vec::new()
+    } else if name == "timezone" && input.eat("INTERVAL") {
+        let offset = input.string("an offset")?;
+        let _ = input.eat("HOUR") && input.eat("TO MINUTE");
+        vec![offset]
+    } else if name == "timezone" && input.eat_token(&Token::Minus) {
+        vec![format!("-{}", value(input)?)]
     } else {
         input.comma_separated(value)?
     };

@@ -23,7 +23,11 @@ use crate::protocol::{Error, Formats, parameters};
 
 /// The limits on the named statements and portals of a connection.
 const STATEMENTS_MAX: usize = 1_000;
-const PORTALS_MAX: usize = 16;
+const PORTALS_MAX: usize = 1_000;
+/// The number of portals whose small allocations and current batches are not counted as request memory.
+const UNCOUNTED_PORTALS_MAX: usize = 16;
+/// The estimated memory of any further portal, apart from its values and rows.
+const PORTAL_BYTES: usize = 32 << 10;
 /// The limit on the size of those statements, and on the size of the values that wait in those portals.
 const NAMED_BYTES_MAX: usize = 16 << 20;
 /// The memory of a prepared statement apart from its name and the shared [`Statement`].
@@ -44,6 +48,8 @@ pub(super) struct Portal {
     values: Vec<Option<String>>,
     values_memory: RequestReservation,
     _memory: RequestReservation,
+    /// The memory of the unsent batch, if the portal is beyond [`UNCOUNTED_PORTALS_MAX`].
+    batch_memory: Option<RequestReservation>,
     formats: Formats,
     /// The role at the time of Bind.
     role: Option<String>,
@@ -136,9 +142,11 @@ impl Connection {
         let values_memory = self
             .client
             .retain_if_large(size_of_val(&*values) + text_bytes)?;
+        let is_counted = !name.is_empty() && self.portals.len() >= UNCOUNTED_PORTALS_MAX;
+        let own_bytes = if is_counted { PORTAL_BYTES } else { 0 };
         let memory = self
             .client
-            .retain_if_large(name.len() + size_of_val(&*formats.0))?;
+            .retain_if_large(own_bytes + name.len() + size_of_val(&*formats.0))?;
         self.portals.insert(
             name,
             Box::new(Portal {
@@ -146,6 +154,7 @@ impl Connection {
                 values,
                 values_memory,
                 _memory: memory,
+                batch_memory: is_counted.then(RequestReservation::default),
                 formats,
                 role: self.settings.role().map(str::to_owned),
                 savepoints_before: 0,
@@ -218,6 +227,10 @@ impl Connection {
                 output.data_row(row, &columns, formats)
             })
             .await?;
+        if let Some(memory) = &mut portal.batch_memory {
+            *memory = RequestReservation::default();
+            *memory = self.client.retain_if_large(rows.batch_bytes())?;
+        }
         if sent == limit {
             self.client.output().send(&PortalSuspended::new());
         } else {

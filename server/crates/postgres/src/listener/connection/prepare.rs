@@ -13,7 +13,7 @@ use crate::protocol::command::Action;
 use crate::protocol::error::sqlstate;
 use crate::protocol::parameters::{Parameter, declared_types};
 use crate::protocol::types::Column;
-use crate::protocol::{Error, Oid};
+use crate::protocol::{Error, Oid, rewrite};
 
 impl Connection {
     pub(super) async fn prepare(
@@ -31,7 +31,8 @@ impl Connection {
         if let Some(statement) = self.context.statements.get(&key, &catalog) {
             return Ok(statement);
         }
-        let Ok([mut statement]) = <[Statement; 1]>::try_from(self.split(&key.text).await?) else {
+        let text = rewrite::without_void_arguments(&key.text, &key.declared);
+        let Ok([mut statement]) = <[Statement; 1]>::try_from(self.split(&text).await?) else {
             return Err(Error::new(
                 sqlstate::SYNTAX_ERROR,
                 "cannot insert multiple commands into a prepared statement",

@@ -10,7 +10,7 @@ use postgres_types::{Kind, Type};
 
 use super::time::{self, DAY_MICROS};
 use super::{array, bytea, numeric, parse_bool};
-use crate::protocol::types::{VECTOR, is_string};
+use crate::protocol::types::{USER_OID_MIN, VECTOR, is_string};
 
 /// The start of PostgreSQL's epoch, 2000-01-01, in days since 1970.
 const EPOCH_DAYS: i64 = 10_957;
@@ -54,6 +54,10 @@ pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
             format!("{months} months {days} days {micros} microseconds")
         }
         Type::JSONB => to_text(bytes.strip_prefix(&[JSONB_VERSION])?, &Type::JSON)?,
+        // An oid does not tell an enum from its array type. An array starts with a zero byte, which a label cannot.
+        _ if matches!(pg_type.kind(), Kind::Enum(_)) && bytes.first() == Some(&0) => {
+            array_to_text(bytes, &Type::TEXT_ARRAY)?
+        }
         _ if is_string(pg_type) || *pg_type == Type::JSON => str::from_utf8(bytes).ok()?.to_owned(),
         _ if *pg_type == *VECTOR => {
             let dimensions = usize::from(bytes.try_get_u16().ok()?);
@@ -123,10 +127,11 @@ fn array_to_text(bytes: &[u8], pg_type: &Type) -> Option<String> {
         return None;
     };
     let array = wire::array_from_sql(bytes).ok()?;
-    // The catalog shows a VARCHAR(n)[] column with that type, but its results are text[].
-    let is_expected = array.element_type() == element_type.oid()
-        || (is_string(element_type)
-            && Type::from_oid(array.element_type()).is_some_and(|sent| is_string(&sent)));
+    // The catalog shows an array of VARCHAR(n) or of an enum with that type, but its results are text[].
+    let sent = array.element_type();
+    let has_strings =
+        sent >= USER_OID_MIN || Type::from_oid(sent).is_some_and(|own| is_string(&own));
+    let is_expected = sent == element_type.oid() || (is_string(element_type) && has_strings);
     if !is_expected || array.dimensions().count().ok()? > 1 {
         return None;
     }
