@@ -147,6 +147,10 @@ impl Converter {
             (Cell::SpreadsheetNumber(_), data_type) if is_number(data_type) => {
                 self.number(&cell.text())
             }
+            // The server describes an array column as JSON, so only the server can check PostgreSQL's form `{a,b}`.
+            (Cell::Text(text), DataType::Json) if text.starts_with('{') && text.ends_with('}') => {
+                Some(Json::from(cell.text()))
+            }
             (_, DataType::Text | DataType::Json | DataType::File) => {
                 self.checked(Json::from(cell.text()))
             }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray as _, BooleanArray, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray as _, BooleanArray, RecordBatch, StringArray};
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{cast, is_null};
 use arrow::datatypes::{
-    DataType as ArrowType, Date32Type, Decimal128Type, Field as ArrowField, Float32Type,
+    DataType as ArrowType, Date32Type, Decimal128Type, Field as ArrowField, FieldRef, Float32Type,
     Float64Type, Int16Type, Int32Type, Int64Type, Schema, Time64MicrosecondType, TimeUnit,
     TimestampMicrosecondType,
 };
@@ -140,6 +140,20 @@ fn nearest_type(arrow: &ArrowType) -> Option<DataType> {
     })
 }
 
+/// Returns the field and the type of a list's elements, if an array column can hold them.
+pub fn list_element(arrow: &ArrowType) -> Option<(&FieldRef, DataType)> {
+    let (ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _)) =
+        arrow
+    else {
+        return None;
+    };
+    let element = match (item.data_type(), item.extension_type_name()) {
+        (ArrowType::FixedSizeBinary(16), Some("arrow.uuid")) => DataType::Uuid,
+        (other, _) => nearest_type(other).filter(|_| !other.is_nested())?,
+    };
+    Some((item, element))
+}
+
 /// An array cast to the Arrow type that [`value_at`] reads.
 pub struct NormalizedArray {
     pub values: ArrayRef,
@@ -151,6 +165,11 @@ impl NormalizedArray {
     pub fn from_array(array: &ArrayRef, data_type: DataType) -> Result<Self, Error> {
         if let DataType::Embedding(_) = data_type {
             return Self::from_lists(array, &arrow_type(data_type)).map_err(Error::Decode);
+        }
+        if let (DataType::Json, Some((item, element))) =
+            (data_type, list_element(array.data_type()))
+        {
+            return Self::lists_as_json(array, item, element);
         }
         let wanted = arrow_type(data_type);
         let is_binary_uuid =
@@ -182,6 +201,29 @@ impl NormalizedArray {
         let lost: BooleanArray = (0..array.len()).map(|row| Some(is_lost(row))).collect();
         let lost = (lost.true_count() > 0).then_some(lost);
         Ok(Self { values, lost })
+    }
+
+    /// Converts lists to JSON arrays. A list counts as lost if one of its elements does.
+    fn lists_as_json(array: &ArrayRef, item: &FieldRef, element: DataType) -> Result<Self, Error> {
+        let lists = cast(array, &ArrowType::List(Arc::clone(item))).map_err(Error::Decode)?;
+        let lists = lists.as_list::<i32>();
+        let items = Self::from_array(lists.values(), element)?;
+        let cell = |index| match value_at(&items.values, element, index) {
+            Value::BigInt(number) => Json::from(number),
+            // The number of a date or time would not show its unit.
+            other => time_text(&other).map_or_else(|| parameter_of(&other), Json::from),
+        };
+        let (mut texts, mut lost) = (Vec::new(), Vec::new());
+        for (row, ends) in lists.value_offsets().windows(2).enumerate() {
+            let mut range = ends[0] as usize..ends[1] as usize;
+            let is_valid = lists.is_valid(row);
+            texts.push(is_valid.then(|| range.clone().map(cell).collect::<Json>().to_string()));
+            lost.push(is_valid && range.any(|index| items.is_lost(index)));
+        }
+        Ok(Self {
+            values: Arc::new(StringArray::from(texts)),
+            lost: Some(BooleanArray::from(lost)).filter(|lost| lost.true_count() > 0),
+        })
     }
 
     pub fn is_lost(&self, row: usize) -> bool {

@@ -125,3 +125,39 @@ async fn pandas_timestamps_go_into_date_and_timestamp_columns() {
     let found = node.rows("SELECT * FROM t").await;
     assert_eq!(json!(found), json!([[1, 1, 1_750_000_000_000_000_i64]]));
 }
+
+#[tokio::test]
+async fn lists_and_array_literals_fill_array_columns() {
+    let node = Node::start();
+    node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, tags TEXT[], d DOUBLE[], at TIMESTAMP[])")
+        .await;
+    let mut tags = arrow::array::ListBuilder::new(arrow::array::StringBuilder::new());
+    tags.append_value([Some("a,b"), None]);
+    tags.append_null();
+    let numbers = [Some(vec![Some(0.1)]), Some(Vec::new())];
+    let numbers = ListArray::from_iter_primitive::<arrow::datatypes::Float64Type, _, _>(numbers);
+    let days = [Some(vec![Some(1)]), None];
+    let days = ListArray::from_iter_primitive::<arrow::datatypes::Date32Type, _, _>(days);
+    let columns = vec![
+        ("id", array(Int64Array::from(vec![1, 2]))),
+        ("tags", array(tags.finish())),
+        ("d", array(numbers)),
+        ("at", array(days)),
+    ];
+    write(&node, columns);
+    let csv =
+        "id,tags,d,at\n1,\"{\"\"a,b\"\",NULL}\",{0.1},\"{\"\"1970-01-02 00:00:00\"\"}\"\n2,,{},\n";
+    std::fs::write(node.path("in.csv"), csv).unwrap();
+    for file in ["in.parquet", "in.csv"] {
+        let ran = node.run(&["import", file, "--into", "io.t"]);
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert_eq!(
+            json!(node.rows("SELECT * FROM io.t ORDER BY id").await),
+            json!([
+                [1, ["a,b", null], [0.1], [86_400_000_000_i64]],
+                [2, null, [], null]
+            ]),
+        );
+        node.rows("TRUNCATE io.t").await;
+    }
+}

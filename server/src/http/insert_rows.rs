@@ -68,7 +68,7 @@ pub(super) async fn insert(
         let (executor, limits) = (&statements.executor, state.body_limits);
         let reading = limits.counted_bytes(&headers, &mut body, executor.request_memory(), &user);
         let (stream, input_memory) = reading.await?;
-        let (rows, _memory) = executor.decode_arrow(&user, stream.into()).await?;
+        let (rows, _memory) = executor.decode_arrow(&user, &table, stream.into()).await?;
         drop(input_memory);
         // The credentials may have been revoked while the body arrived.
         let credentials = authorization(&headers);

@@ -212,9 +212,14 @@ impl Executor {
     pub async fn decode_arrow(
         &self,
         user: &UserId,
+        (namespace, name): &(String, String),
         stream: Buffer,
     ) -> Result<(InputRows, RequestReservation), Error> {
-        let input = ArrowInput::parse(stream, self.state.limits.command_bytes_max)?;
+        let id = Namespace::new(namespace.as_str()).ok();
+        let id = id.and_then(|namespace| kalam_model::TableId::new(namespace, name.as_str()).ok());
+        let table = id.and_then(|id| self.state.engine.catalog().table(&id).cloned());
+        let def = table.as_ref().map(|table| &*table.def);
+        let input = ArrowInput::parse(stream, def, self.state.limits.command_bytes_max)?;
         let bytes = input.size.insert_memory_bytes();
         let memory = self.request_memory.reserve_rows(user, bytes).await?;
         Ok((input.into_rows()?, memory))

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
 use crate::array_literal::parse_array_literal;
-use crate::cast::{invalid, wrong_type};
+use crate::cast::{invalid, to_text, wrong_type};
 use crate::coerce::assignment_cast::coerce_literal;
 use crate::error::Error;
 use crate::result_types::Ty;
@@ -26,6 +26,18 @@ pub fn encode(elements: &[Value]) -> Value {
     }
     json.push(b']');
     Value::Json(String::from_utf8(json).expect("encoded values are UTF-8"))
+}
+
+/// Encodes elements for a column whose element type is not known yet. Dates and times become strings, because a number does
+/// not show its unit.
+pub fn encode_input(mut elements: Vec<Value>) -> Result<Value, Error> {
+    for element in &mut elements {
+        if let Value::Date(_) | Value::Time(_) | Value::Timestamp(_) | Value::DateTime(_) = element
+        {
+            *element = Value::Text(to_text(element)?);
+        }
+    }
+    Ok(encode(&elements))
 }
 
 pub fn decode(json: &str, element: DataType) -> Result<Vec<Value>, Error> {

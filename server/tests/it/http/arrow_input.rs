@@ -106,6 +106,28 @@ async fn a_streamed_result_of_every_type_inserts_the_same_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_fill_array_columns() {
+    let (node, root) = start(r#"CREATE TYPE mood AS ENUM ('a', 'b');
+        CREATE TABLE t (id INT PRIMARY KEY, s TEXT[], n BIGINT[], d DOUBLE[], price DECIMAL(30, 2)[], flag BOOLEAN[], at TIMESTAMP[], utc TIMESTAMPTZ[], day DATE[], clock TIME[], raw BYTEA[], u UUID[], j JSONB[], m mood[]);
+        INSERT INTO t VALUES (1, '{"a,b",NULL,é}', '{9007199254740993}', '{0.1,NaN}', '{12345678901234567890.10}', '{t,f}', '{1970-01-01T00:00:00.5}', '{2026-01-31T10:00:00Z}', '{2026-01-31}', '{10:00:00}', ARRAY[X'00ff'], ARRAY[gen_random_uuid()], '{"null",NULL,[1.0]}', '{b}');
+        INSERT INTO t (id, s, n) VALUES (2, '{}', '{NULL}')"#).await;
+    let all = "SELECT * FROM t ORDER BY id";
+    let expected = rows(&root, all).await;
+    let export = node.sql_request("root", &json!({"sql": all})).await;
+    let export = export.header("accept", "application/vnd.apache.arrow.stream");
+    let body = TestResponse::of(export).await.bytes;
+    rows(&root, "TRUNCATE t").await;
+    let response = send(&root, "t", body).await;
+    assert_eq!(rows(&root, all).await, expected, "{response}");
+
+    let id = || ("id", array(Int32Array::from(vec![3])));
+    let halves = ListArray::from_iter_primitive::<Float64Type, _, _>([Some([Some(0.5)])]);
+    let body = stream([id(), ("n", array(halves))]);
+    assert_eq!(send(&root, "t", body).await["status"], "error");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_are_stored_and_rejected_like_those_of_insert() {
     let (node, root) = start("CREATE TABLE t (id SERIAL PRIMARY KEY, owner TEXT DEFAULT CURRENT_USER(), n INT CHECK (n >= 0), code VARCHAR(2), price DECIMAL(4, 2), at TIMESTAMP, day DATE, clock TIME, j JSON, u UUID, e EMBEDDING(2), raw BYTES)").await;
     let list = |numbers: &[Option<f64>]| {

@@ -55,6 +55,10 @@ pub fn choose(
             Some(UNSIGNED_BIGINT)
         }
         (ArrowType::UInt64, New { .. }) => find_map(file, index, type_above_bigint)?.or(nearest),
+        // The server describes an array column as JSON.
+        (list, Existing(DataType::Json)) if value_encoding::list_element(list).is_some() => {
+            Some(DataType::Json)
+        }
         (list, _) if nearest.is_none() && is_list_of_floats(list) => match destination {
             Existing(embedding @ DataType::Embedding(_))
             | New {

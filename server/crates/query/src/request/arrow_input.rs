@@ -6,15 +6,17 @@
 mod ipc_stream;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch, make_array};
 use arrow::buffer::Buffer;
 use arrow::compute::kernels::length::length;
 use arrow::compute::{CastOptions, cast_with_options, sum};
-use arrow::datatypes::{DataType as ArrowType, Field, Float64Type, Int64Type};
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Float64Type, Int64Type};
 use arrow::error::ArrowError;
 use arrow::temporal_conversions::MICROSECONDS_IN_DAY;
 use kalam_link_core::{DataType, Value};
+use kalam_model::TableDef;
 use kalam_planner::Error;
 use kalam_store::arrow_types::{arrow_type, data_type_of};
 use kalam_store::arrow_values::value_reader;
@@ -39,6 +41,8 @@ enum InputType {
     Uuid,
     /// Lists of numbers, for an embedding.
     List,
+    /// Any other lists, which become the JSON form of an array.
+    Array,
 }
 
 /// A function that reads the value at a row index, or returns why it is invalid.
@@ -46,10 +50,13 @@ type ValueReader = Box<dyn Fn(usize) -> Result<Value, String>>;
 
 impl ArrowInput {
     /// Validates and measures a stream. Fails if its rows would exceed `bytes_max` in a write.
-    pub fn parse(body: Buffer, bytes_max: usize) -> Result<Self, Error> {
+    ///
+    /// `table` is the target, if this node knows it. It only allows a list of numbers to skip the JSON form, which vector
+    /// columns accept too.
+    pub fn parse(body: Buffer, table: Option<&TableDef>, bytes_max: usize) -> Result<Self, Error> {
         guarded(body.len(), || {
             let mut stream = IpcStream::open(body.clone())?;
-            let columns = stream.fields().iter().map(|field| column_of(field));
+            let columns = stream.fields().iter().map(|field| column_of(field, table));
             let columns = columns.collect::<Result<Vec<_>, _>>()?;
             let (mut batches, mut size) = (Vec::new(), InputSize::default());
             let check = |size: InputSize| match size.written_bytes_min() > bytes_max {
@@ -61,7 +68,8 @@ impl ArrowInput {
                     // An array of NULLs can have any length, so the length is checked first.
                     size.values = size.values.saturating_add(array.len());
                     check(size)?;
-                    size.heap_bytes += heap_bytes(array).map_err(invalid)?;
+                    let bytes = heap_bytes(array).map_err(invalid)?;
+                    size.heap_bytes = size.heap_bytes.saturating_add(bytes);
                     check(size)?;
                 }
                 batches.extend((batch.num_rows() > 0).then_some(batch));
@@ -110,17 +118,18 @@ impl ArrowInput {
     }
 }
 
-fn column_of(field: &Field) -> Result<(String, InputType), Error> {
-    let input_type = match field.data_type() {
-        ArrowType::FixedSizeBinary(16) if field.extension_type_name() == Some("arrow.uuid") => {
-            Some(InputType::Uuid)
+fn column_of(field: &Field, table: Option<&TableDef>) -> Result<(String, InputType), Error> {
+    let column = table.and_then(|def| def.columns.get(def.column_index(field.name())?));
+    let input_type = match list_item(field.data_type()) {
+        None => scalar_type(field),
+        Some(item) if matches!(item.data_type(), ArrowType::Dictionary(..)) => None,
+        Some(item)
+            if item.data_type().is_numeric()
+                && column.is_some_and(|own| own.element().is_none()) =>
+        {
+            Some(InputType::List)
         }
-        ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _) => {
-            item.data_type().is_numeric().then_some(InputType::List)
-        }
-        ArrowType::Dictionary(_, values) if values.is_nested() => None,
-        // The metadata is ignored. A field that claimed to be JSON would skip the validation of its strings.
-        other => data_type_of(&Field::new("", other.clone(), true)).map(InputType::Plain),
+        Some(item) => scalar_type(item).map(|_| InputType::Array),
     };
     let name = field.name();
     let input_type = input_type.ok_or_else(|| {
@@ -132,6 +141,27 @@ fn column_of(field: &Field) -> Result<(String, InputType), Error> {
     Ok((name.clone(), input_type))
 }
 
+fn list_item(data_type: &ArrowType) -> Option<&FieldRef> {
+    match data_type {
+        ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _) => {
+            Some(item)
+        }
+        _ => None,
+    }
+}
+
+fn scalar_type(field: &Field) -> Option<InputType> {
+    match field.data_type() {
+        ArrowType::FixedSizeBinary(16) if field.extension_type_name() == Some("arrow.uuid") => {
+            Some(InputType::Uuid)
+        }
+        ArrowType::Dictionary(_, values) if values.is_nested() => None,
+        other if list_item(other).is_some() => None,
+        // The metadata is ignored. A field that claimed to be JSON would skip the validation of its strings.
+        other => data_type_of(&Field::new("", other.clone(), true)).map(InputType::Plain),
+    }
+}
+
 /// Returns the size of an array's strings, bytes or lists.
 fn heap_bytes(array: &ArrayRef) -> Result<usize, ArrowError> {
     let Ok(lengths) = length(array) else {
@@ -140,10 +170,16 @@ fn heap_bytes(array: &ArrayRef) -> Result<usize, ArrowError> {
     };
     let lengths = cast(&lengths, &ArrowType::Int64)?;
     let total = sum(lengths.as_primitive::<Int64Type>()).unwrap_or(0) as usize;
-    Ok(match array.data_type().is_nested() {
-        true => total * size_of::<f32>(),
-        false => total,
-    })
+    let Some(item) = list_item(array.data_type()) else {
+        return Ok(total);
+    };
+    let mut bytes = total.saturating_mul(size_of::<f32>());
+    if !item.data_type().is_numeric() {
+        // Elements that no list uses are converted too, and there can be any number of NULLs.
+        let items = make_array(array.to_data().child_data()[0].clone());
+        bytes = bytes.max(items.len()).saturating_add(heap_bytes(&items)?);
+    }
+    Ok(bytes)
 }
 
 fn reader(input_type: InputType, array: &ArrayRef) -> Result<ValueReader, ArrowError> {
@@ -185,7 +221,30 @@ fn reader(input_type: InputType, array: &ArrayRef) -> Result<ValueReader, ArrowE
             let lists = cast(array, &ArrowType::new_list(ArrowType::Float64, true))?;
             Box::new(move |row| embedding(&lists.as_list::<i32>().value(row)))
         }
+        InputType::Array => array_reader(array)?,
     })
+}
+
+fn array_reader(array: &ArrayRef) -> Result<ValueReader, ArrowError> {
+    let item = list_item(array.data_type()).expect("the column has lists");
+    let item_type = scalar_type(item).expect("the type of the elements was checked");
+    let lists = cast(array, &ArrowType::List(Arc::clone(item)))?;
+    let lists = lists.as_list::<i32>().clone();
+    let (nulls, read) = (
+        lists.values().logical_nulls(),
+        reader(item_type, lists.values())?,
+    );
+    let element = move |index: usize| match &nulls {
+        Some(nulls) if nulls.is_null(index) => Ok(Value::Null),
+        _ => read(index),
+    };
+    Ok(Box::new(move |row| {
+        let offsets = lists.value_offsets();
+        let range = offsets[row] as usize..offsets[row + 1] as usize;
+        kalam_sql::array::check_count(range.len()).map_err(|error| error.to_string())?;
+        let elements = range.map(&element).collect::<Result<_, String>>()?;
+        kalam_sql::array::encode_input(elements).map_err(|error| error.to_string())
+    }))
 }
 
 fn embedding(numbers: &ArrayRef) -> Result<Value, String> {
