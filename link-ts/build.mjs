@@ -32,6 +32,7 @@ const FEATURES = [
 ];
 /** The directory of the module that also has offline mode. */
 const offlineWasm = join(wasm, "offline");
+const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
 const wasmFile = (directory) => join(directory, `${MODULE}_bg.wasm`);
 
 /**
@@ -66,7 +67,6 @@ function compile(directory, features = []) {
     ],
     { ...SMALL_STD, CARGO_TARGET_DIR: target },
   );
-  const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
@@ -84,6 +84,30 @@ function compile(directory, features = []) {
     ...["--one-caller-inline-max-function-size", "30"],
     ...[wasmFile(directory), "-o", wasmFile(directory)],
   ]);
+  shortenNames(directory);
+}
+
+/** Shortens the names of the module's imports and exports, which a bundle has twice, and many of which end with a hash. */
+function shortenNames(directory) {
+  const report = execFileSync(process.execPath, [
+    optimizer,
+    ...["--minify-imports-and-exports-and-modules", ...FEATURES],
+    ...[
+      "--strip-target-features",
+      wasmFile(directory),
+      "-o",
+      wasmFile(directory),
+    ],
+  ]);
+  const { imports, exports } = JSON.parse(report);
+  const imported = new Map(imports.map(([, name, short]) => [name, short]));
+  const exported = new Map(exports);
+  const glue = join(directory, `${MODULE}.js`);
+  const code = readFileSync(glue, "utf8")
+    .replace(`"./${MODULE}_bg.js":`, "a:")
+    .replace(/\b__wb\w+(?=: )/g, (name) => imported.get(name) ?? name)
+    .replace(/(?<=\bwasm\.)\w+/g, (name) => exported.get(name) ?? name);
+  writeFileSync(glue, code);
 }
 
 /** Returns the wasm, deflated and in base64. */
