@@ -153,6 +153,17 @@ const packagedWasm = {
   },
 };
 
+/** Joins the lines into which `lineLimit` splits the packed wasm, because they compress badly. */
+const packedOnOwnLine = {
+  name: "packed-on-own-line",
+  renderChunk: (code) => ({
+    code: code.replace(
+      /"(?:[\w+/=]*\\\n){10,}[\w+/=]*"/,
+      (text) => `\n${text.replaceAll("\\\n", "")}\n`,
+    ),
+  }),
+};
+
 const common = {
   outDir: dist,
   target: "es2022",
@@ -160,6 +171,11 @@ const common = {
   // Users should not have to enable the type library for `await using` themselves.
   dts: { banner: '/// <reference lib="esnext.disposable" />' },
   minify: true,
+  // Node prints the whole source line of an uncaught error.
+  esbuildOptions: (options) => {
+    options.lineLimit = 1_000;
+  },
+  plugins: [packedOnOwnLine],
   treeshake: true,
   splitting: false,
   external: ["kalam-link", "ws", "react", "@tanstack/db", "yjs", "y-protocols"],
@@ -197,7 +213,13 @@ async function bundle() {
     dts: false,
   });
   prepend("browser.cjs", JSDOM_GLOBALS);
-  await build({ ...common, format: ["esm", "cjs"], entry: entry("node") });
+  await build({
+    ...common,
+    format: ["esm", "cjs"],
+    entry: entry("node"),
+    // Size does not matter on a server, and stack traces keep their names.
+    minify: false,
+  });
   await build({ ...common, format: ["esm"], entry: entry("workerd") });
   await build({
     ...common,
