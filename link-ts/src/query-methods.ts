@@ -314,7 +314,9 @@ export class Queries<D = any> {
     table: string,
     where: object,
     column: string,
-    pieces: AsyncIterable<string> | Iterable<string>,
+    pieces:
+      | AsyncIterable<string | null | undefined>
+      | Iterable<string | null | undefined>,
     options: PiecesOptions = {},
   ): Promise<string> {
     await loadCore(this.#context.platform.loadModule);

@@ -1,5 +1,10 @@
 // Implements `streamInto`: batches the chunks of a streamed string into few writes, which send only the new text.
-import { appendTo, type Statement, updateSet } from "./build-statements.js";
+import {
+  appendTo,
+  invalid,
+  type Statement,
+  updateSet,
+} from "./build-statements.js";
 import { KalamError } from "./errors.js";
 import type { QueryOptions, Row } from "./types.js";
 
@@ -60,11 +65,13 @@ export function columnWriter(
  * settles.
  */
 export async function writePieces(
-  pieces: AsyncIterable<string> | Iterable<string>,
+  pieces: AsyncIterable<unknown> | Iterable<unknown>,
   write: (text: string) => Promise<void>,
   { pauseMs = PAUSE_MS, signal }: PiecesOptions,
 ): Promise<string> {
   let text = "";
+  /** The first half of a surrogate pair, until its second half arrives. */
+  let half = "";
   let written: string | undefined;
   let isDone = false;
   let endPause = () => {};
@@ -90,8 +97,13 @@ export async function writePieces(
     for await (const piece of pieces) {
       signal?.throwIfAborted();
       if (hasFailed) break;
-      text += piece;
-      if (writing || written === text) continue;
+      if (typeof (piece ?? "") !== "string")
+        throw invalid(`a piece has the type ${typeof piece}, not string`);
+      const added = half + (piece ?? "");
+      const whole = added.replace(/[\ud800-\udbff]$/, "");
+      half = added.slice(whole.length);
+      text += whole;
+      if (writing || !whole) continue;
       writing = catchUp();
       writing.catch(() => {
         hasFailed = true;
@@ -102,6 +114,7 @@ export async function writePieces(
     endPause();
     await writing;
   }
+  text += half;
   if (written !== text) await write(text);
   return text;
 }

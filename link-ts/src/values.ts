@@ -148,7 +148,8 @@ export function exactEvent(
 }
 
 /** Encodes a JavaScript value as a request parameter. */
-export function toCell(value: unknown): unknown {
+export function toCell(given: unknown): unknown {
+  const value = toPlain(given);
   if (value === undefined) return null;
   if (typeof value === "bigint") return value.toString();
   if (typeof value === "number" && !Number.isFinite(value))
@@ -163,8 +164,37 @@ export function toCell(value: unknown): unknown {
   return value;
 }
 
-/** Returns the bytes of a `Uint8Array` or `DataView`, and `undefined` for other values. */
+/** Converts a value that `JSON.stringify` would turn into `{}` or quote, and rejects a value that has no data. */
+function toPlain(value: unknown): unknown {
+  const isObject = typeof value === "object" && value !== null;
+  if (value instanceof Date || ArrayBuffer.isView(value)) return value;
+  // Unlike `instanceof`, the tag also works for the values of another realm.
+  const tag = Object.prototype.toString.call(value).slice(8, -1);
+  const { toJSON, then } = Object(value);
+  if (isObject && typeof toJSON === "function") return toJSON.call(value);
+  if (tag === "Set") return [...(value as Set<unknown>)];
+  if (tag === "ArrayBuffer") return new Uint8Array(value as ArrayBuffer);
+  if (tag === "Map") {
+    const map = value as Map<PropertyKey, unknown>;
+    if ([...map.keys()].every((key) => Object(key) !== key))
+      return Object.fromEntries(map);
+  }
+  const isPromise = typeof then === "function";
+  const isOpaque = isObject
+    ? tag !== "Object" && tag !== "Array" && Object.keys(value).length === 0
+    : typeof value === "function" || typeof value === "symbol";
+  if (isPromise || isOpaque)
+    throw new KalamError({
+      code: "INVALID_PARAMETER",
+      message: `a parameter has a value of type ${tag}, which cannot be stored`,
+      hint: isPromise ? "`await` it" : "convert it to text, bytes or JSON",
+    });
+  return value;
+}
+
+/** Returns the bytes of binary data, and `undefined` for other values. */
 function bytesOf(value: unknown): Uint8Array | undefined {
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
   return value instanceof Uint8Array || value instanceof DataView
     ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
     : undefined;
@@ -183,7 +213,8 @@ export function toCells(params: readonly unknown[]): unknown[] {
 }
 
 /** Encodes an array element. Objects stay objects, because a serialized one would be stored as a JSON string. */
-function toItem(item: unknown): unknown {
+function toItem(given: unknown): unknown {
+  const item = toPlain(given);
   if (item instanceof Date) return shortText(item);
   const isObject =
     typeof item === "object" &&
@@ -195,13 +226,19 @@ function toItem(item: unknown): unknown {
     : toCell(item);
 }
 
-/** A `JSON.stringify` replacer that encodes `bigint` values and typed arrays. */
+/** A `JSON.stringify` replacer that encodes `bigint` values, binary data and collections. */
 function jsonReplacer(this: Row, name: string, value: unknown): unknown {
   // Read the original value, because `value` has been through `toJSON`, which a `Buffer` defines.
   const own = this[name];
-  return typeof own === "bigint" || ArrayBuffer.isView(own)
-    ? toCell(own)
-    : value;
+  // JSON omits the methods of an object.
+  const plain = ArrayBuffer.isView(own)
+    ? own
+    : typeof value === "object"
+      ? toPlain(value)
+      : value;
+  return typeof plain === "bigint" || ArrayBuffer.isView(plain)
+    ? toCell(plain)
+    : plain;
 }
 
 /** Serializes parameters as a JSON array, or returns `undefined` if there are none. */

@@ -24,8 +24,9 @@ function typeOf(value: unknown): DataType | undefined {
 /** Encodes the values that are not `undefined`. */
 export function encodeValues(values: Row): Row {
   const cells: Row = {};
-  for (const [name, value] of Object.entries(values)) {
-    if (value === undefined) continue;
+  for (const [name, given] of Object.entries(values)) {
+    if (given === undefined) continue;
+    const value = given instanceof ArrayBuffer ? new Uint8Array(given) : given;
     cells[name] = value instanceof Uint8Array ? toBase64(value) : toCell(value);
     if (typeOf(value)) cells[TYPE + name] = typeOf(value);
   }

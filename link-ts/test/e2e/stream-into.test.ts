@@ -153,3 +153,23 @@ test("a resent append and another client's edit do not corrupt the text", async 
   await resending.as("ada").streamInto("notes", { id: 24n }, "body", tokens());
   expect(await bodyOf(24n)).toBe("once twice!");
 });
+
+test("empty chunks are skipped, half a character waits, and other types are rejected", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 25n });
+  async function* tokens() {
+    yield* [undefined, "", "a\ud83d"];
+    await until(async () => (await bodyOf(25n)) === "a", "the whole character");
+    yield* [null, "\ude42"];
+  }
+  await ada.streamInto("notes", { id: 25n }, "body", tokens());
+  expect(await bodyOf(25n)).toBe("a🙂");
+  for (const [piece, code] of [
+    [{ delta: "b" }, "INVALID_INPUT"],
+    ["\ud83d", "INVALID_PARAMETER"],
+  ])
+    await expect(
+      ada.streamInto("notes", { id: 25n }, "body", [piece as string]),
+    ).rejects.toMatchObject({ code });
+  expect(await bodyOf(25n)).toBe("a🙂");
+});

@@ -83,3 +83,34 @@ test("a date keeps its microseconds until it is modified", () => {
     expect(toCell(date)).toBe(5_000);
   }
 });
+
+test("collections, URLs and buffers are converted, also inside other values", () => {
+  const [set, url] = [new Set([1n, "a"]), new URL("https://example.test/a")];
+  const map = new Map([["k", set]]);
+  const { buffer } = Uint8Array.of(1, 2);
+  expect([set, map, url, buffer].map(toCell)).toEqual([
+    ["1", "a"],
+    '{"k":["1","a"]}',
+    url.href,
+    [1, 2],
+  ]);
+  const nested = [["1", "a"], { k: ["1", "a"] }, url.href, [1, 2]];
+  expect(toCell([set, map, url, buffer])).toEqual(nested);
+  expect(toCell({ all: [set, map, url, buffer], none: {}, method() {} })).toBe(
+    JSON.stringify({ all: nested, none: {} }),
+  );
+});
+
+test("a value without data is rejected", () => {
+  const opaque = [
+    Promise.resolve(1),
+    new Blob(["a"]),
+    /a/,
+    new Error("a"),
+    new Map([[{}, 1]]),
+    new Set().values(),
+  ];
+  const all = opaque.flatMap((value) => [value, [value], { value }]);
+  for (const value of [...all, () => 1, Symbol("a")])
+    expect(() => toCell(value)).toThrow("cannot be stored");
+});
