@@ -3,7 +3,7 @@ import type { AuthProvider } from "kalam-link";
 import { AccountRoutes } from "./account-routes.js";
 import { Auth, type SessionProvider } from "./auth.js";
 import { guarded, type KalamError } from "./errors.js";
-import type { LoginResponse } from "./http.js";
+import { ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -73,8 +73,9 @@ export interface AccountLink {
 export function parseLink(
   href: string = globalThis.location?.href ?? "",
 ): AccountLink | undefined {
+  // A hash router may have added a prefix, or percent-encoded the fragment.
   const [, action, token = ""] =
-    /#kalam_action=(signup|recover|upgrade|email)&kalam_token=([\w.-]+)/.exec(
+    /#.*kalam_action(?:=|%3D)(signup|recover|upgrade|email)(?:&|%26)kalam_token(?:=|%3D)([\w.-]+)/.exec(
       href,
     ) ?? [];
   try {
@@ -145,9 +146,13 @@ export class AccountSession {
     return () => this.#listeners.delete(listener);
   };
 
-  /** Mails a link that creates an account, or that resets the password if the address has an account. */
+  /** Mails a link that creates an account, or that resets the password if the address has an account. A guest is upgraded. */
   async signUp(email: string): Promise<void> {
-    await this.#routes.post("signup", { email });
+    await this.#exclusively(() =>
+      this.#stored?.is_guest
+        ? this.#postAsUser("email", { email })
+        : this.#routes.post("signup", { email }),
+    );
   }
 
   /** Mails a link that resets the password, if the address has an account. */
@@ -171,9 +176,11 @@ export class AccountSession {
     return this.#start(() => this.#routes.post("login", body));
   }
 
-  /** Creates a guest account. It is lost with its session, unless {@link changeEmail} upgrades it. */
+  /** Returns the signed-in user, or else creates a guest. A guest is lost with its session, unless {@link signUp} upgrades it. */
   signInAsGuest(): Promise<AccountUser> {
-    return this.#start(() => this.#routes.post("guest", {}));
+    return this.#start(
+      async () => this.#stored ?? this.#routes.post("guest", {}),
+    );
   }
 
   /** Signs in with an OIDC provider's token. The provider needs `allow_exchange`. */
@@ -280,8 +287,9 @@ export class AccountSession {
     const signOuts = this.#signOuts;
     return this.#exclusively(async () => {
       const tokens = (await request()) as Tokens;
+      // The current session keeps its retry key.
       if (signOuts === this.#signOuts)
-        this.#stored = { ...tokens, retryKey: newRequestId() };
+        this.#stored = { retryKey: newRequestId(), ...tokens };
       return userOf(tokens);
     });
   }
@@ -316,8 +324,4 @@ export class AccountSession {
 
 function userOf({ user: { id, role, email }, is_guest }: Tokens): AccountUser {
   return { id, role, email, isGuest: is_guest ?? false };
-}
-
-function ignoreUnauthorized(error: KalamError): undefined {
-  if (error.status !== 401) throw error;
 }

@@ -7,7 +7,7 @@ import {
 } from "./auth.js";
 import { invalid } from "./build-statements.js";
 import { guarded, type KalamError } from "./errors.js";
-import { Http, type LoginResponse } from "./http.js";
+import { Http, ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -262,9 +262,4 @@ export class BrowserSession {
     sessionStorage.setItem(this.#key, JSON.stringify(tab));
     for (const listener of this.#listeners) guarded(listener);
   }
-}
-
-/** Ignores a 401 and rethrows every other error. */
-function ignoreUnauthorized(error: KalamError): undefined {
-  if (error.status !== 401) throw error;
 }

@@ -176,13 +176,14 @@ export function toError(
 /** Builds the error for a response that has no SQL envelope: a rejected request, or a response from a proxy. */
 export function responseError({ status, text, json }: RawResponse): KalamError {
   const { error, message } = (json ?? {}) as ErrorBody;
-  const retryable = TEMPORARY_STATUSES.some(
-    ([min, max]) => status >= min && status <= max,
-  );
+  const isRejection = status === UNAUTHORIZED && error === "unauthorized";
+  // Any other 401 comes from a gateway, and says nothing about the credentials.
+  const retryable =
+    (status === UNAUTHORIZED && !isRejection) ||
+    TEMPORARY_STATUSES.some(([min, max]) => status >= min && status <= max);
   if (typeof error === "string" && typeof message === "string")
     return new KalamError({
-      code:
-        status === UNAUTHORIZED ? "INVALID_CREDENTIALS" : error.toUpperCase(),
+      code: isRejection ? "INVALID_CREDENTIALS" : error.toUpperCase(),
       message,
       retryable,
       status,
@@ -193,4 +194,9 @@ export function responseError({ status, text, json }: RawResponse): KalamError {
     retryable,
     status,
   });
+}
+
+/** Ignores the server's rejection of a token, and rethrows every other error. */
+export function ignoreUnauthorized(error: KalamError): undefined {
+  if (error.code !== "INVALID_CREDENTIALS") throw error;
 }

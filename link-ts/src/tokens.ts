@@ -113,7 +113,8 @@ export class TokenSource {
         step = READY;
       } catch (error) {
         this.#error = error;
-        step = machine.failed((error as KalamError).status ?? 0, Date.now());
+        const { retryable, status = 0 } = error as KalamError;
+        step = machine.failed(retryable ? 0 : status, Date.now());
       }
       session = undefined;
     }

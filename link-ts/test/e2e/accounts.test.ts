@@ -112,6 +112,57 @@ test("a session survives failed servers and lost responses, but not a password r
   });
 });
 
+test("a guest keeps the account at another sign-in, at a gateway's 401 and at sign-up", async () => {
+  // A guest's sign-up must not depend on `self_service`.
+  const own = await TestServer.start({
+    KALAMDB_ACCOUNTS_SIGN_UP: "true",
+    KALAMDB_ACCOUNTS_GUESTS: "true",
+    KALAMDB_ACCOUNTS_LINK_URL: "https://app.test/",
+    KALAMDB_MAIL_DIRECTORY: mailbox,
+  });
+  onTestFinished(() => own.dispose());
+  own.shell("-c", "CREATE USER TABLE notes (id INT PRIMARY KEY)");
+  let gateway: string | undefined;
+  const session = new AccountSession({
+    url: own.url,
+    fetch: async (url, init) =>
+      gateway ? new Response(gateway, { status: 401 }) : fetch(url, init),
+  });
+  const [guest, again] = await Promise.all([
+    session.signInAsGuest(),
+    session.signInAsGuest(),
+  ]);
+  expect(again).toEqual(guest);
+  const auth = session.authOf(guest.id);
+  const client = createClient({ url: own.url, auth });
+  await client.query("INSERT INTO notes VALUES (1)");
+
+  for (gateway of [
+    "<h1>Sign in</h1>",
+    '{"error":"Unauthorized","message":"no key"}',
+  ])
+    await expect(auth()).rejects.toMatchObject({
+      status: 401,
+      retryable: true,
+    });
+  gateway = undefined;
+  expect(session.user).toEqual(guest);
+
+  const email = "dee@example.test";
+  await session.signUp(email);
+  const link = await takeLink();
+  const { token = "" } = parseLink(link) ?? {};
+  for (const routed of [
+    link.replace("#", "#/"),
+    link.replace("#", "#!/").replaceAll("=", "%3D").replace("&", "%26"),
+  ])
+    expect(parseLink(routed)).toMatchObject({ token, action: "upgrade" });
+  const user = await session.confirm(token, PASSWORD);
+  expect(user).toEqual({ ...guest, email, isGuest: false });
+  expect(await session.signInAsGuest()).toEqual(user);
+  expect(await client.queryOne("SELECT id FROM notes")).toEqual({ id: 1 });
+});
+
 test("all tabs share a session, which survives a reload", async () => {
   const browser = await launch();
   onTestFinished(() => browser.close());
