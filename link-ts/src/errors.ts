@@ -49,7 +49,7 @@ const BRAND = Symbol.for("kalam-link.error");
 export class KalamError extends Error {
   /**
    * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`,
-   * `COMMIT_UNKNOWN`, `UNSUPPORTED`, `PROTOCOL`, `LOCAL_STORAGE` or `WRITES_LOST`.
+   * `COMMIT_UNKNOWN`, `CANCELLED`, `UNSUPPORTED`, `PROTOCOL`, `LOCAL_STORAGE` or `WRITES_LOST`.
    */
   readonly code: string;
   /** Whether a retry of the same request may succeed. */

@@ -45,12 +45,11 @@ export class OfflineDriver {
     this.#options = options;
     this.#parts = parts;
     this.#name = `kalam-link:${JSON.stringify([options.name, options.user])}`;
-    const core = {
-      write: (id: string, json: string) =>
-        this.#run((link) => link.write(id, json)),
-      dismiss: (id: string) => this.#run((link) => link.dismiss(id)),
-    };
-    this.outbox = new StoredOutbox(core, options, parts.values);
+    this.outbox = new StoredOutbox(
+      (call) => this.#run(call),
+      options,
+      parts.values,
+    );
     parts.subscriptions.offline = {
       start: (
         link,

@@ -1,4 +1,5 @@
 // The application's view of the outbox: encodes writes for the core, and keeps the lists that its events describe.
+import type { Link } from "../../wasm/offline/kalam_link_wasm.js";
 import {
   callRoutine,
   deleteFrom,
@@ -27,11 +28,8 @@ import type {
   StoredWrite,
 } from "./types.js";
 
-/** The calls of the outbox into the core. */
-export interface OutboxCore {
-  write(id: string, json: string): void;
-  dismiss(id: string): void;
-}
+/** Runs a call of the outbox into the core. */
+export type OutboxCore = (call: (link: Link) => void) => void;
 
 /** A promise with its settling functions. */
 export class Deferred<T> {
@@ -183,7 +181,24 @@ export class StoredOutbox implements Outbox {
   };
 
   dismiss(id: string): void {
-    this.#core.dismiss(id);
+    this.#core((link) => link.dismiss(id));
+  }
+
+  cancel(id: string): void {
+    this.#core((link) => link.cancel(id));
+  }
+
+  async retry(id: string): Promise<OutboxWrite> {
+    const pending = this.#pending.get(id);
+    const sql = (pending ?? this.#rejected.get(id))?.sql;
+    const write = await (pending
+      ? this.#store((link) => link.retry(), id)
+      : this.#store((link, newId) => link.resubmit(id, newId)));
+    if (!sql?.startsWith("BEGIN")) return write;
+    return {
+      id: write.id,
+      committed: () => write.committed().then(insideTransaction),
+    };
   }
 
   async flush({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
@@ -240,19 +255,24 @@ export class StoredOutbox implements Outbox {
     patches: Patch[],
     flags = "",
   ): Promise<OutboxWrite> {
-    if (this.#closed) throw this.#closed;
     const namespace = this.#namespace;
     const request = requestBody(
       sql,
       toCheckedParams(params),
       namespace === undefined ? {} : { namespace },
     );
-    const id = newRequestId();
+    const json = `{"request":${request},"patches":${JSON.stringify(patches)}${flags}}`;
+    return this.#store((link, id) => link.write(id, json));
+  }
+
+  /** Passes a write to the core, and waits until it is stored. */
+  async #store(
+    start: (link: Link, id: string) => void,
+    id = newRequestId(),
+  ): Promise<OutboxWrite> {
+    if (this.#closed) throw this.#closed;
     const { stored, outcome } = this.#progressOf(id);
-    this.#core.write(
-      id,
-      `{"request":${request},"patches":${JSON.stringify(patches)}${flags}}`,
-    );
+    this.#core((link) => start(link, id));
     await stored.promise;
     const committed = async (): Promise<QueryAnswer> => {
       const text = `{"results":${await outcome.promise}}`;

@@ -122,6 +122,10 @@ export interface Outbox<D = any> {
   readonly onChange: (listener: () => void) => () => void;
   /** Removes a rejected write. */
   dismiss(id: string): void;
+  /** Cancels a pending write. It is rejected with `CANCELLED` once the server confirms that it has not committed. */
+  cancel(id: string): void;
+  /** Moves a rejected write to the end of the outbox, with a new id. For a pending write, it ends the current delay. */
+  retry(id: string): Promise<OutboxWrite>;
   /** Resolves when all writes so far have committed or were rejected. */
   flush(options?: { signal?: AbortSignal }): Promise<void>;
 }
