@@ -4,6 +4,7 @@ import { AccountRoutes } from "./account-routes.js";
 import { Auth, type SessionProvider } from "./auth.js";
 import { guarded, type KalamError } from "./errors.js";
 import { ignoreUnauthorized, type LoginResponse } from "./http.js";
+import { dropResults, eraseUser } from "./offline/device-data.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -124,6 +125,7 @@ export class AccountSession {
   #lastChange: Promise<unknown> = Promise.resolve();
   /** The number of sign-outs. The tokens of a request from before the last one are discarded. */
   #signOuts = 0;
+  #deletedUser: string | undefined;
 
   constructor({ url, storage, name, fetch }: AccountOptions) {
     const isPage = typeof document !== "undefined";
@@ -202,11 +204,14 @@ export class AccountSession {
     );
   }
 
-  /** Deletes the account and purges its data, which cannot be undone. */
+  /** Deletes the account and purges its data, on the server and on this device. That cannot be undone. */
   deleteAccount(password?: string): Promise<void> {
     return this.#exclusively(async () => {
+      const user = this.#stored?.user.id as string;
       await this.#postAsUser("delete", { password });
+      this.#deletedUser = user;
       this.#stored = null;
+      await eraseUser(user);
     });
   }
 
@@ -238,6 +243,8 @@ export class AccountSession {
     return Object.assign(() => replace(this.#stored?.access_token), {
       replace,
       isSignedIn: () => this.#user?.id === user,
+      isDeleted: () => this.#deletedUser === user,
+      onChange: this.onChange,
     }) satisfies SessionProvider;
   }
 
@@ -248,6 +255,9 @@ export class AccountSession {
   }
 
   set #stored(stored: StoredSession | null) {
+    const before = this.#stored?.user.id;
+    if (before && before !== stored?.user.id)
+      dropResults((_, user) => user === before);
     if (this.#storage) this.#storage.setItem(this.#key, JSON.stringify(stored));
     else this.#memory = stored;
     this.#publish();

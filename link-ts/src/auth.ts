@@ -59,4 +59,7 @@ export interface SessionProvider extends AuthProvider {
   /** Returns the session's token, or a new one if that is `stale`. */
   replace(stale: string | undefined): Promise<AuthKind>;
   isSignedIn(): boolean;
+  /** Returns whether this session has deleted the user's account. */
+  isDeleted?(): boolean;
+  onChange(listener: () => void): () => void;
 }

@@ -8,6 +8,7 @@ import {
 import { invalid } from "./build-statements.js";
 import { guarded, type KalamError } from "./errors.js";
 import { Http, ignoreUnauthorized, type LoginResponse } from "./http.js";
+import { dropResults } from "./offline/device-data.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -172,6 +173,7 @@ export class BrowserSession {
     return Object.assign(provide, {
       replace,
       isSignedIn,
+      onChange: this.onChange,
     }) satisfies SessionProvider;
   }
 
@@ -258,6 +260,12 @@ export class BrowserSession {
   }
 
   #show(tab: TabSession): void {
+    const { state } = this;
+    const isSameSession =
+      tab.state.kind === "signed_in" &&
+      tab.state.user === (state as { user?: string }).user;
+    if (state.kind === "signed_in" && !isSameSession)
+      dropResults((_, user) => user === state.user);
     this.#tab = tab;
     sessionStorage.setItem(this.#key, JSON.stringify(tab));
     for (const listener of this.#listeners) guarded(listener);

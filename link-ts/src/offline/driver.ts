@@ -4,6 +4,7 @@ import {
   type Link,
   Tabs,
 } from "../../wasm/offline/kalam_link_wasm.js";
+import type { SessionProvider } from "../auth.js";
 import { invalid } from "../build-statements.js";
 import type { ClientParts } from "../client.js";
 import { guarded, KalamError } from "../errors.js";
@@ -13,6 +14,7 @@ import { newRequestId } from "../request-id.js";
 import { RETRY } from "../tokens.js";
 import type { Row } from "../types.js";
 import { WRITES_PATH } from "../write-queues.js";
+import { dropResults, storageName } from "./device-data.js";
 import type { OfflineEvent } from "./events.js";
 import { Deferred, fullName, StoredOutbox } from "./outbox.js";
 import { decodeValues, mapCells, normalize } from "./patch-values.js";
@@ -44,7 +46,7 @@ export class OfflineDriver {
   constructor(options: OfflineOptions, parts: ClientParts) {
     this.#options = options;
     this.#parts = parts;
-    this.#name = `kalam-link:${JSON.stringify([options.name, options.user])}`;
+    this.#name = storageName(options.name, options.user);
     this.outbox = new StoredOutbox(
       (call) => this.#run(call),
       options,
@@ -79,7 +81,18 @@ export class OfflineDriver {
   /** Opens the storage. The WebSocket stays open from now on, because its state tells the outbox when to retry. */
   open(): void {
     const { connection } = this.#parts;
-    const { user, cacheBytes = 50_000_000, cacheDays = 30 } = this.#options;
+    const {
+      name,
+      user,
+      cacheBytes = 50_000_000,
+      cacheDays = 30,
+    } = this.#options;
+    // A user who never returns cannot expire their own results.
+    if (!this.#options.storage)
+      dropResults(
+        (app, owner) => app === name && owner !== user,
+        Date.now() - cacheDays * DAY_MS,
+      );
     connection.onCoreEvent.add((event) => {
       if (event.type === "outbox") this.#handleEvent(event as never);
     });
@@ -107,6 +120,8 @@ export class OfflineDriver {
       if (wasConnected && !connection.isConnected) this.#batch?.abort();
       wasConnected = connection.isConnected;
       if (failure && !connection.host) this.#close(failure);
+      if (failure?.code === "INVALID_CREDENTIALS")
+        this.#run((link) => link.forgetResults());
     });
     this.#cleanups.push(release);
     this.#listen("online", (link) => link.retry());
@@ -154,6 +169,20 @@ export class OfflineDriver {
     this.#cleanups.push(() => globalThis.removeEventListener?.(type, listener));
   }
 
+  /** Deletes the results when the session of `auth` has ended, and everything when it has deleted the account. */
+  #followSession(): void {
+    const session = this.#options.auth as Partial<SessionProvider> | undefined;
+    if (!session?.onChange) return;
+    const check = () => {
+      if (session.isDeleted?.())
+        this.erase(true).catch((error) => this.#parts.connection.report(error));
+      else if (!session.isSignedIn?.())
+        this.#run((link) => link.forgetResults());
+    };
+    this.#cleanups.push(session.onChange(check));
+    check();
+  }
+
   #handleEvent(event: OfflineEvent): void {
     switch (event.kind) {
       case "scan":
@@ -179,6 +208,7 @@ export class OfflineDriver {
         this.#tabs?.announce();
         break;
       case "opened":
+        this.#followSession();
         this.opened.resolve();
         break;
       case "delay":
