@@ -18,6 +18,12 @@ const MERGE_MS = 100;
 /** The number of rows that one statement deletes. The server limits the parameters of a request. */
 const DELETED_MAX = 10_000;
 
+/** The number of rows with which an automatic compaction tests whether it can delete. Their order is random. */
+const SAMPLED_ROWS = 50;
+
+/** The number of updates that are merged in one step. `Y.mergeUpdates` takes quadratic time. */
+const MERGED_MAX = 16;
+
 /**
  * Options for a {@link YjsProvider}.
  *
@@ -32,6 +38,8 @@ export interface YjsOptions {
   docId: string;
   /** A STREAM table with `ON_DISCONNECT='DELETE'` and the columns `(doc TEXT, client BIGINT, state BYTES, PRIMARY KEY (doc, client))`. */
   presenceTable?: string;
+  /** The number of rows above which the provider compacts the document. Defaults to 500, and `Infinity` turns it off. */
+  compactRows?: number;
 }
 
 /** A row with an update of the document. */
@@ -65,13 +73,22 @@ export class YjsProvider {
   readonly #listeners = new Set<(error: KalamError) => void>();
   readonly #stop = new AbortController();
   #presence: Presence | undefined;
+  /** The updates for the next row. Without `#timer`, it has content that the server may already have. */
   #unsent: Uint8Array[] = [];
+  /** The updates that are being retried from memory. */
+  readonly #inFlight = new Set<Uint8Array>();
+  /** Whether the document has been compared with the server's rows since the last connection. */
+  #isCompared = false;
+  /** Whether the document's current transactions have started with an update from elsewhere. */
+  #isReacting = false;
+  /** The number of rows up to which no further compaction starts. */
+  #compactAt = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
     client: KalamClient,
     doc: Y.Doc,
-    { table, docId, presenceTable }: YjsOptions,
+    { table, docId, presenceTable, compactRows = 500 }: YjsOptions,
   ) {
     this.doc = doc;
     this.awareness = new Awareness(doc);
@@ -91,7 +108,7 @@ export class YjsProvider {
         ...(this.#client.outbox && { optimistic }),
       },
     );
-    this.#updates.onEdits((edits) => {
+    this.#updates.onEdits((edits, status) => {
       const rows = edits.flatMap((edit) =>
         edit.kind === "reset"
           ? edit.rows
@@ -99,20 +116,26 @@ export class YjsProvider {
             ? []
             : edit.row,
       );
-      // One malformed row must not keep the others from being applied.
-      doc.transact(() => {
-        for (const { data } of rows)
-          guarded(() => Y.applyUpdate(doc, data, this));
-      }, this);
+      this.#isCompared &&= status === "live";
+      applyAll(
+        doc,
+        rows.map(({ data }) => data),
+        this,
+      );
+      if (status === "live") this.#maintain(compactRows);
       if (this.#updates.error) this.#report(this.#updates.error);
     });
     this.synced = this.#updates.ready().then(() => {});
     this.synced.catch(() => {});
     if (doc.store.clients.size > 0)
-      this.#collect(Y.encodeStateAsUpdate(doc), undefined);
+      this.#unsent.push(Y.encodeStateAsUpdate(doc));
     doc.on("update", this.#collect);
-    globalThis.addEventListener?.("visibilitychange", this.#send, { signal });
-    if (this.#client.outbox) this.#watchRejections(this.#client.outbox);
+    doc.on("afterAllTransactions", this.#endReaction);
+    const { outbox } = this.#client;
+    const save = () => (this.#timer || outbox) && this.#send();
+    for (const type of ["visibilitychange", "beforeunload", "pagehide"])
+      globalThis.addEventListener?.(type, save, { signal });
+    if (outbox) this.#watchOfflineClient(outbox);
     if (presenceTable) this.#shareAwareness(checkTableName(presenceTable));
   }
 
@@ -127,15 +150,10 @@ export class YjsProvider {
     const rows = (await this.#updates.ready()).filter((row) => !isPending(row));
     if (rows.length < 2) return;
     const merged = new Y.Doc({ gc: this.doc.gc });
-    merged.transact(() => {
-      for (const { data } of rows) Y.applyUpdate(merged, data);
-    });
+    Y.applyUpdate(merged, merge(rows.map(({ data }) => data)));
     const ids = rows.map(({ id }) => id);
     const remove = () =>
-      [
-        `DELETE FROM ${this.#table} WHERE doc = $1 AND id = ANY($2)`,
-        [this.#docId, ids.splice(0, DELETED_MAX)],
-      ] as const;
+      [this.#delete, [this.#docId, ids.splice(0, DELETED_MAX)]] as const;
     await this.#client.transaction([
       remove(),
       [this.#insert, [this.#docId, newUuid(), Y.encodeStateAsUpdate(merged)]],
@@ -148,6 +166,7 @@ export class YjsProvider {
   destroy(): void {
     this.#send();
     this.doc.off("update", this.#collect);
+    this.doc.off("afterAllTransactions", this.#endReaction);
     this.#stop.abort();
     this.#presence?.close();
     this.awareness.destroy();
@@ -157,11 +176,81 @@ export class YjsProvider {
     return `INSERT INTO ${this.#table} (doc, id, data) VALUES ($1, $2, $3)`;
   }
 
-  readonly #collect = (update: Uint8Array, origin: unknown): void => {
+  get #delete(): string {
+    return `DELETE FROM ${this.#table} WHERE doc = $1 AND id = ANY($2)`;
+  }
+
+  readonly #collect = (
+    update: Uint8Array,
+    origin: unknown,
+    _: unknown,
+    { local }: Y.Transaction,
+  ): void => {
+    this.#isReacting ||= !local;
     if (origin === this) return;
+    // Yjs deletes redundant format marks after a remote update, even in the document of a viewer.
+    if (local && this.#isReacting && !hasInsertions(update)) {
+      if (this.#isCompared) this.#repair(update);
+      return;
+    }
     this.#unsent.push(update);
-    this.#timer ??= setTimeout(this.#send, MERGE_MS);
+    // Content from another source, such as y-indexeddb, waits for the comparison.
+    if (local || this.#updates.status !== "loading")
+      this.#timer ??= setTimeout(this.#send, MERGE_MS);
   };
+
+  readonly #endReaction = (): void => {
+    this.#isReacting = false;
+  };
+
+  /** Sends what the server lacks, once per connection, and compacts many rows. Both wait until the rows are the server's. */
+  #maintain(compactRows: number): void {
+    const { rows } = this.#updates;
+    if (rows.length <= compactRows) this.#compactAt = 0;
+    if (rows.some(isPending)) return;
+    if (!this.#isCompared) {
+      this.#isCompared = true;
+      if (!this.#timer) this.#unsent = [];
+      const stored = new Y.Doc();
+      applyAll(stored, [
+        ...rows.map(({ data }) => data),
+        ...this.#unsent,
+        ...this.#inFlight,
+      ]);
+      // Unlike the difference of the state vectors, the resulting update has only the deletions that are new.
+      stored.on("update", this.#repair);
+      Y.applyUpdate(
+        stored,
+        Y.encodeStateAsUpdate(this.doc, Y.encodeStateVector(stored)),
+      );
+    }
+    if (rows.length <= Math.max(compactRows, this.#compactAt)) return;
+    // A failure, as that of a viewer, loses nothing. The next attempt waits for twice as many rows.
+    this.#compactAt = 2 * rows.length;
+    const ids = rows.slice(0, SAMPLED_ROWS).map(({ id }) => id);
+    // If the user cannot delete the rows, or another user has just done so, a compaction would only add a copy.
+    this.#client
+      .query(`BEGIN; ${this.#delete}; ROLLBACK`, [this.#docId, ids])
+      .then(({ results }) =>
+        results[1]?.row_count === ids.length ? this.compact() : undefined,
+      )
+      .catch(() => {});
+  }
+
+  /** Sends an update that is not an edit of this user. It needs no outbox, because the next comparison would find it again. */
+  readonly #repair = (update: Uint8Array): void => {
+    this.#write(update).catch((error: KalamError) => {
+      if (error.code !== "PERMISSION_DENIED") this.#fail(error);
+      else if (hasInsertions(update)) this.#report(error);
+    });
+  };
+
+  #write(update: Uint8Array): Promise<unknown> {
+    this.#inFlight.add(update);
+    return this.#client
+      .writeWithRetry(this.#insert, [this.#docId, newUuid(), update])
+      .finally(() => this.#inFlight.delete(update));
+  }
 
   readonly #send = (): void => {
     clearTimeout(this.#timer);
@@ -170,17 +259,21 @@ export class YjsProvider {
     const row = {
       doc: this.#docId,
       id: newUuid(),
-      data: Y.mergeUpdates(this.#unsent.splice(0)),
+      data: merge(this.#unsent.splice(0)),
     };
     const params = Object.values(row);
     const patches = [
       { table: this.#table, op: "insert", key: row, values: row } as const,
     ];
     const { outbox } = this.#client;
-    const send = () => this.#client.writeWithRetry(this.#insert, params);
+    const send = () => this.#write(row.data);
+    const options = { patches, isIdempotent: true };
     const written = outbox
       ? outbox
-          .transaction([[this.#insert, params]], { patches })
+          .transaction(
+            [[`${this.#insert} ON CONFLICT DO NOTHING`, params]],
+            options,
+          )
           .catch((error: KalamError) => {
             if (error.code !== "STATEMENT_TOO_LARGE") throw error;
             // Yjs accepts updates in any order, so this one can bypass the outbox.
@@ -190,8 +283,11 @@ export class YjsProvider {
     written.catch((error: KalamError) => this.#fail(error));
   };
 
-  /** Stops when an update is rejected. It can come from another tab or page load, whose pending updates the document has. */
-  #watchRejections(outbox: Outbox): void {
+  /**
+   * Reports a document that is too large for the device, and stops when an update is rejected. That update can come from another
+   * tab or page load, whose pending updates the document has.
+   */
+  #watchOfflineClient(outbox: Outbox): void {
     const known = new Set(outbox.rejected.map(({ id }) => id));
     const remove = outbox.onChange(() => {
       const rejected = outbox.rejected.find(
@@ -202,7 +298,11 @@ export class YjsProvider {
       );
       if (rejected) this.#fail(rejected.error);
     });
-    this.#stop.signal.addEventListener("abort", remove);
+    const removeOther = this.#client.onError((error) => {
+      if (error.subject === this.#updates.id) this.#report(error);
+    });
+    for (const one of [remove, removeOther])
+      this.#stop.signal.addEventListener("abort", one);
   }
 
   /** Stops after an update was lost, because later updates depend on it. */
@@ -264,6 +364,31 @@ export class YjsProvider {
       });
     for (const listener of this.#listeners) guarded(() => listener(error));
   }
+}
+
+/** Applies updates that are in any order. One by one, each would wait for its predecessors, which takes quadratic time. */
+function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
+  let all = updates;
+  try {
+    all = [merge(updates)];
+  } catch {
+    // One malformed row must not keep the others from being applied.
+  }
+  for (const update of all) guarded(() => Y.applyUpdate(doc, update, origin));
+}
+
+function merge(updates: Uint8Array[]): Uint8Array {
+  const half = updates.length >> 1;
+  return Y.mergeUpdates(
+    updates.length > MERGED_MAX
+      ? [merge(updates.slice(0, half)), merge(updates.slice(half))]
+      : updates,
+  );
+}
+
+/** An update starts with the number of clients whose insertions it has. */
+function hasInsertions(update: Uint8Array): boolean {
+  return update[0] !== 0;
 }
 
 /** Returns a random UUID. `crypto.randomUUID` would require a secure context. */

@@ -208,6 +208,9 @@ export class OfflineDriver {
         this.#tabs?.announce();
         break;
       case "opened":
+        this.outbox
+          .recover()
+          .catch((error) => this.#parts.connection.report(error));
         this.#followSession();
         this.opened.resolve();
         break;

@@ -17,6 +17,7 @@ import { requestBody } from "../run-query.js";
 import { inTransaction, paramsOf, withoutBegin } from "../transaction.js";
 import type { QueryAnswer, Row, TransactionStatement } from "../types.js";
 import { toCheckedParams, type ValueOptions } from "../values.js";
+import { localItems, storageName, takeLocalItems } from "./device-data.js";
 import type { ErrorJson, WriteEvent } from "./events.js";
 import { decodeValues, encodeValues, encodeWritten } from "./patch-values.js";
 import type {
@@ -70,6 +71,8 @@ export class StoredOutbox implements Outbox {
   readonly #core: OutboxCore;
   readonly #values: ValueOptions;
   readonly #namespace: string | undefined;
+  /** The prefix of the writes in `localStorage`. A custom storage may be encrypted, so it has none. */
+  readonly #journal: string | undefined;
   readonly #keys: Map<string, readonly string[]>;
   readonly #progress = new Map<string, Progress>();
   readonly #pending = new Map<string, StoredWrite>();
@@ -83,12 +86,13 @@ export class StoredOutbox implements Outbox {
 
   constructor(
     core: OutboxCore,
-    { keys = {}, namespace }: OfflineOptions,
+    { keys = {}, namespace, name, user, storage }: OfflineOptions,
     values: ValueOptions,
   ) {
     this.#core = core;
     this.#values = values;
     this.#namespace = namespace;
+    this.#journal = storage ? undefined : storageName(name, user);
     // A generated name is exact, although it has no quotes.
     const exact = (table: string) =>
       table.includes(".") ? table : fullName(table, namespace);
@@ -140,7 +144,10 @@ export class StoredOutbox implements Outbox {
 
   async transaction(
     statements: readonly TransactionStatement[],
-    { patches = [] }: { patches?: readonly Patch[] } = {},
+    {
+      patches = [],
+      isIdempotent = false,
+    }: { patches?: readonly Patch[]; isIdempotent?: boolean } = {},
   ): Promise<OutboxWrite> {
     const { sql, hasExecute } = inTransaction(statements);
     if (statements.length === 0 || hasExecute)
@@ -151,6 +158,8 @@ export class StoredOutbox implements Outbox {
     const { id, committed } = await this.#add(
       { sql, params: paramsOf(statements) },
       encoded,
+      "",
+      isIdempotent,
     );
     return {
       id,
@@ -209,6 +218,12 @@ export class StoredOutbox implements Outbox {
     if (this.#closed) throw this.#closed;
   }
 
+  /** Stores the idempotent writes that an unloaded page has left behind. */
+  async recover(): Promise<void> {
+    const writes = this.#journal ? takeLocalItems(this.#journal) : [];
+    await Promise.all(writes.map((json) => this.#write(json, true)));
+  }
+
   /** Applies an event from the core. */
   handleEvent({ kind, write: id, detail }: WriteEvent): void {
     const { stored, outcome } = this.#progressOf(id);
@@ -254,6 +269,7 @@ export class StoredOutbox implements Outbox {
     { sql, params }: Statement,
     patches: Patch[],
     flags = "",
+    isIdempotent = false,
   ): Promise<OutboxWrite> {
     const namespace = this.#namespace;
     const request = requestBody(
@@ -262,7 +278,24 @@ export class StoredOutbox implements Outbox {
       namespace === undefined ? {} : { namespace },
     );
     const json = `{"request":${request},"patches":${JSON.stringify(patches)}${flags}}`;
-    return this.#store((link, id) => link.write(id, json));
+    return this.#write(json, isIdempotent);
+  }
+
+  /**
+   * Stores a write. A page can unload before IndexedDB has committed, so `localStorage`, which is synchronous, has a copy until
+   * then. Both may end up with the write, so it must be idempotent.
+   */
+  async #write(json: string, isIdempotent: boolean): Promise<OutboxWrite> {
+    const id = newRequestId();
+    const items = isIdempotent && this.#journal ? localItems() : undefined;
+    try {
+      items?.setItem(this.#journal + id, json);
+    } catch {
+      // `localStorage` is full. The write is as safe as any other.
+    }
+    return this.#store((link) => link.write(id, json), id).finally(() =>
+      items?.removeItem(this.#journal + id),
+    );
   }
 
   /** Passes a write to the core, and waits until it is stored. */
