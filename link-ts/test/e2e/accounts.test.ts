@@ -205,3 +205,72 @@ test("all tabs share a session, which survives a reload", async () => {
   );
   expect(await context.cookies()).toEqual([]);
 });
+
+test("an ended session drops its results from the device, and a deletion erases everything", async () => {
+  const browser = await launch();
+  onTestFinished(() => browser.close());
+  const site = await serveBeside(
+    server.url,
+    join(import.meta.dirname, "../../dist"),
+    {
+      "/index.html": `<!doctype html><script type="module">
+      import { AccountSession } from "/accounts.js";
+      import { createOfflineClient } from "/offline.js";
+      const url = location.origin;
+      globalThis.session = new AccountSession({ url });
+      globalThis.start = async () => {
+        const user = session.user.id;
+        globalThis.client = await createOfflineClient({ url, auth: session.authOf(user), name: "app", user, keys: { notes: ["id"] } });
+        await client.live("SELECT id FROM notes").ready();
+      };
+      globalThis.write = (id) => client.outbox.insert("notes", { id }).then(() => {});
+      const result = (request) => new Promise((resolve) => { request.onsuccess = () => resolve(request.result); });
+      globalThis.kinds = async () => {
+        const database = await result(indexedDB.open((await indexedDB.databases())[0].name));
+        const keys = await result(database.transaction("entries").objectStore("entries").getAllKeys());
+        database.close();
+        return [...new Set(keys.map((key) => key.split("/")[0]))].join();
+      };
+    </script>`,
+    },
+  );
+  const email = "eve@example.test";
+  const other = new AccountSession({ url: server.url });
+  await other.signUp(email);
+  await other.confirm(await takeToken(), "first password");
+  const page = await (await newProfile(browser)).newPage();
+  const stores = (kinds: string) =>
+    until(async () => (await page.evaluate("kinds()")) === kinds, kinds);
+  await page.goto(site);
+  await page.evaluate(
+    `session.signIn("${email}", "first password").then(start).then(() => write(1))`,
+  );
+  await stores("committed,index,outbox,result");
+
+  await other.changePassword("first password", PASSWORD);
+  await until(() => page.evaluate("session.user === null"), "the sign-out");
+  await page.evaluate("write(2)");
+  await stores("outbox,pending");
+  await page.reload();
+  await page.evaluate(
+    `session.signIn("${email}", "${PASSWORD}").then(start).then(() => client.outbox.flush())`,
+  );
+  expect(
+    await page.evaluate(
+      "client.queryOne('SELECT count(*)::INT AS count FROM notes')",
+    ),
+  ).toEqual({ count: 2 });
+  await stores("committed,index,outbox,result");
+
+  // No client is open.
+  await page.reload();
+  await page.evaluate("session.signOut()");
+  await stores("outbox");
+  await page.evaluate(`session.signIn("${email}", "${PASSWORD}").then(start)`);
+  await page.evaluate(`session.deleteAccount("${PASSWORD}")`);
+  await until(
+    () => page.evaluate("client.outbox.error?.code === 'DISCONNECTED'"),
+    "the closed client",
+  );
+  expect(await page.evaluate("kinds()")).toBe("");
+});

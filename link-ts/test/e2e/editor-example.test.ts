@@ -26,7 +26,7 @@ beforeAll(async () => {
   server.shell(
     "-c",
     `CREATE USER 'anna' WITH PASSWORD '${people.anna}'; CREATE USER 'ben' WITH PASSWORD '${people.ben}';
-    INSERT INTO editor.documents (id, title) VALUES ('welcome', 'Welcome'), ('plain', 'Plain'), ('large', 'Large'), ('locked', 'Locked');
+    INSERT INTO editor.documents (id, title) VALUES ('welcome', 'Welcome'), ('plain', 'Plain'), ('large', 'Large'), ('locked', 'Locked'), ('hasty', 'Hasty');
     INSERT INTO editor.members SELECT name, id FROM editor.documents, (VALUES ('anna'), ('ben')) AS people (name)`,
   );
   const options = ["--outDir", dist, "--emptyOutDir", "--logLevel", "error"];
@@ -203,4 +203,25 @@ test("an update that is too large for the outbox is sent, and a rejection after 
   );
   proxy.setOffline(false);
   await page.waitForSelector("[role=alert]:has-text('unlocked')");
+});
+
+test("the last edit before a reload survives, even if IndexedDB has not stored it", async () => {
+  const page = await signIn(
+    "anna",
+    await serveBeside(server.url, dist),
+    "hasty",
+  );
+  await typeAt(page, "End", "a");
+  await until(() => countUpdates("hasty") === 1, "the update");
+  // From now on, no transaction of this page finishes.
+  await page.evaluate(
+    "IDBDatabase.prototype.transaction = () => ({ objectStore: () => ({ get: () => ({}), getAll: () => ({}), getAllKeys: () => ({}) }) }); 0",
+  );
+  await page.keyboard.type("b");
+  await page.reload();
+  await shows(page, "ab");
+  await until(() => countUpdates("hasty") === 2, "the last update");
+  expect(await page.evaluate("Object.keys(localStorage).join()")).not.toContain(
+    "kalam-link:",
+  );
 });

@@ -399,3 +399,72 @@ test("a stored call shows its patches, survives a reload and commits once", asyn
   await shows(page, "A");
   expect(device.titles()).toBe("A");
 });
+
+test("new rows that tie in ORDER BY are shown in the order of their writes", async () => {
+  const device = await Device.start();
+  const page = await device.openTab();
+  await page.evaluate(`globalThis.lists = ["at", "at DESC", "at, id"].map((order) =>
+    client.live("SELECT * FROM tasks ORDER BY " + order, [], { optimistic: { table: "tasks", map: (row) => row } }));
+    Promise.all(lists.map((list) => list.ready()))`);
+  device.proxy.setOffline(true);
+  await page.evaluate(
+    "[30, 10, 60, 50, 20, 40].forEach((id, index) => add(id, String(index + 1)))",
+  );
+  await becomes(
+    page,
+    "lists.map(({ rows }) => rows.map(({ title }) => title).join(''))",
+    ["123456", "654321", "123456"],
+  );
+});
+
+test("a write that a proxy blocks can be cancelled in any tab, and retried once", async () => {
+  const device = await Device.start();
+  await device.context.route("**/writes", (route) =>
+    route.request().postData()?.includes("blocked")
+      ? route.fulfill({
+          status: 403,
+          headers: { "access-control-allow-origin": "*" },
+        })
+      : route.continue(),
+  );
+  const [first, second] = [await device.openTab(), await device.openTab()];
+  await first.evaluate(
+    "Promise.all([add(1, 'a'), add(2, 'blocked'), add(3, 'c')]).then(() => {})",
+  );
+  await shows(second, "a,blocked*,c*");
+  await second.evaluate("outbox.cancel(outbox.pending[0].id)");
+  for (const page of [first, second]) {
+    await shows(page, "a,c");
+    await becomes(page, "outbox.rejected.map(({ error }) => error.code)", [
+      "CANCELLED",
+    ]);
+  }
+  await device.context.unrouteAll();
+  const id = await first.evaluate("outbox.rejected[0].id");
+  const retries = [first, second].map((page) =>
+    failureOf(page, `outbox.retry("${id}").then((write) => write.committed())`),
+  );
+  expect((await Promise.all(retries)).sort()).toEqual(["NOT_FOUND", "none"]);
+  expect(device.titles()).toBe("a,c,blocked");
+  await becomes(second, "outbox.rejected.length + outbox.pending.length", 0);
+  expect(
+    await first.evaluate("dump().then((all) => Object.keys(all).join())"),
+  ).not.toContain("cancelled");
+});
+
+test("a client expires the results of other users, but not their pending writes", async () => {
+  const [device, other] = [await Device.start(), await Device.start()];
+  const page = await device.openTab();
+  await page.evaluate("add(1, 'diary')");
+  await isStored(page, "diary");
+  device.proxy.setOffline(true);
+  await page.evaluate("add(2, 'unsent').then(() => client.close())");
+  await page.clock.setFixedTime(Date.now() + 31 * 86_400_000);
+  await device.openTab({ user: other.user });
+  await isStored(page, "diary", false);
+  const left = JSON.stringify(await page.evaluate("dump()"));
+  expect([left.includes("diary"), left.includes("unsent")]).toEqual([
+    false,
+    true,
+  ]);
+});
