@@ -1,6 +1,6 @@
 import type { Outbox } from "kalam-link/offline";
 import { useLiveList, useLiveQuery } from "kalam-link/react";
-import { type UIEvent, useLayoutEffect, useRef } from "react";
+import { useEffect, useLayoutEffect, useRef } from "react";
 import { useDisplayNames } from "./display-names";
 import { Line } from "./message-line";
 import { useUnsent } from "./outbox";
@@ -44,9 +44,15 @@ export function Messages(props: {
   useLayoutEffect(() => {
     if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
   }, [unsent.length]);
-  const scrolled = ({ currentTarget: box }: UIEvent) => {
-    if (box.scrollHeight + box.scrollTop < 2 * box.clientHeight) loadMore();
+  const scrolled = () => {
+    const box = history.current;
+    if (box && box.scrollHeight + box.scrollTop < 2 * box.clientHeight)
+      loadMore();
   };
+  // The user may have scrolled to the top while the list was loading, and no further scroll event follows.
+  useEffect(() => {
+    if (status === "live" && hasMore && !isLoadingMore) scrolled();
+  });
 
   if (error) return <p role="alert">{error.message}</p>;
   const isEmpty = status === "live" && rows.length + unsent.length === 0;
