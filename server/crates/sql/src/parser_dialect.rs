@@ -181,6 +181,13 @@ impl Dialect for KalamDialect {
         explicit || (!is_clause && self.is_table_alias(kw, parser))
     }
 
+    // Otherwise the `ON` in `INSERT … SELECT 1 ON CONFLICT` would be an alias.
+    fn is_select_item_alias(&self, explicit: bool, kw: &Keyword, parser: &mut Parser<'_>) -> bool {
+        let is_clause =
+            *kw == Keyword::ON && is_keyword(&parser.peek_token_ref().token, Keyword::CONFLICT);
+        explicit || (!is_clause && self.is_column_alias(kw, parser))
+    }
+
     /// Stops sqlparser from retrying these keywords as function names after their own syntax failed to parse.
     fn is_reserved_for_identifier(&self, keyword: Keyword) -> bool {
         RESERVED_FOR_IDENTIFIER.contains(&keyword)

@@ -400,3 +400,18 @@ async fn void_arguments_and_binary_enum_arrays_are_read() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_store_upserts_with_untyped_epoch_seconds() {
+    let (node, mut client) = start("CREATE TABLE t (sid TEXT PRIMARY KEY, expire TIMESTAMP)").await;
+    let upsert = "INSERT INTO t (expire, sid) SELECT to_timestamp($1), $2 ON CONFLICT (sid) DO UPDATE SET expire = to_timestamp($1)";
+    for seconds in ["1767225600", "1767312000"] {
+        client.queue(upsert, &[seconds, "a"], 0);
+        assert_eq!(client.sync().await["error"], Value::Null);
+    }
+    let found = client
+        .ok("SELECT sid FROM t WHERE expire = '2026-01-02'")
+        .await;
+    assert_eq!(found, json!([["a"]]));
+    node.stop().await;
+}

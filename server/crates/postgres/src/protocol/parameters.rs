@@ -23,6 +23,8 @@ pub(crate) struct Parameter {
     /// The type as which the value is read. A string is read as the type that the statement expects.
     read_as: Type,
     expected: Option<Type>,
+    /// Whether a string that holds a number is read as that number.
+    may_be_number: bool,
 }
 
 /// Returns the types of a Parse message. `None` leaves the type to the server.
@@ -65,6 +67,7 @@ impl Parameter {
             pg_type,
             read_as,
             expected,
+            may_be_number: false,
         }
     }
 
@@ -77,6 +80,11 @@ impl Parameter {
     pub(crate) fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
         if self.is_base64() {
             return Ok(text.into());
+        }
+        if self.may_be_number
+            && let Some(Ok(number)) = text.map(str::parse::<serde_json::Number>)
+        {
+            return Ok(Json::Number(number));
         }
         match to_json(
             text,
@@ -152,6 +160,19 @@ impl Parameter {
             }
             Type::FLOAT4 | Type::FLOAT8 => format!("CAST({placeholder} AS DOUBLE)"),
             _ => format!("CAST({placeholder}::TEXT AS {})", self.read_as.name()),
+        }
+    }
+}
+
+/// Lets the string parameter of `to_timestamp($1)` hold seconds, as in PostgreSQL. It can still hold a date and time.
+pub(crate) fn accept_epoch_seconds(sql: &str, parameters: &mut [Parameter]) {
+    for call in kalam_sql::code_pieces(sql).1.windows(4) {
+        if call[0].eq_ignore_ascii_case("to_timestamp")
+            && (call[1], call[3]) == ("(", ")")
+            && let Some(index) = parameter_number(call[2]).and_then(|number| number.checked_sub(1))
+            && let Some(parameter) = parameters.get_mut(index)
+        {
+            parameter.may_be_number = is_string(&parameter.pg_type);
         }
     }
 }

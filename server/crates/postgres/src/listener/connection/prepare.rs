@@ -11,7 +11,7 @@ use crate::listener::statement::{CacheKey, Statement};
 use crate::listener::{catalog, query_error};
 use crate::protocol::command::Action;
 use crate::protocol::error::sqlstate;
-use crate::protocol::parameters::{Parameter, declared_types};
+use crate::protocol::parameters::{Parameter, accept_epoch_seconds, declared_types};
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Oid, rewrite};
 
@@ -40,6 +40,7 @@ impl Connection {
         };
         self.transaction.check_usable(&statement.command)?;
         statement.parameters = self.parameters(&statement, &key.declared).await?;
+        accept_epoch_seconds(&statement.sql, &mut statement.parameters);
         let statement = Arc::new(statement);
         self.context.statements.insert(key, &catalog, &statement);
         Ok(statement)
