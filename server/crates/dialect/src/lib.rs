@@ -29,6 +29,7 @@ pub use common::scalar_values::{decimal_scalar, scalar_of, unnamed_column};
 pub use common::wire_types::{declared_type, wire_type, wire_type_of};
 pub use error::Error;
 pub use limits::batch_bytes::limit_batch_bytes;
+pub use limits::nested_aliases::rename_nested_aliases;
 pub use limits::plan_size::{check_nodes, check_plan};
 pub use limits::reduce_batch_rows::reduced_batch_rows;
 pub use limits::syntax_size::check_syntax;

@@ -9,6 +9,7 @@ pub mod cancellation;
 pub(crate) mod filter_growth;
 pub(crate) mod function_result_size;
 pub mod memory;
+pub(crate) mod nested_aliases;
 pub(crate) mod nested_types;
 pub(crate) mod plan_size;
 pub(crate) mod reduce_batch_rows;

@@ -221,6 +221,10 @@ impl<'a> NameScope<'a> {
             });
         }
         rewrite_operators(&mut query)?;
+        kalam_dialect::rename_nested_aliases(&mut query, &|name: &str| {
+            let function = self.state.scalar_functions().get(name)?;
+            Some(function.name().to_owned())
+        });
         self.nodes.set(self.nodes.get() + check_syntax(&query)?);
         check_nodes(self.nodes.get())?;
         let statement = ast::Statement::Query(Box::new(query));
