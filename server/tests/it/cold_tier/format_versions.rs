@@ -1,6 +1,7 @@
 //! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
 //! by the `content*.sql` files next to them.
 
+mod char_and_auto_policies;
 mod integrity;
 mod postgres_schemas;
 
