@@ -35,7 +35,8 @@ eventually has_voters $survivors
 eventually is_balanced
 follow "Check the result"
 printed mismatch && false
-printed "Found 0 violation"
+printed 'violation.*row_key'
+printed '^ chat\.messages ' && false
 eventually kalam doctor
 has_messages alice 200
 has_messages bob 200

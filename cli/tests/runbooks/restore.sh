@@ -25,4 +25,5 @@ has_messages bob 200
 follow "Check the result"
 printed 'messages.* 400'
 printed healthy
-printed "Found 0 violation"
+printed 'violation.*row_key'
+test -z "$(rows "CHECK DATABASE")"
