@@ -77,10 +77,18 @@ test("checkpoints and memories are private, and are erased with their user", {
   );
   expect(await alan("Hello")).toBe("Messages so far: 1. I remember: nothing.");
 
-  const filesOfGrace = () =>
-    readdirSync(server().folder, { recursive: true, encoding: "utf8" }).filter(
-      (path) => /grace.*\.parquet$/.test(path),
-    );
+  const filesOfGrace = (): string[] => {
+    try {
+      return readdirSync(server().folder, {
+        recursive: true,
+        encoding: "utf8",
+      }).filter((path) => /grace.*\.parquet$/.test(path));
+    } catch (error) {
+      // The server has removed a directory during the listing.
+      if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
+      return filesOfGrace();
+    }
+  };
   for (const table of TABLES)
     await root.query(`STORAGE FLUSH TABLE ai.${table}`);
   await until(
