@@ -107,7 +107,22 @@ test-js: setup-rust setup-clients setup-js ui
 	npm run --silent --workspace ui test
 	npm run --silent --workspace kalam-postgres-clients test
 
-check: check-rust check-js
+check: check-rust check-js check-python
+
+# bench/scripts/pyproject.toml lists the checked scripts. The directory's name has the versions, so a change installs them again.
+RUFF := 0.17.8
+MYPY := 2.5.0
+PYTHON_LINT := $(HOME)/.cache/kalamdb/ruff-$(RUFF)-mypy-$(MYPY)
+
+$(PYTHON_LINT)/bin/mypy:
+	python3 -m venv --clear $(PYTHON_LINT)
+	$(PYTHON_LINT)/bin/pip install --quiet --disable-pip-version-check ruff==$(RUFF) mypy==$(MYPY)
+
+.PHONY: check-python
+check-python: $(PYTHON_LINT)/bin/mypy
+	$(PYTHON_LINT)/bin/ruff format --no-cache --check bench/scripts
+	$(PYTHON_LINT)/bin/ruff check --no-cache bench/scripts
+	cd bench/scripts && $(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache
 
 check-rust: lint-rust
 	cargo test --quiet --locked --package kalam-tidy

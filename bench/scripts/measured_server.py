@@ -2,17 +2,31 @@
 
 import http.client
 import json
+import mmap
 import os
 import re
 import subprocess
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 PASSWORD = "password-of-measurements"
 # The scripts repeat their queries, so the result cache is off.
 SETTINGS = {"KALAMDB_ROOT_PASSWORD": PASSWORD, "KALAMDB_DURABILITY": "relaxed", "KALAMDB_LIMITS_RESULT_CACHE_BYTES": "0"}
+
+# The message of the standard library's debug assertions, and the symbol of a function that every optimisation level inlines.
+UNOPTIMISED_MARKERS = [b"unsafe precondition(s) violated", b"Option$LT$T$GT$7is_some17h"]
+
+
+def contains(binary: Path, marker: bytes) -> bool:
+    with binary.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
+        return content.find(marker) >= 0
+
+
+def is_optimised(binary: Path) -> bool:
+    return not any(contains(binary, marker) for marker in UNOPTIMISED_MARKERS)
 
 
 def run(*command: str) -> str:
@@ -26,17 +40,21 @@ def psql(url: str, *statements: str) -> str:
 
 
 class Server:
-    def __init__(self, program: str, data: Path) -> None:
+    def __init__(self, program: str, data: Path, **settings: str) -> None:
         self.program, self.data, self.log = program, data, data / "log"
-        self.start()
+        # A command that runs the server from its next start on, such as a profiler.
+        self.launcher: Sequence[str] = []
+        self.start(**settings)
 
     def start(self, **settings: str) -> None:
         environment = SETTINGS | settings
-        arguments = [self.program, "--port", "0", "--data-dir", str(self.data)]
+        arguments = [*self.launcher, self.program, "--port", "0", "--data-dir", str(self.data)]
         self.began = time.perf_counter()
         self.process = subprocess.Popen(arguments, env=environment, stdout=subprocess.PIPE, stderr=self.log.open("w"), text=True)
         assert self.process.stdout
-        self.address = self.process.stdout.readline().split("//")[1].strip()
+        announcement = self.process.stdout.readline()
+        assert "//" in announcement, f"the server did not start: {self.log.read_text()}"
+        self.address = announcement.split("//")[1].strip()
         self.start_s = time.perf_counter() - self.began
         self.threads, self.headers = threading.local(), {"Content-Type": "application/json"}
         self.headers["Authorization"] = "Bearer " + self.sign_in("root")
@@ -47,6 +65,9 @@ class Server:
     def listen(self, **settings: str) -> int:
         """Restarts the server with the PostgreSQL listener, and returns its port."""
         self.restart(KALAMDB_POSTGRES_LISTEN="127.0.0.1:0", **settings)
+        return self.postgres_port()
+
+    def postgres_port(self) -> int:
         return int(re.findall(r"PostgreSQL clients.*:(\d+)", self.log.read_text())[0])
 
     def stop(self) -> None:

@@ -1,0 +1,1 @@
+"""The modules of measure-app-queries.py and publish-benchmarks.py."""
