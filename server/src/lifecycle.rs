@@ -425,6 +425,7 @@ fn limits(config: &Config) -> Limits {
         statement_cache_bytes: config.limits.statement_cache_bytes,
         plan_cache_bytes: config.limits.plan_cache_bytes,
         result_cache_bytes: config.limits.result_cache_bytes,
+        result_cache_rows_min: Limits::default().result_cache_rows_min,
         direct_rows_max: config.limits.direct_rows_max,
         transaction_timeout_ms: config.limits.transaction_timeout_ms,
         transaction_memory_bytes: config.limits.transaction_memory_bytes,

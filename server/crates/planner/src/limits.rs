@@ -44,6 +44,8 @@ pub struct Limits {
     pub plan_cache_bytes: u64,
     /// The size of the cache of query results.
     pub result_cache_bytes: u64,
+    /// A direct read of fewer rows bypasses the result cache, because validating a cached result would cost more.
+    pub result_cache_rows_min: usize,
     /// The number of rows that a direct read may read before it falls back to the planner.
     pub direct_rows_max: usize,
     /// The time from BEGIN after which an interactive transaction is rolled back.
@@ -72,6 +74,7 @@ impl Default for Limits {
             statement_cache_bytes: 8 << 20,
             plan_cache_bytes: 16 << 20,
             result_cache_bytes: 16 << 20,
+            result_cache_rows_min: 256,
             direct_rows_max: 4_096,
             transaction_timeout_ms: 300_000,
             transaction_memory_bytes: 256 << 20,

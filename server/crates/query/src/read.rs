@@ -1,6 +1,6 @@
 //! Executes SELECT and EXPLAIN. A query runs as a primary key lookup or a direct read if possible, and through the
-//! planner otherwise. All attempts use the same snapshot. A lookup is cheaper than validating a cached result, so
-//! only the other two use the result cache.
+//! planner otherwise. All attempts use the same snapshot. Reading a few rows is cheaper than validating a cached result,
+//! so only the other queries use the result cache.
 
 mod cached_result;
 mod direct_query;
@@ -9,6 +9,8 @@ pub mod fallback;
 mod pending_seqs;
 mod point_lookup;
 pub mod source_rows;
+
+use std::sync::atomic::Ordering;
 
 use futures::{StreamExt as _, stream};
 use kalam_dialect::ResultConsumer;
@@ -55,37 +57,36 @@ async fn run_cached(
     prepared: &Prepared,
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
-    let cacheable = CacheableQuery::of(env, read_view, prepared, query);
-    if let Some(cacheable) = &cacheable
-        && let Some(result) = cacheable.get(env, read_view)?
+    pending_seqs::check(env, query)?;
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let cacheable = || CacheableQuery::of(env, read_view, prepared, query);
+    let was_costly = plan.is_costly.load(Ordering::Relaxed);
+    let known = was_costly.then(cacheable).flatten();
+    if let Some(known) = &known
+        && let Some(result) = known.get(env, read_view)?
     {
         return Ok(result);
     }
-    let result = run_direct_or_planned(env, read_view, prepared, query).await?;
-    if let Some(cacheable) = cacheable {
+    let (result, is_costly) = match plan.result(env, read_view, query).await? {
+        Ok((result, rows_read)) => (
+            result::try_reserve_unsent(result, &env.state.unsent)?,
+            rows_read >= env.state.limits.result_cache_rows_min,
+        ),
+        Err(fallback) => {
+            let planned = Box::pin(async {
+                let rows = plan.fall_back(env, read_view, query, fallback, ResultConsumer::Client);
+                collect(env, rows.await?).await
+            });
+            (planned.await?, true)
+        }
+    };
+    if is_costly != was_costly {
+        plan.is_costly.store(is_costly, Ordering::Relaxed);
+    }
+    if is_costly && let Some(cacheable) = known.or_else(cacheable) {
         cacheable.insert(env, read_view, &result)?;
     }
     Ok(result)
-}
-
-#[inline]
-async fn run_direct_or_planned(
-    env: &StatementEnv<'_>,
-    read_view: &ReadView,
-    prepared: &Prepared,
-    query: &ast::Query,
-) -> Result<StatementResult, Error> {
-    pending_seqs::check(env, query)?;
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
-    let fallback = match plan.result(env, read_view, query).await? {
-        Ok(result) => return result::try_reserve_unsent(result, &env.state.unsent),
-        Err(fallback) => fallback,
-    };
-    Box::pin(async {
-        let rows = plan.fall_back(env, read_view, query, fallback, ResultConsumer::Client);
-        collect(env, rows.await?).await
-    })
-    .await
 }
 
 /// Runs a SELECT and returns a stream of batches.

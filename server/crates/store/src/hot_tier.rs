@@ -11,10 +11,8 @@ pub use key_range::KeyRange;
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::index;
 use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
-use crate::slice::PolicyCheck;
 use crate::snapshot::{Cursor, Item, Snapshot};
 use crate::stream_table::Entry;
 use crate::write_batch::Batch;
@@ -459,62 +457,12 @@ impl Scan {
 }
 
 /// A lazy scan over primary key or index entries in key order. It yields their sequence numbers.
-pub(crate) struct KeyScan {
-    scan: RangeScan,
-    prefix_bytes: usize,
-    policy_check: Option<PolicyCheck>,
-}
+pub(crate) struct KeyScan(RangeScan);
 
 impl KeyScan {
     pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
-        Self {
-            scan: RangeScan::new(snapshot, Family::Keys, range.under(prefix), direction),
-            prefix_bytes: prefix.len(),
-            policy_check: None,
-        }
-    }
-
-    /// Makes the scan skip the entries that policies hide.
-    pub fn with_policy_check(self, policy_check: Option<PolicyCheck>) -> Self {
-        Self {
-            policy_check,
-            ..self
-        }
-    }
-
-    /// Returns the part of `range`, which the scan was created for, from its start up to the last entry that it
-    /// returned. At the end of the scan, that is the whole range.
-    pub fn scanned_part(&self, mut range: KeyRange) -> Result<KeyRange, Error> {
-        if let ScanState::Entry = self.scan.position
-            && let Some((stored, _)) = self.scan.cursor.item()?
-        {
-            let last = RowKey(stored[self.prefix_bytes..].to_vec());
-            match self.scan.direction {
-                Direction::Forward => range.at_most(&last),
-                Direction::Reverse => range.at_least(&last),
-            }
-        }
-        Ok(range)
-    }
-
-    /// Passes the sequence number and payload of the next entry to `read`.
-    #[inline]
-    pub fn read_next<T>(
-        &mut self,
-        read: impl FnOnce(SeqId, &[u8]) -> Result<T, Error>,
-    ) -> Result<Option<T>, Error> {
-        while let Some((stored, value)) = self.scan.next()? {
-            let (seq, value) = split_seq(value)?;
-            let entry = index::split_entry(&stored[self.prefix_bytes..], value)?;
-            let is_allowed = match &self.policy_check {
-                Some(policy_check) => policy_check.allows_key(&RowKey(entry.key.to_vec()))?,
-                None => true,
-            };
-            if is_allowed {
-                return read(seq, entry.payload).map(Some);
-            }
-        }
-        Ok(None)
+        let bounds = range.under(prefix);
+        Self(RangeScan::new(snapshot, Family::Keys, bounds, direction))
     }
 }
 
@@ -522,7 +470,8 @@ impl Iterator for KeyScan {
     type Item = Result<SeqId, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.read_next(|seq, _| Ok(seq)).transpose()
+        let item = self.0.next().transpose()?;
+        Some(item.and_then(|(_, value)| Ok(split_seq(value)?.0)))
     }
 }
 
@@ -554,7 +503,7 @@ pub(crate) fn encode_seq(seq: SeqId) -> Vec<u8> {
     value
 }
 
-fn decode_seq(value: &[u8]) -> Result<SeqId, Error> {
+pub(crate) fn decode_seq(value: &[u8]) -> Result<SeqId, Error> {
     match split_seq(value)? {
         (seq, []) => Ok(seq),
         _ => Err(Error::corrupt("key entry", "has trailing bytes")),
@@ -570,18 +519,15 @@ fn decode_tombstone(key: &[u8], value: &[u8]) -> Result<Tombstone, Error> {
     })
 }
 
+#[inline]
 pub(crate) fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
-    let (VERSION, rest) = value
-        .split_first()
-        .ok_or(EMPTY)
-        .map(|(version, rest)| (*version, rest))?
-    else {
-        return Err(Error::corrupt("key entry", "has an unknown version"));
-    };
-    let (seq, rest) = rest
-        .split_first_chunk::<{ key_encoding::SEQ_BYTES }>()
-        .ok_or(EMPTY)?;
-    Ok((SeqId(u64::from_be_bytes(*seq)), rest))
+    match value {
+        [VERSION, rest @ ..] if let Some((seq, rest)) = rest.split_first_chunk() => {
+            Ok((SeqId(u64::from_be_bytes(*seq)), rest))
+        }
+        [] | [VERSION, ..] => Err(EMPTY),
+        _ => Err(Error::corrupt("key entry", "has an unknown version")),
+    }
 }
 
 const EMPTY: Error = Error::corrupt("key entry", "is too short");

@@ -153,6 +153,18 @@ pub(crate) fn scope_of(key: &[u8]) -> Result<Scope, Error> {
     scope_at(key, TABLE_BYTES)
 }
 
+/// Returns the length of a key's slot, table and scope, or `None` if the key ends before its scope does.
+pub(crate) fn scoped_prefix_bytes(key: &[u8]) -> Option<usize> {
+    match key.get(TABLE_BYTES..)? {
+        [SCOPE_SHARED, ..] => Some(TABLE_BYTES + 1),
+        [SCOPE_USER, name @ ..] => {
+            let name_bytes = name.windows(2).position(|pair| pair == [ESCAPE, END])?;
+            Some(TABLE_BYTES + 1 + name_bytes + 2)
+        }
+        _ => None,
+    }
+}
+
 /// Returns the scope that starts at this position of a key.
 pub(crate) fn scope_at(key: &[u8], position: usize) -> Result<Scope, Error> {
     let mut rest = KeyParser(key.get(position..).ok_or(SHORT)?);
@@ -312,6 +324,14 @@ pub const KEY_BYTES_MAX: usize = 4 << 10;
 /// a key.
 #[must_use]
 pub fn encode_key(values: &[&Value]) -> Option<RowKey> {
+    key_of_values(values.iter().copied())
+}
+
+/// Works like [`encode_key`], for any list of values.
+pub fn key_of_values<'a>(
+    values: impl IntoIterator<Item = &'a Value, IntoIter: ExactSizeIterator>,
+) -> Option<RowKey> {
+    let values = values.into_iter();
     let mut bytes = Vec::with_capacity(values.len() * 10);
     for value in values {
         push_value(&mut bytes, value)?;

@@ -69,8 +69,9 @@ pub use row_cache::RowCacheStatistics;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,
-    IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, NearestSearch, PruningBounds, RankedRows,
-    RowScan, RowSearch, ScanFilter, ScanRequest, SliceReader, TopNScan, TopNStrategy,
+    IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, NearestSearch, Probes, PruningBounds,
+    RankedRows, RowRef, RowScan, RowSearch, ScanFilter, ScanRequest, SliceReader, TopNScan,
+    TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;

@@ -1,164 +1,128 @@
-//! A size-limited cache of encoded row versions from both tiers.
+//! The row cache of a store: a [`RangeCache`] of the column family `keys`, in which an entry can also have its row.
 //!
-//! A row version never changes, so writes do not touch the cache. In return, the cache does not know whether a version is
-//! still live. A reader must have found the sequence number in a key or index entry of its own snapshot.
+//! Each slice has a key space for its primary keys, and one for each index. Another key space has the rows that were
+//! fetched only by their sequence numbers, such as the results of a search. A row version never changes, so no commit
+//! writes to that space.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kalam_model::{SeqId, TableNumber};
-use quick_cache::sync::Cache;
+use kalam_range_cache::{KeySpace, RangeCache, SpaceWrites, Writes};
 
-use crate::key_encoding::Slice;
+use crate::key_encoding::{self, Slice};
 
-/// The size of the largest cached row. Copying a larger row costs more than finding it.
-const ROW_BYTES_MAX: usize = 8 << 10;
+/// The written keys of a batch. `None` marks a deleted key.
+type WrittenKeys = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// The memory of an entry without its bytes: the key, the cache's links and hash table slot, and the reference counts.
-const ENTRY_BYTES: usize = 88;
-
-/// A typical size of an entry, only used to estimate the number of entries.
-const TYPICAL_ENTRY_BYTES: usize = 512;
-
-/// The table, the reader's schema version and the row version. A cold row is encoded in the reader's schema version,
-/// so a query that uses an earlier schema version cannot decode it.
-type Key = (TableNumber, u32, SeqId);
-
-/// A set of column positions. Cold rows are cached with only the columns that were read.
-#[derive(Clone, Copy)]
-pub(crate) struct ColumnSet(u64);
-
-impl ColumnSet {
-    pub const ALL: Self = Self(u64::MAX);
-
-    /// Returns the set of these positions, or `None` if a position is too high. The last bit stands for all further
-    /// columns, and is set only in [`ALL`](Self::ALL).
-    pub fn of<'a>(mut columns: impl Iterator<Item = &'a usize>) -> Option<Self> {
-        let add = |bits: u64, &column: &usize| (column < 63).then(|| bits | 1 << column);
-        columns.try_fold(0, add).map(Self)
-    }
-
-    const fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-}
-
-/// A cached row version.
-#[derive(Clone)]
-struct Entry {
-    /// The encoded scope, followed by the encoded row. With the scope, the isolation of users (I8) does not depend on
-    /// sequence numbers being unique.
-    bytes: Arc<[u8]>,
-    columns: ColumnSet,
-}
-
-/// Weighs a cache entry by its size in memory.
-#[derive(Clone)]
-struct Weighter;
-
-impl quick_cache::Weighter<Key, Entry> for Weighter {
-    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
-        (ENTRY_BYTES + entry.bytes.len()) as u64
-    }
-}
-
-/// The row cache of a store.
+/// The row cache and its counters.
 pub(crate) struct RowCache {
-    entries: Cache<Key, Entry, Weighter>,
-    is_enabled: bool,
-    hits: AtomicU64,
-    misses: AtomicU64,
+    /// `None` if the cache is turned off.
+    pub ranges: Option<RangeCache>,
+    pub hits: AtomicU64,
+    pub misses: AtomicU64,
+    pub key_misses: AtomicU64,
 }
 
-/// The size of the row cache, and the number of rows that were looked up in it since startup.
+/// The size of the row cache, and its use since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RowCacheStatistics {
     pub bytes: u64,
+    /// The number of rows that were found in the cache.
     pub hits: u64,
     pub misses: u64,
+    /// The number of keys and key ranges that were not found in the cache.
+    pub key_misses: u64,
 }
 
 impl RowCache {
     pub fn new(bytes_max: usize) -> Self {
-        let entries = (bytes_max / TYPICAL_ENTRY_BYTES).max(1);
         Self {
-            entries: Cache::with_weighter(entries, bytes_max as u64, Weighter),
-            is_enabled: bytes_max > 0,
+            ranges: (bytes_max > 0).then(|| RangeCache::new(bytes_max)),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
+            key_misses: AtomicU64::new(0),
         }
     }
 
-    /// Returns the cache for the readers of one slice, or `None` if the cache is turned off.
-    pub fn of<'a>(&'a self, slice: &'a Slice, schema_version: u32) -> Option<SliceCache<'a>> {
-        self.is_enabled.then_some(SliceCache {
-            cache: self,
-            slice,
-            schema_version,
-        })
+    /// Runs a commit that writes `keys`, and that may change anything in the ranges `dropped`.
+    pub fn commit<E>(
+        &self,
+        keys: &WrittenKeys,
+        dropped: &[Range<Vec<u8>>],
+        sequence: impl Fn() -> u64,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let is_affected = !keys.is_empty() || !dropped.is_empty();
+        let Some(cache) = self.ranges.as_ref().filter(|_| is_affected) else {
+            return write();
+        };
+        let mut writes = Writes::default();
+        for Range { start, end } in dropped {
+            match prefix_of(start) {
+                Some(prefix) if *end <= key_encoding::prefix_end(prefix) => {
+                    let keys = cached_key(start, prefix.len())..cached_key(end, prefix.len());
+                    (writes.spaces).push(SpaceWrites::of_range(KeySpace::new(prefix), keys));
+                }
+                prefix => {
+                    let own = prefix.unwrap_or(start)..&end[..];
+                    let all = writes.dropped_spaces.get_or_insert(own.clone());
+                    *all = all.start.min(own.start)..all.end.max(own.end);
+                }
+            }
+        }
+        let mut keys = keys.iter().peekable();
+        while let Some((first, _)) = keys.peek().copied() {
+            let Some(prefix) = prefix_of(first) else {
+                keys.next();
+                continue;
+            };
+            let own = std::iter::from_fn(|| keys.next_if(|(key, _)| key.starts_with(prefix)));
+            let own = own.map(|(key, value)| (cached_key(key, prefix.len()), value.as_deref()));
+            (writes.spaces).push(SpaceWrites::of_keys(KeySpace::new(prefix), own));
+        }
+        cache.commit(writes, sequence, write)
     }
 
     pub fn clear(&self) {
-        self.entries.clear();
+        self.ranges.iter().for_each(RangeCache::clear);
     }
 
     pub fn statistics(&self) -> RowCacheStatistics {
         RowCacheStatistics {
-            bytes: self.entries.weight(),
+            bytes: self.ranges.as_ref().map_or(0, RangeCache::bytes) as u64,
             hits: self.hits.load(Ordering::Relaxed),
             misses: self.misses.load(Ordering::Relaxed),
+            key_misses: self.key_misses.load(Ordering::Relaxed),
         }
     }
 }
 
-/// The part of the row cache that belongs to one slice and schema version.
-#[derive(Clone, Copy)]
-pub(crate) struct SliceCache<'a> {
-    cache: &'a RowCache,
-    slice: &'a Slice,
-    schema_version: u32,
+/// Returns one range for each key space, which contains the written keys of that space.
+pub(crate) fn spans_of(keys: &WrittenKeys) -> Vec<Range<Vec<u8>>> {
+    let mut spans: Vec<Range<&Vec<u8>>> = Vec::new();
+    for key in keys.keys() {
+        match spans.last_mut() {
+            Some(span) if prefix_of(span.start) == prefix_of(key) => span.end = key,
+            _ => spans.push(key..key),
+        }
+    }
+    let owned = |span: Range<&Vec<u8>>| span.start.clone()..key_encoding::joined(span.end, &[0]);
+    spans.into_iter().map(owned).collect()
 }
 
-impl SliceCache<'_> {
-    /// Passes each encoded row that is cached with at least these columns to `read`, with its position in `seqs`. Returns
-    /// the positions of the other rows.
-    pub fn read<E>(
-        self,
-        seqs: &[SeqId],
-        columns: ColumnSet,
-        mut read: impl FnMut(usize, &[u8]) -> Result<(), E>,
-    ) -> Result<Vec<usize>, E> {
-        let (cache, mut missing) = (self.cache, Vec::new());
-        for (position, seq) in seqs.iter().enumerate() {
-            let entry = cache.entries.get(&self.key(*seq));
-            let entry = entry
-                .as_ref()
-                .filter(|entry| entry.columns.contains(columns));
-            match entry.and_then(|entry| entry.bytes.strip_prefix(self.slice.scope_bytes())) {
-                Some(row) => read(position, row)?,
-                None => missing.push(position),
-            }
-        }
-        cache
-            .hits
-            .fetch_add((seqs.len() - missing.len()) as u64, Ordering::Relaxed);
-        cache
-            .misses
-            .fetch_add(missing.len() as u64, Ordering::Relaxed);
-        Ok(missing)
-    }
+/// Returns a stored key as the cache has it. It keeps the last byte of its prefix, so that the end of the prefix is a key too.
+#[inline]
+pub(crate) fn cached_key(stored: &[u8], prefix_bytes: usize) -> &[u8] {
+    &stored[prefix_bytes - 1..]
+}
 
-    /// Caches an encoded row in which the values of `columns` are valid.
-    pub fn insert(self, seq: SeqId, columns: ColumnSet, row: &[u8]) {
-        if row.len() <= ROW_BYTES_MAX {
-            let bytes = [self.slice.scope_bytes(), row].concat().into();
-            self.cache
-                .entries
-                .insert(self.key(seq), Entry { bytes, columns });
-        }
-    }
+/// Returns the key space of a slice's rows by sequence number. Its prefix includes the scope (I8), and is that of no slot.
+pub(crate) fn versions_of(slice: &Slice) -> KeySpace {
+    KeySpace::new(&key_encoding::joined(&[u8::MAX], slice.prefix()))
+}
 
-    const fn key(self, seq: SeqId) -> Key {
-        (self.slice.table(), self.schema_version, seq)
-    }
+/// Returns the slot, the table or index, and the scope with which a stored key starts.
+fn prefix_of(key: &[u8]) -> Option<&[u8]> {
+    key_encoding::scoped_prefix_bytes(key).map(|bytes| &key[..bytes])
 }

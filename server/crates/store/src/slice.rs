@@ -18,6 +18,7 @@ mod fetch_rows;
 mod index_selection;
 mod lookup;
 mod nearest;
+mod path_scan;
 mod policy_check;
 mod ranked_search;
 mod rebatch_to_conceal_hidden_rows;
@@ -40,11 +41,12 @@ use kalam_model::{
 
 pub use alter_table_check::RowSearch;
 pub use index_selection::{
-    AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, TopNStrategy,
+    AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, Probes, TopNStrategy,
 };
 pub use lookup::Lookup;
 pub use nearest::NearestSearch;
-pub(crate) use policy_check::PolicyCheck;
+pub use path_scan::RowRef;
+use policy_check::PolicyCheck;
 pub use ranked_search::RankedRows;
 pub use scan::{BatchScan, RowScan};
 pub use scan_json::JsonScan;
@@ -75,7 +77,7 @@ pub struct ColdPart {
 /// The approximate number of segment rows in one part of a parallel scan.
 const PART_ROWS: u64 = 65_536;
 
-/// The maximum number of candidate rows for a reader with a policy filter, which is 8 MB of sequence numbers. Beyond
+/// The maximum number of candidate rows for a reader with a policy filter, which take 24 MB to list. Beyond
 /// that, a table scan costs about the same.
 const POLICY_LISTED_ROWS_MAX: usize = 1 << 20;
 
@@ -90,6 +92,12 @@ pub struct SliceReader {
     /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
     policy_check: Option<PolicyCheck>,
+    caches_rows: bool,
+    /// False if the reader does not cache rows, or if the slice has uncommitted or remote keys.
+    caches_keys: bool,
+    probes: Option<Arc<Probes>>,
+    /// Set when a query would have used an index that the snapshot cannot read.
+    lacks_index: OnceLock<()>,
     /// An index that is known to be readable. This and the next fields save a lookup for each probe of a nested loop.
     readable_index: OnceLock<IndexNumber>,
     has_only_live_entries: OnceLock<bool>,
@@ -109,6 +117,10 @@ impl SliceReader {
                 .then(|| stream_table::floor_of(&table.options, now)),
             columns: None,
             policy_check: None,
+            caches_rows: false,
+            caches_keys: false,
+            probes: None,
+            lacks_index: OnceLock::new(),
             readable_index: OnceLock::new(),
             has_only_live_entries: OnceLock::new(),
             has_current_keys: OnceLock::new(),
@@ -156,6 +168,19 @@ impl SliceReader {
         }
     }
 
+    /// Makes the reader use the row cache for keys, index entries and their rows. Large reads and writes should not, because
+    /// they would displace the rows of many small reads.
+    pub fn use_row_cache(&mut self) {
+        self.caches_rows = true;
+        self.caches_keys = self.snapshot.has_only_stored_keys(&self.slice);
+    }
+
+    /// Makes the reader remember its choices of access paths. All readers that share `probes` must have the same table
+    /// definition, indexes and columns.
+    pub fn use_probes(&mut self, probes: &Arc<Probes>) {
+        self.probes = Some(Arc::clone(probes));
+    }
+
     #[must_use]
     pub fn slice(&self) -> &Slice {
         &self.slice
@@ -187,15 +212,9 @@ impl SliceReader {
         Err(Error::SnapshotPredatesKey { table })
     }
 
-    /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
-    ///
-    /// If the reader [checks whole rows](Self::checks_whole_rows), the row may be hidden. Only fetching it shows that.
+    /// Returns the sequence number of the row that [`find`](Self::find) returns.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
-        self.require_current_keys()?;
-        match crate::hot_tier::live_seq(&self.snapshot, &self.slice, key)? {
-            Some(_) if !self.allows_key(key)? => Ok(None),
-            seq => Ok(seq),
-        }
+        Ok(self.find(key)?.map(|found| found.seq))
     }
 
     /// Counts the slice's rows if there are at most `rows_max`. Always returns `None` for a STREAM table, which has no

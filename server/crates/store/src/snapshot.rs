@@ -62,6 +62,8 @@ struct Pinned {
     reading: ReadOptions,
     /// The snapshot borrows from `inner`. It is declared first, so that it is dropped first.
     snapshot: SnapshotWithThreadMode<'static, Database>,
+    /// RocksDB's sequence number of the snapshot.
+    sequence: u64,
     generation: Option<Generation>,
     inner: Arc<StoreState>,
 }
@@ -80,6 +82,7 @@ impl Snapshot {
         Self {
             pinned: Arc::new(Pinned {
                 reading,
+                sequence: snapshot.sequence_number(),
                 snapshot,
                 generation,
                 inner,
@@ -158,6 +161,16 @@ impl Snapshot {
         }
     }
 
+    pub(crate) fn sequence(&self) -> u64 {
+        self.pinned.sequence
+    }
+
+    /// Returns whether the snapshot shows only this node's committed keys of the slice.
+    pub(crate) fn has_only_stored_keys(&self, slice: &Slice) -> bool {
+        let is_remote = |view: &Arc<RemoteView>| view.may_own(Family::Keys, slice.prefix());
+        !self.has_pending_writes(slice) && !self.remote.as_ref().is_some_and(is_remote)
+    }
+
     pub(crate) fn store_state(&self) -> &Arc<StoreState> {
         &self.pinned.inner
     }
@@ -212,6 +225,9 @@ impl Snapshot {
         }
         let Pinned { reading, inner, .. } = &*self.pinned;
         let pending = self.pending_in(family);
+        if let ([only], None) = (keys, pending) {
+            return Ok(vec![self.stored_locally(family, only)?]);
+        }
         let (database, handle) = (&inner.database, inner.family(family));
         // RocksDB sorts the keys unless they are ascending, which takes a tenth of the time.
         let values = if keys.iter().rev().is_sorted() {

@@ -30,7 +30,7 @@ use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::record_cache::RecordCache;
 use crate::snapshot::Snapshot;
-use crate::{inspect_wal, system_records};
+use crate::{inspect_wal, row_cache, system_records};
 
 /// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
 /// read takes 30 times as long.
@@ -73,6 +73,8 @@ struct EncodedWrites {
     sync: Sync,
     /// The range deletes among the writes.
     deleted: Vec<KeySpan>,
+    /// Ranges that contain all writes to `keys`, for the row cache.
+    key_spans: Vec<Range<Vec<u8>>>,
 }
 
 /// A write to one key. A `value` of `None` deletes the key.
@@ -367,11 +369,14 @@ impl Batch {
     pub fn encode_ahead(&mut self, sync: Sync) {
         if !self.is_empty() {
             let deleted = self.take_deleted_spans();
+            let mut key_spans = self.take_key_spans();
+            key_spans.extend(row_cache::spans_of(self.written_keys()));
             let writes = self.encode(sync);
             self.encoded = Some(EncodedWrites {
                 writes,
                 sync,
                 deleted,
+                key_spans,
             });
             self.overlays = Default::default();
             self.undo = None;
@@ -418,6 +423,7 @@ impl Batch {
             return Ok(());
         }
         let has_garbage = self.record_deleted_ranges();
+        let key_spans = self.take_key_spans();
         let writes = self.encode(sync);
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
@@ -428,6 +434,8 @@ impl Batch {
         // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;
         let write = || (self.inner).track_space(|| database.write_opt(writes, &options));
+        let (cache, sequence) = (&self.inner.row_cache, || database.latest_sequence_number());
+        let write = || cache.commit(self.written_keys(), &key_spans, sequence, write);
         if self.may_change_cached_records {
             self.inner.record_cache.change(write)?;
         } else {
@@ -463,6 +471,18 @@ impl Batch {
             let deleted = self.overlays[family as usize].deleted.iter();
             spans.extend(deleted.map(|range| KeySpan::of_deleted(family, range)));
         }
+        spans
+    }
+
+    const fn written_keys(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
+        &self.overlays[Family::Keys as usize].entries
+    }
+
+    /// Returns the ranges of `keys` that are deleted, or that have writes which were encoded ahead.
+    fn take_key_spans(&mut self) -> Vec<Range<Vec<u8>>> {
+        let encoded = self.encoded.as_mut();
+        let mut spans = encoded.map_or_else(Vec::new, |own| std::mem::take(&mut own.key_spans));
+        spans.extend_from_slice(&self.overlays[Family::Keys as usize].deleted);
         spans
     }
 

@@ -463,7 +463,8 @@ impl RowLoader {
         };
         let (mut lookup, mut read) = (Lookup::new(reader), 0);
         while read < count + SKIPPED_ROWS_MAX {
-            let seqs = scan_control.wait(first.next_visible_seqs())?;
+            let found = scan_control.wait(first.next_rows())?;
+            let seqs = Vec::from_iter(found.iter().map(|row| row.seq));
             if seqs.is_empty() {
                 return Ok(true);
             }

@@ -3,15 +3,30 @@
 use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::{Restriction, Row, TableDef};
 use kalam_sql::Error;
-use kalam_sql::expr_tree::{KeyPart, RestrictionExtractor, TypedNode, equal_key};
+use kalam_sql::expr_tree::{KeyPart, Node, RestrictionExtractor, TypedNode, equal_key};
 use kalam_sql::query_shape::JoinKind;
 
 use super::{BoundQuery, Rows, needs_planner};
+use crate::ExprId;
 
 impl BoundQuery<'_> {
-    /// Applies the conditions that read only the first source to its rows.
-    pub fn filter_first_source(&self, rows: &mut Rows) -> Result<(), Error> {
-        self.retain(&self.block.sources[0].filter, rows)
+    /// Applies the conditions that read only the first source to its rows. `constant_columns` has a bit for each column in
+    /// which the rows are equal. A condition that reads no other column is true for all rows if it is true for one.
+    pub fn filter_first_source(&self, rows: &mut Rows, constant_columns: u64) -> Result<(), Error> {
+        let conditions = &self.block.sources[0].filter;
+        let [(seq, first), _, _, ..] = &rows[..] else {
+            return self.retain(conditions, rows);
+        };
+        let varies = |node: &Node| match node {
+            Node::Column(at) => *at >= 64 || constant_columns >> at & 1 == 0,
+            Node::Seq => true,
+            _ => false,
+        };
+        let is_settled = |id: &ExprId| {
+            !self.exprs[id.0].contains(&varies) && self.holds(&[*id], *seq, first) == Ok(true)
+        };
+        let open = Vec::from_iter(conditions.iter().copied().filter(|id| !is_settled(id)));
+        self.retain(&open, rows)
     }
 
     /// Applies the conditions that read subqueries to fully joined rows.
@@ -50,18 +65,21 @@ impl BoundQuery<'_> {
             budget: &self.budget,
         };
         let (own, mut found) = (&self.block.sources[source], Vec::new());
-        let mut conditions = vec![&own.on];
+        let mut add = |conditions: &[ExprId]| {
+            for id in conditions {
+                let mut own = extractor.condition(&self.exprs[id.0]);
+                if found.is_empty() {
+                    found = own;
+                } else {
+                    found.append(&mut own);
+                }
+            }
+        };
+        add(&own.on);
         // A row that a later condition discards still keeps a left join from padding.
         if own.kind == JoinKind::Inner {
-            conditions.extend(
-                self.block.sources[source..]
-                    .iter()
-                    .map(|later| &later.filter),
-            );
-            conditions.push(&self.block.filter);
-        }
-        for id in conditions.into_iter().flatten() {
-            found.extend(extractor.condition(&self.exprs[id.0]));
+            (self.block.sources[source..].iter()).for_each(|later| add(&later.filter));
+            add(&self.block.filter);
         }
         found
     }

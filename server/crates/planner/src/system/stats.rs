@@ -49,6 +49,10 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ("row_cache_bytes", store.row_cache.bytes.to_string()),
         ("row_cache_hits", store.row_cache.hits.to_string()),
         ("row_cache_misses", store.row_cache.misses.to_string()),
+        (
+            "row_cache_key_misses",
+            store.row_cache.key_misses.to_string(),
+        ),
         ("vector_cache_bytes", store.vector_cache_bytes.to_string()),
         ("table_reader_bytes", store.table_reader_bytes.to_string()),
         ("file_bytes", store.file_bytes.to_string()),

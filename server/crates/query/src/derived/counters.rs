@@ -275,7 +275,7 @@ fn matching_row(
     row: &Row,
 ) -> Option<Option<Row>> {
     let (mut rows, mut bytes_left) = (vec![(seq, row.clone())], usize::MAX);
-    query.filter_first_source(&mut rows).ok()?;
+    query.filter_first_source(&mut rows, 0).ok()?;
     for (source, known) in (1..).zip(joined) {
         let Some((_, row)) = rows.pop() else { break };
         let values = query.join_key(source, seq, &row).ok()?;

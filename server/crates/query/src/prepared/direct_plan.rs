@@ -1,5 +1,6 @@
 //! The compiled form of a plain query, which can run without DataFusion.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use kalam_engine::{Catalog, Table};
@@ -8,17 +9,22 @@ use kalam_plain_query::{Obstacle, PlainQuery, PlainRelation, PlainTable, Shapes}
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
+use kalam_store::Probes;
 
 /// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).
 pub struct DirectPlan {
     /// The table of each reference in the query, up to the point at which its compilation failed.
     pub tables: Vec<Arc<Table>>,
+    /// The remembered access paths of each table.
+    pub probes: Vec<Arc<Probes>>,
     views: Vec<Arc<ViewDef>>,
     /// A name in the query that is the name of no table or view.
     unknown_name: Option<TableId>,
     pub query: Result<Arc<PlainQuery>, Obstacle>,
     description: OnceLock<Description>,
     pub row_caching: RowCaching,
+    /// Whether the last execution did enough work to be worth the result cache.
+    pub is_costly: AtomicBool,
 }
 
 /// The facts about a query that the planner supplies.
@@ -37,7 +43,7 @@ pub enum PlannerSupport {
 }
 
 /// The use of the row cache by a direct read.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RowCaching {
     Enabled,
     /// For the reads of a write, which usually replaces the row versions that it has read.
@@ -95,12 +101,14 @@ impl DirectPlan {
             Some(PlainRelation::View(view))
         });
         let plan = Self {
+            probes: tables.iter().map(|_| Arc::default()).collect(),
             tables,
             views,
             unknown_name,
             query: query.map(Arc::new),
             description: OnceLock::new(),
             row_caching: RowCaching::Enabled,
+            is_costly: AtomicBool::new(false),
         };
         if let (Ok(query), Shapes::Simple) = (&plan.query, shapes) {
             plan.set_fields(query.fields.clone(), PlannerSupport::Supported);

@@ -26,7 +26,7 @@ use kalam_sql::ast;
 use kalam_store::{NearestSearch, SliceReader};
 
 use super::fallback::Fallback;
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::prepared::direct_plan::{DirectPlan, PlannerSupport, RowCaching};
 use crate::request::statement_env::StatementEnv;
 pub(super) use block_runner::FetchError;
 use block_runner::{Access, BlockRunner};
@@ -70,20 +70,23 @@ impl DirectPlan {
         env.read_with_deadline(read.map(into_attempt)).await
     }
 
-    /// Like [`run`](Self::run), but returns the encoded result.
+    /// Like [`run`](Self::run), but returns the encoded result, and the number of rows that were read.
     pub(crate) async fn result(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
         query: &ast::Query,
-    ) -> Result<Attempt<StatementResult>, Error> {
+    ) -> Result<Attempt<(StatementResult, usize)>, Error> {
         let read = async {
             let mut read = self.bind(env, read_view).await?;
             read.query.encode_array_bytes_as(env.meta.array_bytes);
             if let Some(result) = column_scan::try_encode(&read, env)? {
-                return Ok(result);
+                let rows_read = result.row_count as usize;
+                return Ok((result, rows_read));
             }
-            read.fetch(env, query).await?.into_result(env)
+            let rows = read.fetch(env, query).await?;
+            let rows_read = rows.rows_read;
+            Ok((rows.into_result(env)?, rows_read))
         };
         env.read_with_deadline(read.map(into_attempt)).await
     }
@@ -127,10 +130,17 @@ impl DirectPlan {
         {
             rows_max = rows_max.min(NearestSearch::ROWS_MIN - 1);
         }
+        let mut readers = self.readers(env, read_view, plain).await?;
+        for (reader, probes) in readers.iter_mut().zip(&self.probes) {
+            reader.use_probes(probes);
+            if self.row_caching == RowCaching::Enabled {
+                reader.use_row_cache();
+            }
+        }
         Ok(BoundRead {
             plan: self,
             plain,
-            readers: self.readers(env, read_view, plain).await?,
+            readers,
             query: plain.bind(&env.eval())?,
             rows_max: rows_max.min(NODES_MAX / plain.nodes).max(1),
         })
@@ -227,13 +237,7 @@ impl<'a> BoundRead<'a> {
         query: &ast::Query,
     ) -> Result<DirectRows<'a>, FetchError> {
         let (plan, budget) = (self.plan, Budget::short(self.rows_max, self.plain.shapes));
-        let mut runner = BlockRunner::new(
-            &plan.tables,
-            self.plain,
-            &self.readers,
-            plan.row_caching,
-            budget,
-        );
+        let mut runner = BlockRunner::new(&plan.tables, self.plain, &self.readers, budget);
         let rows = runner.run(&mut self.query).await?;
         // This comes last, so that a query that falls back is planned only once.
         plan.describe(env, query).await?;

@@ -14,7 +14,6 @@ use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
-use kalam_store::Lookup;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
 use crate::prepared::primary_key_filter::KeyFilter;
@@ -26,6 +25,11 @@ use crate::write_set::FoundRow;
 
 /// The amount of SQL text that takes as long to parse as one key takes to look up.
 const KEY_COST_BYTES: usize = 32;
+
+/// The number of rows that are fetched together, unless they exceed `FETCH_BYTES_MAX`. A lookup of more keys bypasses the row
+/// cache.
+const FETCH_ROWS: usize = 1_024;
+const FETCH_BYTES_MAX: usize = 4 << 20;
 
 /// A primary key lookup whose table and keys are resolved.
 struct PointRead {
@@ -116,7 +120,7 @@ impl PointRead {
     /// planner.
     #[inline]
     async fn run(
-        mut self,
+        &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
         mut visit: impl FnMut(&RowProjection, &Row, SeqId, &EvalContext<'_>) -> Result<(), Error>,
@@ -125,35 +129,56 @@ impl PointRead {
             return Ok(None);
         };
         let reader = env.permissions(read_view).reader(&self.table, env.now);
-        let reader = env.read_with_deadline(reader).await?;
-        // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
-        // read.
-        let keys = &mut self.keys;
-        long_polls::parse(keys.len() * KEY_COST_BYTES, || {
-            keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
-        });
-        let mut lookup = Lookup::new(reader);
+        let mut reader = env.read_with_deadline(reader).await?;
+        if self.keys.len() <= FETCH_ROWS {
+            reader.use_row_cache();
+        }
+        let mut found = long_polls::parse(self.keys.len() * KEY_COST_BYTES, || {
+            let found = self
+                .keys
+                .iter()
+                .filter_map(|key| reader.find(key).transpose());
+            found.collect::<Result<Vec<_>, _>>()
+        })?;
+        // Return rows in `_seq` order, like every other read path.
+        found.sort_unstable_by_key(|row| row.seq);
         // All rows share one small budget, because they are evaluated on a thread that all requests share.
         let context = env.eval_within(ScanBudget::SMALL);
-        for (index, key) in self.keys.iter().enumerate() {
-            long_polls::yield_between_keys(index).await;
-            let Some(found) = env
-                .read_with_deadline(lookup.by_key(key, &self.keys[index + 1..]))
+        let (mut rest, mut count) = (&found[..], FETCH_ROWS);
+        while !rest.is_empty() {
+            let (next, later) = rest.split_at(count.min(rest.len()));
+            let bytes_max = if next.len() == 1 {
+                usize::MAX
+            } else {
+                FETCH_BYTES_MAX
+            };
+            let Some(rows) = env
+                .read_with_deadline(reader.rows_of(next, bytes_max))
                 .await?
-                .map(FoundRow::stored)
             else {
+                count = next.len().div_ceil(4);
                 continue;
             };
-            env.check_time()?;
-            let seq = found.seq_for(select.uses_seq)?;
-            let visited = match select.key.accepts(&found, &context) {
-                Ok(true) => visit(&select.output, &found.row, seq, &context),
-                other => other.map(drop),
-            };
-            match visited {
-                // A parameter has a type that only the planner handles, or the filter compares too much text.
-                Err(Error::Sql(error)) if error.needs_planner() => return Ok(None),
-                other => other?,
+            for (found, row) in next.iter().zip(rows) {
+                let Some(row) = reader.row_of_key(row)? else {
+                    continue;
+                };
+                let found = FoundRow::stored((found.seq, row));
+                env.check_time()?;
+                let seq = found.seq_for(select.uses_seq)?;
+                let visited = match select.key.accepts(&found, &context) {
+                    Ok(true) => visit(&select.output, &found.row, seq, &context),
+                    other => other.map(drop),
+                };
+                match visited {
+                    // A parameter has a type that only the planner handles, or the filter compares too much text.
+                    Err(Error::Sql(error)) if error.needs_planner() => return Ok(None),
+                    other => other?,
+                }
+            }
+            rest = later;
+            if !rest.is_empty() {
+                tokio::task::yield_now().await;
             }
         }
         Ok(Some(select.output.columns()))

@@ -184,10 +184,10 @@ impl Subquery<'_> {
             seqs.extend_from_slice(&listed.seqs);
         }
         seqs.sort_unstable();
-        Ok(Some(CandidateRows {
-            via: AccessMethod::KeyRange,
-            seqs: seqs.into(),
-        }))
+        Ok(Some(CandidateRows::new(
+            AccessMethod::KeyRange,
+            seqs.into(),
+        )))
     }
 }
 

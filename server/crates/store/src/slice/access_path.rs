@@ -4,8 +4,10 @@
 //! Index entries end with the primary key, so its columns count as the trailing columns of every index.
 //! A full-text index has one path for each list of terms that a search query requires.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use kalam_link_core::DataType;
 use kalam_model::{
     AllowedValues, IndexColumn, IndexDef, IndexMethod, IndexNumber, OrderColumn, Restriction,
     RowKey, TableDef, Value,
@@ -23,6 +25,10 @@ const RANGES_MAX: usize = 4_096;
 /// The maximum number of paths through one full-text index. All of them are scanned in lockstep.
 const TERM_PATHS_MAX: usize = 8;
 
+/// The initial room for one encoded value, and for a key prefix.
+const VALUE_BYTES: usize = 17;
+const PREFIX_BYTES: usize = 2 * VALUE_BYTES;
+
 /// The primary key or an index, narrowed by a query's restrictions.
 pub(super) struct AccessPath<'a> {
     /// The index, or `None` for the primary key.
@@ -30,11 +36,33 @@ pub(super) struct AccessPath<'a> {
     /// For a full-text index, its column and the terms whose postings are read. The terms precede `parts`.
     terms: Option<(usize, Vec<&'a Term>)>,
     restrictions: &'a [Restriction],
-    parts: Vec<PathColumn>,
-    /// The possible values of each leading column that is restricted to a list.
-    fixed: Vec<&'a [Value]>,
+    parts: Cow<'a, [PathColumn]>,
+    /// The number of leading columns that are restricted to a list of values.
+    fixed: usize,
     /// The number of columns that narrow the path: the fixed ones, plus the next one if it has bounds.
     narrowing: usize,
+}
+
+/// A path through the primary key or a B-tree index, without its restrictions.
+pub(super) struct PathLayout {
+    index: Option<Arc<IndexDef>>,
+    parts: Vec<PathColumn>,
+    fixed: usize,
+    narrowing: usize,
+}
+
+impl PathLayout {
+    /// Returns the path for restrictions that differ from the original ones only in their values.
+    pub fn with<'a>(&'a self, restrictions: &'a [Restriction]) -> AccessPath<'a> {
+        AccessPath {
+            index: self.index.as_ref(),
+            terms: None,
+            restrictions,
+            parts: Cow::Borrowed(&self.parts),
+            fixed: self.fixed,
+            narrowing: self.narrowing,
+        }
+    }
 }
 
 /// One column of an access path.
@@ -47,6 +75,7 @@ struct PathColumn {
 }
 
 /// The extent to which an access path provides a requested sort order.
+#[derive(Clone)]
 pub(super) struct PathOrder {
     pub direction: Direction,
     /// The leading columns of the order that the path provides.
@@ -115,25 +144,61 @@ impl<'a> AccessPath<'a> {
             // The postings of a prefix are not ordered by primary key.
             parts.retain(|_| terms.iter().all(|term| !term.is_prefix));
         }
-        let fixed: Vec<_> = parts
+        let fixed = parts
             .iter()
             .map_while(|part| Restriction::values(restrictions, part.column))
             .take_while(|values| {
                 ranges *= values.len();
                 ranges <= RANGES_MAX && values.iter().all(is_short)
             })
-            .collect();
+            .count();
         let has_bounds = parts
-            .get(fixed.len())
+            .get(fixed)
             .is_some_and(|part| part.bounds(restrictions).next().is_some());
         Self {
             index,
             terms,
             restrictions,
-            narrowing: fixed.len() + usize::from(has_bounds),
-            parts,
+            narrowing: fixed + usize::from(has_bounds),
+            parts: parts.into(),
             fixed,
         }
+    }
+
+    pub fn layout(&self) -> PathLayout {
+        PathLayout {
+            index: self.index.cloned(),
+            parts: self.parts.to_vec(),
+            fixed: self.fixed,
+            narrowing: self.narrowing,
+        }
+    }
+
+    /// Returns the fixed columns with their possible values.
+    fn fixed_values(&self) -> impl Iterator<Item = (&PathColumn, &'a [Value])> {
+        let values = |column| Restriction::values(self.restrictions, column).unwrap_or_default();
+        (self.parts[..self.fixed].iter()).map(move |part| (part, values(part.column)))
+    }
+
+    /// Returns whether all entries of one [prefix](Self::prefixes) have the same value in a column.
+    pub fn fixes(&self, column: usize) -> bool {
+        (self.parts[..self.fixed].iter()).any(|part| part.column == column)
+    }
+
+    /// Returns a bit for each column in which all rows of the path have the same value. A key does not tell 0 from -0.
+    pub fn constant_columns(&self, table: &TableDef) -> u64 {
+        let mut bits = 0;
+        for (&PathColumn { column, .. }, values) in self.fixed_values() {
+            let data_type = table.columns[column].data_type;
+            let is_float = matches!(
+                data_type,
+                DataType::Float | DataType::Double | DataType::Embedding(_)
+            );
+            if values.len() == 1 && column < 64 && !is_float {
+                bits |= 1 << column;
+            }
+        }
+        bits
     }
 
     /// Returns the number of the index, or `None` for the primary key.
@@ -169,17 +234,21 @@ impl<'a> AccessPath<'a> {
     }
 
     /// Returns whether each of the path's [`prefixes`](Self::prefixes) is a complete primary key.
-    pub const fn is_point_lookup(&self) -> bool {
-        self.index.is_none() && self.fixed.len() == self.parts.len()
+    pub fn is_point_lookup(&self) -> bool {
+        self.index.is_none() && self.fixed == self.parts.len()
     }
 
     /// Returns the distinct key prefixes, one for each combination of the fixed values.
     pub fn prefixes(&self) -> Vec<RowKey> {
         let mut all = match &self.terms {
             Some((_, terms)) => terms.iter().copied().map(term_prefix).collect(),
-            None => vec![RowKey::default()],
+            None => vec![RowKey(Vec::with_capacity(PREFIX_BYTES))],
         };
-        for (part, values) in self.parts.iter().zip(&self.fixed) {
+        for (part, values) in self.fixed_values() {
+            if let [only] = values {
+                all.retain_mut(|prefix| part.push(prefix, only).is_some());
+                continue;
+            }
             all = all
                 .iter()
                 .flat_map(|before| values.iter().filter_map(|value| part.after(before, value)))
@@ -193,7 +262,7 @@ impl<'a> AccessPath<'a> {
     /// Returns the range of entries that start with `prefix` and whose next column is within its bounds.
     pub fn range(&self, prefix: &RowKey) -> KeyRange {
         let mut range = KeyRange::with_prefix(prefix);
-        if let Some(part) = self.parts.get(self.fixed.len()) {
+        if let Some(part) = self.parts.get(self.fixed) {
             for bound in part.bounds(self.restrictions) {
                 part.narrow(&mut range, prefix, bound);
                 part.narrow(&mut range, prefix, &AllowedValues::NotNull);
@@ -207,7 +276,7 @@ impl<'a> AccessPath<'a> {
         let mixes_terms =
             |(_, terms): &(_, Vec<&Term>)| !matches!(terms[..], [term] if !term.is_prefix);
         if self.terms.as_ref().is_some_and(mixes_terms)
-            || self.fixed.iter().any(|values| values.len() != 1)
+            || self.fixed_values().any(|(_, values)| values.len() != 1)
         {
             return None;
         }
@@ -216,7 +285,7 @@ impl<'a> AccessPath<'a> {
             columns: Vec::new(),
             is_complete: true,
         };
-        let (fixed, free) = self.parts.split_at(self.fixed.len());
+        let (fixed, free) = self.parts.split_at(self.fixed);
         for term in order {
             let is_settled = |column| {
                 sorted.columns.contains(&column) || fixed.iter().any(|part| part.column == column)
@@ -249,7 +318,7 @@ impl<'a> AccessPath<'a> {
 }
 
 /// Returns whether a value can occur in a key. Longer values cannot, and every range would hold a copy of them.
-fn is_short(value: &Value) -> bool {
+pub(super) fn is_short(value: &Value) -> bool {
     value.heap_bytes() <= key_encoding::KEY_BYTES_MAX
 }
 
@@ -270,13 +339,18 @@ impl PathColumn {
     }
 
     /// Appends a value to a key prefix. Returns `None` for NULL in a primary key column.
-    fn after(self, before: &RowKey, value: &Value) -> Option<RowKey> {
-        let mut bytes = before.0.clone();
+    fn push(self, prefix: &mut RowKey, value: &Value) -> Option<()> {
         match self.indexed {
-            Some(column) => key_encoding::push_indexed(&mut bytes, value, column),
-            None => key_encoding::push_value(&mut bytes, value)?,
+            Some(column) => key_encoding::push_indexed(&mut prefix.0, value, column),
+            None => key_encoding::push_value(&mut prefix.0, value)?,
         }
-        Some(RowKey(bytes))
+        Some(())
+    }
+
+    fn after(self, before: &RowKey, value: &Value) -> Option<RowKey> {
+        let mut prefix = RowKey(Vec::with_capacity(before.0.len() + VALUE_BYTES));
+        prefix.0.extend_from_slice(&before.0);
+        self.push(&mut prefix, value).map(|()| prefix)
     }
 
     fn narrow(self, range: &mut KeyRange, prefix: &RowKey, bound: &AllowedValues) {

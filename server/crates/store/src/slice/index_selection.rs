@@ -8,6 +8,7 @@
 //! of hidden rows are ignored, so the choice of path reveals nothing about them (I16). If an entry does not show whether
 //! its row is hidden, [`visible_rows`] takes over.
 
+mod probes;
 mod visible_rows;
 
 use std::fmt;
@@ -15,11 +16,15 @@ use std::sync::Arc;
 
 use kalam_model::{IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
 
-use super::SliceReader;
+pub use probes::Probes;
+
+use self::probes::PathRequest;
 use super::access_path::{AccessPath, PathOrder};
+use super::path_scan::PathScan;
 use super::top_n::{LoggedScan, TopNScan};
+use super::{RowRef, SliceReader};
 use crate::error::Error;
-use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::hot_tier::{Direction, KeyRange};
 use crate::index::deferred_rows;
 use crate::raft_groups;
 use crate::read_log::LoggedRange;
@@ -55,11 +60,53 @@ pub enum AccessMethod {
 }
 
 /// The sequence numbers of all rows that may match a filter. Some may no longer be live.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct CandidateRows {
     pub via: AccessMethod,
     /// The sequence numbers in ascending order.
     pub seqs: Arc<[SeqId]>,
+    /// The entries of `seqs`, if a reader with the row cache has listed them.
+    pub(super) entries: Vec<RowRef>,
+    /// A bit for each column in which all rows are known to have the same value.
+    pub constant_columns: u64,
+}
+
+impl CandidateRows {
+    #[must_use]
+    pub const fn new(via: AccessMethod, seqs: Arc<[SeqId]>) -> Self {
+        Self {
+            via,
+            seqs,
+            entries: Vec::new(),
+            constant_columns: 0,
+        }
+    }
+
+    /// Sorts the rows that a reader has found. A row may have been found several times.
+    fn of(reader: &SliceReader, via: AccessMethod, mut found: Vec<RowRef>) -> Self {
+        found.sort_unstable_by_key(|row| row.seq);
+        found.dedup_by_key(|row| row.seq);
+        let mut listed = Self::new(via, found.iter().map(|row| row.seq).collect());
+        if reader.caches_keys {
+            listed.entries = found;
+        }
+        listed
+    }
+
+    /// Returns the rows in ascending order, for [`SliceReader::rows_of`].
+    #[must_use]
+    pub fn into_rows(self) -> Vec<RowRef> {
+        if self.entries.is_empty() {
+            return self.seqs.iter().copied().map(RowRef::from).collect();
+        }
+        self.entries
+    }
+}
+
+impl fmt::Debug for CandidateRows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} rows by {}", self.seqs.len(), self.via)
+    }
 }
 
 /// The strategy for reading the first rows in a sort order.
@@ -69,7 +116,7 @@ pub enum TopNStrategy {
     Sorted(Box<TopNScan>),
 }
 
-type SeqIter<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
+type RowIter<'a> = Box<dyn Iterator<Item = Result<RowRef, Error>> + 'a>;
 
 impl<'a> IndexSelector<'a> {
     /// Lists the candidate rows. Returns `None` if no access path narrows them to at most `rows_max`.
@@ -79,15 +126,7 @@ impl<'a> IndexSelector<'a> {
         match self.reader.policy_filter() {
             Some(_) if self.reader.checks_whole_rows() => Ok(None),
             Some(filter) => self.list_parts(&filter.narrow(self.restrictions), rows_max),
-            None => {
-                let key = self.key_path();
-                let may_win =
-                    |path: &AccessPath<'_>| path.index.is_none() || !key.is_as_narrow_as(path);
-                self.race(
-                    &self.paths(|path| path.narrows() && may_win(path))?,
-                    rows_max,
-                )
-            }
+            None => self.list_narrowest(None, rows_max),
         }
     }
 
@@ -102,16 +141,13 @@ impl<'a> IndexSelector<'a> {
         rows_max: usize,
     ) -> Result<TopNStrategy, Error> {
         let Some(filter) = self.reader.policy_filter() else {
-            return self.first_along(|_| true, order, rows, rows_max);
+            return self.first_along(None, order, rows, rows_max);
         };
         if self.reader.checks_whole_rows() {
             return Ok(TopNStrategy::Scan);
         }
         match &filter.narrow(self.restrictions)[..] {
-            [part] => {
-                let may_follow = |path: &AccessPath<'_>| is_confined(path, part);
-                self.of(part).first_along(may_follow, order, rows, rows_max)
-            }
+            [part] => self.of(part).first_along(Some(part), order, rows, rows_max),
             parts => Ok(self
                 .list_parts(parts, rows_max)?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed)),
@@ -130,19 +166,24 @@ impl<'a> IndexSelector<'a> {
             .policy_filter()
             .map(|filter| filter.narrow(self.restrictions));
         for part in parts.iter().flatten() {
-            let paths = self.of(part).paths(AccessPath::narrows)?;
-            let (confined, unconfined): (Vec<_>, Vec<_>) =
-                paths.iter().partition(|path| is_confined(path, part));
-            let loses = |unconfined: &&AccessPath<'_>| {
-                confined.iter().any(|confined| {
-                    confined.is_as_narrow_as(unconfined) && !unconfined.is_as_narrow_as(confined)
-                })
-            };
-            if confined.is_empty() || !unconfined.iter().all(loses) {
+            let selector = self.of(part);
+            if !selector.is_known_to_be_confined(part) && !selector.is_confined_by(part)? {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    fn is_confined_by(self, rule: &RuleRestrictions) -> Result<bool, Error> {
+        let paths = self.paths(AccessPath::narrows)?;
+        let (confined, unconfined): (Vec<_>, Vec<_>) =
+            paths.iter().partition(|path| is_confined(path, rule));
+        let loses = |unconfined: &&AccessPath<'_>| {
+            confined.iter().any(|confined| {
+                confined.is_as_narrow_as(unconfined) && !unconfined.is_as_narrow_as(confined)
+            })
+        };
+        Ok(!confined.is_empty() && unconfined.iter().all(loses))
     }
 
     fn of<'b>(self, part: &'b RuleRestrictions) -> IndexSelector<'b>
@@ -161,29 +202,69 @@ impl<'a> IndexSelector<'a> {
         parts: &[RuleRestrictions],
         rows_max: usize,
     ) -> Result<Option<CandidateRows>, Error> {
-        let (mut via, mut seqs) = (AccessMethod::Keys(0), Vec::new());
-        for selector in parts.iter().map(|part| self.of(part)) {
-            let paths = selector.paths(AccessPath::narrows)?;
-            let Some(listed) = selector.race(&paths, rows_max.saturating_sub(seqs.len()))? else {
+        if let [only] = parts {
+            return self.of(only).list_narrowest(Some(only), rows_max);
+        }
+        let (mut via, mut found) = (AccessMethod::Keys(0), Vec::new());
+        for part in parts {
+            let rows_left = rows_max.saturating_sub(found.len());
+            let Some(listed) = self.of(part).list_narrowest(Some(part), rows_left)? else {
                 return Ok(None);
             };
-            via = listed.via;
-            seqs.extend_from_slice(&listed.seqs);
+            via = listed.via.clone();
+            found.append(&mut listed.into_rows());
         }
-        seqs.sort_unstable();
-        seqs.dedup();
-        let seqs = seqs.into();
-        Ok(Some(CandidateRows { via, seqs }))
+        Ok(Some(CandidateRows::of(self.reader, via, found)))
     }
 
-    /// Chooses the strategy. `may_follow` selects the paths that may be followed for their order.
+    /// Lists the rows of the path that has the fewest. The restrictions include those of `rule`.
+    fn list_narrowest(
+        self,
+        rule: Option<&RuleRestrictions>,
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let request = PathRequest { order: None, rule };
+        if let Some((path, _)) = self.probe(request)? {
+            return self.race(&[&path], rows_max);
+        }
+        let key = self.key_path();
+        let may_win = |path: &AccessPath<'_>| path.index.is_none() || !key.is_as_narrow_as(path);
+        let paths = self.paths(|path| path.narrows() && may_win(path))?;
+        self.list_one_of(request, &paths, rows_max)
+    }
+
+    fn list_one_of(
+        self,
+        request: PathRequest<'_>,
+        paths: &[AccessPath<'_>],
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let paths = narrowest(paths);
+        if let [only] = paths[..] {
+            self.remember(request, only, None)?;
+        }
+        self.race(&paths, rows_max)
+    }
+
+    /// Chooses the strategy. Only a path that `rule` confines may be followed for its order.
     fn first_along(
         self,
-        may_follow: impl Fn(&AccessPath<'_>) -> bool,
+        rule: Option<&RuleRestrictions>,
         order: &[OrderColumn],
         rows: usize,
         rows_max: usize,
     ) -> Result<TopNStrategy, Error> {
+        let request = PathRequest {
+            order: Some(order),
+            rule,
+        };
+        let or_scan = |listed: Option<_>| listed.map_or(TopNStrategy::Scan, TopNStrategy::Listed);
+        match self.probe(request)? {
+            Some((path, Some(sorted))) => return Ok(self.follow(&path, sorted, rows)),
+            Some((path, None)) => return self.race(&[&path], rows_max).map(or_scan),
+            None => {}
+        }
+        let may_follow = |path: &AccessPath<'_>| rule.is_none_or(|rule| is_confined(path, rule));
         let key = self.key_path();
         let is_key_sorted =
             may_follow(&key) && key.sorted(order).is_some_and(|own| own.is_complete);
@@ -195,19 +276,20 @@ impl<'a> IndexSelector<'a> {
         })?;
         paths.retain(|path| path.narrows() || may_follow(path));
         let Some((at, sorted)) = self.best_sorted(&paths, may_follow, order) else {
-            return Ok(self
-                .race(&paths, rows_max)?
-                .map_or(TopNStrategy::Scan, TopNStrategy::Listed));
+            return self.list_one_of(request, &paths, rows_max).map(or_scan);
         };
         // Looking up one key is much cheaper than opening a cursor.
         if paths[at].is_point_lookup()
-            && let Some(listed) = self.race(&paths[at..=at], rows_max)?
+            && let Some(listed) = self.list_one_of(request, &paths[at..=at], rows_max)?
         {
             return Ok(TopNStrategy::Listed(listed));
         }
         let path = paths.remove(at);
         paths.retain(|other| !path.is_as_narrow_as(other));
-        if let Some(listed) = self.race(&paths, rows.max(SORTED_ROWS_MAX).min(rows_max))? {
+        let sorted_rows_max = rows.max(SORTED_ROWS_MAX).min(rows_max);
+        if paths.is_empty() {
+            self.remember(request, &path, Some(&sorted))?;
+        } else if let Some(listed) = self.race(&narrowest(&paths), sorted_rows_max)? {
             return Ok(TopNStrategy::Listed(listed));
         }
         Ok(self.follow(&path, sorted, rows))
@@ -216,10 +298,7 @@ impl<'a> IndexSelector<'a> {
     /// Returns the strategy that reads the first `rows` rows in the order of a path.
     fn follow(self, path: &AccessPath<'_>, sorted: PathOrder, rows: usize) -> TopNStrategy {
         let Some(prefix) = path.prefixes().pop() else {
-            return TopNStrategy::Listed(CandidateRows {
-                via: AccessMethod::Keys(0),
-                seqs: Arc::default(),
-            });
+            return TopNStrategy::Listed(CandidateRows::new(AccessMethod::Keys(0), Arc::default()));
         };
         let range = path.range(&prefix);
         let scan = self.scan(path, &range, sorted.direction);
@@ -230,7 +309,7 @@ impl<'a> IndexSelector<'a> {
             range,
         });
         let mut scan = TopNScan::new(via(path), scan, logged, sorted, rows);
-        scan.is_covering = self.is_covering(path);
+        scan.constant_columns = path.constant_columns(self.reader.layouts.current());
         TopNStrategy::Sorted(Box::new(scan))
     }
 
@@ -300,12 +379,12 @@ impl<'a> IndexSelector<'a> {
         let indexed =
             indexes.flat_map(|index| AccessPath::of_index(table, index, self.restrictions));
         for path in std::iter::once(self.key_path()).chain(indexed) {
-            if is_useful(&path)
-                && path
-                    .index
-                    .map_or(Ok(true), |index| self.reader.can_read(index))?
-            {
-                paths.push(path);
+            match path.index {
+                _ if !is_useful(&path) => {}
+                Some(index) if !self.reader.can_read(index)? => {
+                    self.reader.lacks_index.get_or_init(|| ());
+                }
+                _ => paths.push(path),
             }
         }
         Ok(paths)
@@ -314,29 +393,25 @@ impl<'a> IndexSelector<'a> {
     /// Scans the paths in lockstep, and returns the rows of the first to finish within `rows_max`.
     fn race(
         self,
-        paths: &[AccessPath<'_>],
+        paths: &[&AccessPath<'_>],
         rows_max: usize,
     ) -> Result<Option<CandidateRows>, Error> {
-        let mut runs: Vec<_> = narrowest(paths)
-            .into_iter()
-            .map(|path| (path, self.seqs(path), Vec::new()))
+        let mut runs: Vec<_> = (paths.iter())
+            .map(|path| (*path, self.rows(path), Vec::new()))
             .collect();
         while runs
             .first()
             .is_some_and(|(_, _, found)| found.len() <= rows_max)
         {
-            for (path, seqs, found) in &mut runs {
-                let Some(seq) = seqs.next() else {
+            for (path, rows, found) in &mut runs {
+                let Some(row) = rows.next() else {
                     self.record_read(path);
-                    found.sort_unstable();
-                    // A row can have several of a path's terms.
-                    found.dedup();
                     return Ok(Some(CandidateRows {
-                        via: via(path),
-                        seqs: found.as_slice().into(),
+                        constant_columns: path.constant_columns(self.reader.layouts.current()),
+                        ..CandidateRows::of(self.reader, via(path), std::mem::take(found))
                     }));
                 };
-                found.push(seq?);
+                found.push(row?);
             }
         }
         Ok(None)
@@ -357,10 +432,10 @@ impl<'a> IndexSelector<'a> {
         }
     }
 
-    fn seqs(self, path: &'a AccessPath<'a>) -> SeqIter<'a> {
+    fn rows(self, path: &'a AccessPath<'a>) -> RowIter<'a> {
         let prefixes = path.prefixes().into_iter();
         if path.is_point_lookup() {
-            Box::new(prefixes.filter_map(move |key| self.reader.seq_of(&key).transpose()))
+            Box::new(prefixes.filter_map(move |key| self.reader.find(&key).transpose()))
         } else {
             Box::new(
                 prefixes.flat_map(move |prefix| {
@@ -370,20 +445,12 @@ impl<'a> IndexSelector<'a> {
         }
     }
 
-    fn scan(self, path: &AccessPath<'_>, range: &KeyRange, direction: Direction) -> KeyScan {
-        let SliceReader {
-            snapshot, slice, ..
-        } = self.reader;
-        let scan = match path.index {
-            Some(index) => KeyScan::new(
-                snapshot,
-                &slice.entries_prefix(index.number),
-                range,
-                direction,
-            ),
-            None => KeyScan::new(snapshot, slice.prefix(), range, direction),
-        };
-        scan.with_policy_check(self.reader.key_check().cloned())
+    fn scan(self, path: &AccessPath<'_>, range: &KeyRange, direction: Direction) -> PathScan {
+        let mut scan = PathScan::new(self.reader, path.index_number(), range, direction);
+        let checked = self.reader.policy_filter().map(|filter| filter.columns());
+        scan.has_one_verdict = checked.is_some_and(|own| own.iter().all(|at| path.fixes(*at)));
+        scan.is_covering = self.is_covering(path);
+        scan
     }
 }
 

@@ -23,6 +23,18 @@ pub struct Lookup {
     ahead_rows: usize,
 }
 
+impl SliceReader {
+    /// Checks the result of fetching the row of a primary key. Only a hidden row may be missing.
+    pub fn row_of_key(&self, row: Option<Row>) -> Result<Option<Row>, Error> {
+        match row {
+            None if !self.checks_whole_rows() => {
+                Err(Error::corrupt("key entry", "refers to a missing row"))
+            }
+            row => Ok(row),
+        }
+    }
+}
+
 impl Lookup {
     #[must_use]
     pub fn new(reader: SliceReader) -> Self {
@@ -64,11 +76,7 @@ impl Lookup {
             },
             "I16: a lookup has returned a hidden row"
         );
-        match row {
-            Some(row) => Ok(Some((seq, row))),
-            None if may_be_hidden => Ok(None),
-            None => Err(Error::corrupt("key entry", "refers to a missing row")),
-        }
+        Ok(self.reader.row_of_key(row)?.map(|row| (seq, row)))
     }
 
     /// Returns the row with this sequence number if it is live. `upcoming` lists the sequence numbers that will be

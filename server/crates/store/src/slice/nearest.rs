@@ -217,10 +217,7 @@ impl NearestSearch<'_> {
     fn candidates(&self, estimates: &[(SeqId, Estimate)]) -> CandidateRows {
         let mut seqs = Vec::from_iter(estimates.iter().map(|(seq, _)| *seq));
         seqs.sort_unstable();
-        CandidateRows {
-            via: AccessMethod::Index(Arc::clone(self.index)),
-            seqs: seqs.into(),
-        }
+        CandidateRows::new(AccessMethod::Index(Arc::clone(self.index)), seqs.into())
     }
 }
 

@@ -5,27 +5,28 @@
 
 use std::cmp::Ordering;
 
-use kalam_model::{IndexNumber, Row, SeqId, Value};
+use kalam_model::{IndexNumber, Row, Value};
 
-use super::SliceReader;
+use super::RowRef;
 use super::access_path::PathOrder;
 use super::index_selection::AccessMethod;
+use super::path_scan::PathScan;
 use super::verify_candidates::VisibleEntries;
 use crate::error::Error;
-use crate::hot_tier::{KeyRange, KeyScan};
+use crate::hot_tier::KeyRange;
 use crate::key_encoding::Slice;
 use crate::read_log::{LoggedRange, ReadLog};
 
 /// The maximum number of rows to request at a time, which is one page of a segment.
 const FETCH_ROWS_MAX: usize = 1_024;
 
-/// The state of an ordered scan with a limit. The reader fetches the rows for [`next_seqs`](Self::next_seqs), and stops
+/// The state of an ordered scan with a limit. The reader fetches the rows for [`next_rows`](Self::next_rows), and stops
 /// at the first for which [`reaches`](Self::reaches) returns false.
 pub struct TopNScan {
     pub via: AccessMethod,
-    /// Whether the index covers the reader's columns, so that [`next_rows`](Self::next_rows) may be used.
-    pub is_covering: bool,
-    scan: KeyScan,
+    /// A bit for each column in which all rows have the same value.
+    pub constant_columns: u64,
+    scan: PathScan,
     logged: Option<LoggedScan>,
     sorted: PathOrder,
     state: State,
@@ -54,7 +55,7 @@ enum State {
 impl TopNScan {
     pub(super) const fn new(
         via: AccessMethod,
-        scan: KeyScan,
+        scan: PathScan,
         logged: Option<LoggedScan>,
         sorted: PathOrder,
         rows: usize,
@@ -66,7 +67,7 @@ impl TopNScan {
         };
         Self {
             via,
-            is_covering: false,
+            constant_columns: 0,
             scan,
             logged,
             sorted,
@@ -76,50 +77,34 @@ impl TopNScan {
         }
     }
 
-    /// Makes [`next_visible_seqs`](Self::next_visible_seqs) fetch each entry's row to see whether it is hidden.
+    /// Makes [`next_rows`](Self::next_rows) fetch each entry's row to see whether it is hidden.
     pub(super) fn verified_by(mut self, visible: VisibleEntries) -> Self {
         self.visible = Some(Box::new(visible));
         self
     }
 
-    /// Returns the next sequence numbers to fetch, or none at the end. Some may no longer be live.
-    pub fn next_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
-        let count = self.next_count();
-        let seqs = (&mut self.scan).take(count).collect::<Result<_, _>>()?;
-        self.record_read()?;
-        Ok(seqs)
+    /// Returns whether the entries of the index contain the reader's columns.
+    #[must_use]
+    pub const fn is_covering(&self) -> bool {
+        self.scan.is_covering
     }
 
-    /// Like [`next_seqs`](Self::next_seqs), for a scan that [`first_visible`](super::IndexSelector::first_visible)
-    /// returned. Neither the sequence numbers nor their count depends on hidden rows (I16).
+    /// Returns whether the scan continues through the rows that tie with the last needed one.
+    #[must_use]
+    pub const fn reads_ties(&self) -> bool {
+        !self.sorted.is_complete
+    }
+
+    /// Returns the next rows to fetch, or none at the end. Some may no longer be live. Neither the rows nor their count
+    /// depends on hidden rows (I16).
     #[inline]
-    pub async fn next_visible_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
-        let Some(mut visible) = self.visible.take() else {
-            return self.next_seqs();
-        };
+    pub async fn next_rows(&mut self) -> Result<Vec<RowRef>, Error> {
         let count = self.next_count();
-        let seqs = Box::pin(visible.take(&mut self.scan, count)).await?;
-        self.visible = Some(visible);
-        self.record_read()?;
-        Ok(seqs)
-    }
-
-    /// Like [`next_seqs`](Self::next_seqs), but also decodes the rows that the entries of a covering index contain. The other
-    /// rows must be fetched: those that were too large for their entry, and all rows while entries may be stale (I15).
-    pub fn next_rows(&mut self, reader: &SliceReader) -> Result<Vec<(SeqId, Option<Row>)>, Error> {
-        let are_live = reader.has_only_live_entries()?;
-        let decode = |seq, payload: &[u8]| {
-            let row = (are_live && !payload.is_empty()).then(|| reader.decode(payload));
-            Ok((seq, row.transpose()?))
+        let rows = match &mut self.visible {
+            None => self.scan.take_rows(count)?,
+            Some(visible) => Box::pin(visible.take(&mut self.scan, count)).await?,
         };
-        let count = self.next_count();
-        let mut rows = Vec::with_capacity(count);
-        while rows.len() < count
-            && let Some(row) = self.scan.read_next(decode)?
-        {
-            rows.push(row);
-        }
-        self.record_read()?;
+        self.record_read();
         Ok(rows)
     }
 
@@ -170,17 +155,16 @@ impl TopNScan {
         count
     }
 
-    fn record_read(&self) -> Result<(), Error> {
+    fn record_read(&self) {
         if let Some(logged) = &self.logged
             && !matches!(self.state, State::Done)
         {
-            let keys = self.scan.scanned_part(logged.range.clone())?;
+            let keys = self.scan.scanned_part(logged.range.clone());
             logged.log.add_range(&logged.slice, || LoggedRange {
                 index: logged.index,
                 keys,
                 is_unique: false,
             });
         }
-        Ok(())
     }
 }

@@ -4,12 +4,12 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 
-use kalam_model::{AllowedValues, Restriction, Row, SeqId, Value, ValueSet};
+use kalam_model::{AllowedValues, Restriction, Row, Value, ValueSet};
 use kalam_segment::yield_now;
 
-use super::SliceReader;
+use super::path_scan::PathScan;
+use super::{RowRef, SliceReader};
 use crate::error::Error;
-use crate::hot_tier::KeyScan;
 
 /// The maximum number of rows that are checked before the search yields to other tasks, which takes a few milliseconds.
 const CHUNK_ROWS_MAX: usize = 4_096;
@@ -47,22 +47,22 @@ impl RowCheck {
     /// `wanted` is the number of rows that the caller expects to need.
     pub async fn next_passing(
         &mut self,
-        candidates: &mut (dyn Iterator<Item = Result<SeqId, Error>> + Send),
+        candidates: &mut (dyn Iterator<Item = Result<RowRef, Error>> + Send),
         wanted: usize,
-    ) -> Result<Option<Vec<SeqId>>, Error> {
+    ) -> Result<Option<Vec<RowRef>>, Error> {
         let count = wanted.max(self.checked).clamp(1, CHUNK_ROWS_MAX);
-        let mut seqs = take_distinct(candidates, count)?;
-        if seqs.is_empty() {
+        let mut found = take_distinct(candidates, count)?;
+        if found.is_empty() {
             return Ok(None);
         }
-        if self.checked + seqs.len() > CHUNK_ROWS_MAX {
+        if self.checked + found.len() > CHUNK_ROWS_MAX {
             yield_now().await;
         }
-        self.checked += seqs.len();
-        let rows = self.reader.rows_of_entries(&seqs, usize::MAX).await?;
+        self.checked += found.len();
+        let rows = self.reader.fetch(&found, true, usize::MAX).await?;
         let mut rows = rows.expect("the size is not limited").into_iter();
-        seqs.retain(|_| rows.next().flatten().is_some_and(|row| self.passes(&row)));
-        Ok(Some(seqs))
+        found.retain(|_| rows.next().flatten().is_some_and(|row| self.passes(&row)));
+        Ok(Some(found))
     }
 
     fn passes(&self, row: &Row) -> bool {
@@ -75,7 +75,7 @@ impl RowCheck {
 /// The entries of an ordered scan whose rows are visible, and that were not returned yet.
 pub(super) struct VisibleEntries {
     check: RowCheck,
-    ready: VecDeque<SeqId>,
+    ready: VecDeque<RowRef>,
 }
 
 impl VisibleEntries {
@@ -87,11 +87,11 @@ impl VisibleEntries {
     }
 
     /// Returns the next `count` visible entries of the scan, or fewer at its end.
-    pub async fn take(&mut self, scan: &mut KeyScan, count: usize) -> Result<Vec<SeqId>, Error> {
+    pub async fn take(&mut self, scan: &mut PathScan, count: usize) -> Result<Vec<RowRef>, Error> {
         while self.ready.len() < count
-            && let Some(seqs) = self.check.next_passing(&mut *scan, count).await?
+            && let Some(found) = self.check.next_passing(&mut *scan, count).await?
         {
-            self.ready.extend(seqs);
+            self.ready.extend(found);
         }
         let count = count.min(self.ready.len());
         Ok(self.ready.drain(..count).collect())
@@ -100,13 +100,13 @@ impl VisibleEntries {
 
 /// Takes `count` candidates, and drops those that repeat.
 fn take_distinct(
-    candidates: &mut dyn Iterator<Item = Result<SeqId, Error>>,
+    candidates: &mut dyn Iterator<Item = Result<RowRef, Error>>,
     count: usize,
-) -> Result<Vec<SeqId>, Error> {
-    let mut seqs = candidates.take(count).collect::<Result<Vec<_>, _>>()?;
+) -> Result<Vec<RowRef>, Error> {
+    let mut found = candidates.take(count).collect::<Result<Vec<_>, _>>()?;
     let mut seen = BTreeSet::new();
-    seqs.retain(|seq| seen.insert(*seq));
-    Ok(seqs)
+    found.retain(|row| seen.insert(row.seq));
+    Ok(found)
 }
 
 /// Returns a test for the values whose entries are within the ranges of a restriction.

@@ -118,7 +118,9 @@ impl<'a> Transaction<'a> {
                 let TopNStrategy::Sorted(mut scan) = selector.first(&order, 1, 100).unwrap() else {
                     panic!("the primary key provides the order");
                 };
-                scan.next_seqs().unwrap();
+                futures::FutureExt::now_or_never(scan.next_rows())
+                    .unwrap()
+                    .unwrap();
             }
             Access::Scan => drop(reader.rows(SeqRange::ALL, Direction::Forward).unwrap()),
         }

@@ -152,3 +152,22 @@ async fn a_purge_invalidates_the_results_of_its_user() {
     db.engine.propose(GroupId::LOCAL, purge).await.unwrap();
     assert_eq!(db.rows(&alice(), "SELECT n FROM notes").await, "[]");
 }
+
+#[tokio::test]
+async fn only_costly_queries_use_the_cache_by_default() {
+    let db = Db::with_default_caches();
+    db.run(&root(), SETUP).await;
+    db.run(
+        &root(),
+        "INSERT INTO posts SELECT 3, value FROM generate_series(1, 300)",
+    )
+    .await;
+    for (sql, is_cached) in [
+        ("SELECT count(*) FROM posts WHERE room = 1", false),
+        ("SELECT count(*) FROM posts WHERE room = 3", true),
+        ("SELECT median(id) FROM posts WHERE room = 1", true),
+    ] {
+        db.run(&root(), sql).await;
+        assert_eq!(is_hit(&db, &root(), sql).await, is_cached, "{sql}");
+    }
+}

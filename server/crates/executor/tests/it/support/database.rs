@@ -78,12 +78,17 @@ impl Db {
         )
     }
 
-    /// Returns another executor for the same data, with a result cache of this size.
+    pub fn with_default_caches() -> Self {
+        Self::new(Self::open().engine, Limits::default())
+    }
+
+    /// Returns another executor for the same data, with a result cache of this size that even the cheapest queries use.
     pub fn with_result_cache(&self, result_cache_bytes: u64) -> Self {
         Self::new(
             Arc::clone(&self.engine),
             Limits {
                 result_cache_bytes,
+                result_cache_rows_min: 0,
                 ..Limits::default()
             },
         )

@@ -6,16 +6,15 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
-use kalam_model::{Restriction, Row};
+use kalam_model::{AllowedValues, Restriction, Row};
 use kalam_plain_query::{BoundQuery, PlainQuery, Relation, Rows, Stage};
 use kalam_planner::Error;
-use kalam_store::{AccessMethod, IndexSelector, SliceReader};
+use kalam_store::{AccessMethod, IndexSelector, RowRef, SliceReader};
 
 use super::Fallback;
 use super::budget::Budget;
 use super::buffered_table::BufferedTables;
 use super::row_fetching::RowFetcher;
-use crate::prepared::direct_plan::RowCaching;
 
 /// The reason why a direct read stopped without a result.
 pub(crate) enum FetchError {
@@ -75,7 +74,6 @@ pub(super) struct BlockRunner<'a> {
     /// The columns to read from each table.
     pub columns: &'a [Arc<[usize]>],
     pub readers: &'a [SliceReader],
-    row_caching: RowCaching,
     pub budget: Budget<'a>,
     pub buffered: BufferedTables,
     pub accesses: Vec<Access>,
@@ -88,14 +86,12 @@ impl<'a> BlockRunner<'a> {
         tables: &'a [Arc<Table>],
         query: &'a PlainQuery,
         readers: &'a [SliceReader],
-        row_caching: RowCaching,
         budget: Budget<'a>,
     ) -> Self {
         Self {
             tables,
             columns: &query.columns,
             readers,
-            row_caching,
             budget,
             buffered: BufferedTables::new(),
             accesses: vec![Access::Unread; readers.len()],
@@ -119,9 +115,9 @@ impl<'a> BlockRunner<'a> {
             Relation::Union(count) => self.read_subqueries(query, 0..count).await?,
             Relation::Function(function) => {
                 let rows = Box::pin(self.join_function(query, 0, function, no_row.into())).await?;
-                self.matching(query, rows).await?
+                self.matching(query, rows, 0).await?
             }
-            Relation::OneRow => self.matching(query, no_row.into()).await?,
+            Relation::OneRow => self.matching(query, no_row.into(), 0).await?,
         };
         query.number_rows(&mut rows);
         self.add_values(query, Stage::Group, &mut rows).await?;
@@ -145,17 +141,18 @@ impl<'a> BlockRunner<'a> {
             self.budget.spend(0, row.memory_bytes())?;
             rows.push((SeqId::ZERO, row.clone()));
         }
-        self.matching(query, rows).await
+        self.matching(query, rows, 0).await
     }
 
-    /// Joins and filters rows of the first source.
+    /// Joins and filters rows of the first source. `constant_columns` has a bit for each column in which they are all equal.
     pub async fn matching(
         &mut self,
         query: &mut BoundQuery<'_>,
         mut rows: Rows,
+        constant_columns: u64,
     ) -> Result<Rows, FetchError> {
         self.budget.checkpoint(query).await?;
-        query.filter_first_source(&mut rows)?;
+        query.filter_first_source(&mut rows, constant_columns)?;
         for source in 1..query.sources().len() {
             rows = Box::pin(self.join(query, source, rows)).await?;
         }
@@ -260,20 +257,17 @@ impl<'a> BlockRunner<'a> {
         Ok(selector)
     }
 
-    /// Reads rows by sequence number. A row is `None` if it is hidden or no longer live.
+    /// Reads the rows that a table's reader has found. A row is `None` if it is hidden or no longer live.
     pub async fn read(
         &mut self,
         table: usize,
-        seqs: &[SeqId],
+        found: &[RowRef],
     ) -> Result<Vec<Option<Row>>, FetchError> {
         // The keys of a joined table may belong to hidden rows, which must not count (I16).
         let reader = &self.readers[table];
         let may_be_hidden = reader.checks_whole_rows();
-        (self.budget).spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
-        let rows = match self.row_caching {
-            RowCaching::Enabled => reader.rows_of_entries(seqs, self.budget.bytes_left()).await,
-            RowCaching::Bypassed => reader.rows_at(seqs, self.budget.bytes_left()).await,
-        };
+        (self.budget).spend(if may_be_hidden { 0 } else { found.len() }, 0)?;
+        let rows = reader.rows_of(found, self.budget.bytes_left()).await;
         let rows = rows.map_err(unreadable)?.ok_or(Fallback::TooManyBytes)?;
         let visible = if may_be_hidden {
             rows.iter().flatten().count()
@@ -291,6 +285,11 @@ pub(super) fn memory_bytes(rows: &[(SeqId, Row)]) -> usize {
 
 /// Returns an upper bound on the key ranges that restrictions select: one for each combination of listed values.
 fn seeks(restrictions: &[Restriction]) -> usize {
+    let is_list =
+        |one: &Restriction| matches!(&one.allowed, AllowedValues::OneOf(own) if own.len() != 1);
+    if !restrictions.iter().any(is_list) {
+        return 1;
+    }
     let columns = BTreeSet::from_iter(restrictions.iter().map(|one| one.column));
     let lists =
         (columns.into_iter()).filter_map(|column| Restriction::values(restrictions, column));

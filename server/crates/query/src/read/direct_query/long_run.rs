@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::block_runner::{BlockRunner, FetchError, explanation};
 use super::budget::{Budget, LONG_BATCH_ROWS};
 use super::{Fallback, check_not_null};
-use crate::prepared::direct_plan::{DirectPlan, RowCaching};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 
 /// The size at which a batch of the result is complete.
@@ -126,14 +126,7 @@ impl LongRunTask {
         // The batches hold decoded arrays, so the shorter form suits every client.
         query.encode_array_bytes_as(BytesEncoding::Base64);
         let budget = Budget::long(self.rows_max, self.bytes_max, memory);
-        // The rows of a large read would displace those of many small ones.
-        let mut runner = BlockRunner::new(
-            &self.tables,
-            &self.plain,
-            &self.readers,
-            RowCaching::Bypassed,
-            budget,
-        );
+        let mut runner = BlockRunner::new(&self.tables, &self.plain, &self.readers, budget);
         let batches = match runner.run(&mut query).await {
             Ok(rows) => self.batches(&mut query, rows, &mut runner.budget).await,
             Err(error) => Err(error),

@@ -9,7 +9,8 @@ use std::collections::hash_map::Entry;
 use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey};
 use kalam_plain_query::{BoundQuery, Relation, Rows};
-use kalam_store::key_encoding;
+use kalam_store::{RowRef, key_encoding};
+use quick_cache::DefaultHashBuilder;
 
 use super::Fallback;
 use super::block_runner::{Access, BlockRunner, FetchError};
@@ -17,17 +18,29 @@ use super::budget::Budget;
 use super::buffered_table::buffered_rows;
 
 /// The memory that [`Candidates`] needs for one candidate.
-const CANDIDATE_BYTES: usize = 32;
+const CANDIDATE_BYTES: usize = 48;
 
 /// The rows of a table that may match a batch of working rows.
-#[derive(Default)]
 struct Candidates {
-    /// The distinct sequence numbers.
-    seqs: Vec<SeqId>,
-    /// The indexes into `seqs` for the first working row, then those for the second, and so on.
+    /// The distinct rows.
+    rows: Vec<RowRef>,
+    /// The indexes into `rows` for the first working row, then those for the second, and so on.
     indexes: Vec<usize>,
     /// The number of `indexes` for each working row.
     counts: Vec<usize>,
+}
+
+impl Candidates {
+    /// Creates the list for `count` working rows, and a map from the identity of each candidate to its index.
+    fn for_rows<K, V>(count: usize) -> (Self, HashMap<K, V, DefaultHashBuilder>) {
+        let candidates = Self {
+            rows: Vec::with_capacity(count),
+            indexes: Vec::with_capacity(count),
+            counts: Vec::with_capacity(count),
+        };
+        let known = HashMap::with_capacity_and_hasher(count, DefaultHashBuilder::default());
+        (candidates, known)
+    }
 }
 
 impl BlockRunner<'_> {
@@ -57,9 +70,9 @@ impl BlockRunner<'_> {
         let Some(candidates) = candidates else {
             return self.join_buffered(query, source, table, rows).await;
         };
-        let mut fetched = Vec::with_capacity(candidates.seqs.len());
-        for seqs in candidates.seqs.chunks(self.budget.batch_rows_max()) {
-            fetched.append(&mut self.read(table, seqs).await?);
+        let mut fetched = Vec::with_capacity(candidates.rows.len());
+        for found in candidates.rows.chunks(self.budget.batch_rows_max()) {
+            fetched.append(&mut self.read(table, found).await?);
             self.budget.checkpoint(query).await?;
         }
         let (mut joined, mut indexes) = (Vec::with_capacity(rows.len()), &candidates.indexes[..]);
@@ -163,17 +176,18 @@ impl BlockRunner<'_> {
     ) -> Result<Candidates, FetchError> {
         self.accesses[table] = Access::JoinedByKey;
         self.budget.spend_steps(rows.len())?;
-        let (mut found, mut known) = (Candidates::default(), HashMap::<RowKey, _>::new());
+        let (mut found, mut known) = Candidates::for_rows::<RowKey, _>(rows.len());
         for (seq, row) in rows {
             let key = query.join_key(source, *seq, row)?;
-            let key = key.and_then(|values| key_encoding::encode_key(&Vec::from_iter(&values)));
+            let key = key.and_then(|values| key_encoding::key_of_values(&values));
             let index = match key.map(|key| known.entry(key)) {
                 None => None,
                 Some(Entry::Occupied(entry)) => *entry.get(),
                 Some(Entry::Vacant(entry)) => {
-                    let matched = self.readers[table].seq_of(entry.key())?;
-                    found.seqs.extend(matched);
-                    *entry.insert(matched.map(|_| found.seqs.len() - 1))
+                    let matched = self.readers[table].find(entry.key())?;
+                    let index = matched.is_some().then_some(found.rows.len());
+                    found.rows.extend(matched);
+                    *entry.insert(index)
                 }
             };
             found.indexes.extend(index);
@@ -193,7 +207,7 @@ impl BlockRunner<'_> {
         if self.is_buffered(table) {
             return Ok(None);
         }
-        let (mut found, mut known) = (Candidates::default(), HashMap::new());
+        let (mut found, mut known) = Candidates::for_rows(rows.len());
         for (seq, row) in rows {
             tokio::task::coop::consume_budget().await;
             let restrictions = query.restrictions(source, &self.tables[table].def, *seq, row);
@@ -209,15 +223,15 @@ impl BlockRunner<'_> {
             }
             self.budget.spend_steps(listed.seqs.len())?;
             self.budget.spend(0, listed.seqs.len() * CANDIDATE_BYTES)?;
-            for seq in listed.seqs.iter() {
-                let index = *known.entry(*seq).or_insert(found.seqs.len());
+            found.counts.push(listed.seqs.len());
+            self.accesses[table] = Access::Listed(listed.via.clone());
+            for row in listed.into_rows() {
+                let index = *known.entry(row.seq).or_insert(found.rows.len());
                 found
-                    .seqs
-                    .extend((index == found.seqs.len()).then_some(*seq));
+                    .rows
+                    .extend((index == found.rows.len()).then_some(row));
                 found.indexes.push(index);
             }
-            found.counts.push(listed.seqs.len());
-            self.accesses[table] = Access::Listed(listed.via);
             self.budget.checkpoint(query).await?;
         }
         Ok(Some(found))

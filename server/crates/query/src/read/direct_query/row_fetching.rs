@@ -3,10 +3,9 @@
 mod nearest;
 mod ranked;
 
-use kalam_link_core::SeqId;
 use kalam_model::{Restriction, Row, SeqRange};
 use kalam_plain_query::{BoundQuery, RequiredRows, RowOrder, Rows};
-use kalam_store::{Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy};
+use kalam_store::{Direction, IndexSelector, RowRef, SliceReader, TopNScan, TopNStrategy};
 
 use super::Fallback;
 use super::block_runner::{
@@ -33,6 +32,8 @@ pub(super) struct RowFetcher<'f, 'a, 'q> {
     reader: &'a SliceReader,
     /// The number of the table's rows that have been read.
     examined: usize,
+    /// A bit for each column in which all rows that are read have the same value.
+    constant_columns: u64,
     /// The joined rows that have passed the filter.
     matching: Rows,
     /// In a long run, the memory of the rows of enclosing blocks and of `matching`.
@@ -52,6 +53,7 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
             query,
             table,
             examined: 0,
+            constant_columns: 0,
             matching: Vec::new(),
         }
     }
@@ -101,20 +103,17 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
             RowOrder::Columns(_) => (Direction::Forward, usize::MAX),
         };
         match route {
-            TopNStrategy::Sorted(first) => self.walk(*first).await?,
+            TopNStrategy::Sorted(first) => self.walk(first).await?,
             TopNStrategy::Listed(listed) => {
                 self.runner.budget.spend_steps(listed.seqs.len())?;
-                let mut listed_seqs: Vec<_> = listed
-                    .seqs
-                    .iter()
-                    .copied()
-                    .filter(|seq| seqs.contains(*seq))
-                    .collect();
+                self.runner.accesses[self.table] = Access::Listed(listed.via.clone());
+                self.constant_columns = listed.constant_columns;
+                let mut found = listed.into_rows();
+                found.retain(|row| seqs.contains(row.seq));
                 if direction == Direction::Reverse {
-                    listed_seqs.reverse();
+                    found.reverse();
                 }
-                self.runner.accesses[self.table] = Access::Listed(listed.via);
-                self.read_listed(&listed_seqs, rows_needed).await?;
+                self.read_listed(&found, rows_needed).await?;
             }
             TopNStrategy::Scan if self.buffer_if_repeated(selector).await? => {
                 Box::pin(self.read_buffered(&restrictions, direction, rows_needed)).await?;
@@ -128,27 +127,28 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         Ok(self.matching)
     }
 
-    async fn walk(&mut self, mut first: TopNScan) -> Result<(), FetchError> {
-        while let Some(rows) = self.next_sorted_rows(&mut first).await? {
-            // Even a row that a condition discards can show that all ties have been read.
-            let last = rows.last().filter(|_| self.query.has_conditions()).cloned();
-            let (mut counted, earlier) = (None, self.matching.len());
-            for (seq, row) in self.runner.matching(self.query, rows).await? {
+    async fn walk(&mut self, mut first: Box<TopNScan>) -> Result<(), FetchError> {
+        self.constant_columns = first.constant_columns;
+        // Even a row that a condition discards can show that all ties have been read.
+        let needs_last = first.reads_ties() && self.query.has_conditions();
+        while let found @ [_, ..] = &first.next_rows().await?[..] {
+            let rows = self.live_rows(found).await?;
+            let last = rows.last().filter(|_| needs_last).cloned();
+            let (mut rows, mut counted) = (self.filter(rows).await?, None);
+            rows.retain(|(seq, row)| {
                 // A row counts once, and keeps all of its joined rows, because later sort columns may order those.
-                if counted != Some(seq) && first.reaches(&row) {
-                    first.count(&row);
-                    counted = Some(seq);
+                if counted != Some(*seq) && first.reaches(row) {
+                    first.count(row);
+                    counted = Some(*seq);
                 }
-                if counted == Some(seq) {
-                    self.matching.push((seq, row));
-                }
-            }
-            self.recount(earlier)?;
+                counted == Some(*seq)
+            });
+            self.keep(rows)?;
             if let Some((_, last)) = last {
                 first.reaches(&last);
             }
         }
-        self.runner.accesses[self.table] = if first.is_covering {
+        self.runner.accesses[self.table] = if first.is_covering() {
             Access::Covered(first.via)
         } else {
             Access::Sorted(first.via)
@@ -156,41 +156,16 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
         Ok(())
     }
 
-    /// Returns the live rows of the next entries, or `None` at the end.
-    async fn next_sorted_rows(&mut self, first: &mut TopNScan) -> Result<Option<Rows>, FetchError> {
-        if !first.is_covering {
-            return match &first.next_visible_seqs().await?[..] {
-                [] => Ok(None),
-                seqs => self.live_rows(seqs).await.map(Some),
-            };
-        }
-        let entries = first.next_rows(self.reader)?;
-        if entries.is_empty() {
-            return Ok(None);
-        }
-        let mut missing = Vec::new();
-        for (seq, row) in &entries {
-            match row {
-                Some(row) => self.runner.budget.spend(1, row.memory_bytes())?,
-                None => missing.push(*seq),
-            }
-        }
-        let mut fetched = self.read(&missing).await?.into_iter();
-        let complete =
-            |(seq, row): (SeqId, Option<Row>)| Some((seq, row.or_else(|| fetched.next()?)?));
-        Ok(Some(entries.into_iter().filter_map(complete).collect()))
-    }
-
     async fn read_listed(
         &mut self,
-        mut seqs: &[SeqId],
+        mut found: &[RowRef],
         rows_needed: usize,
     ) -> Result<(), FetchError> {
-        while !seqs.is_empty() && self.matching.len() < rows_needed {
-            let (next, rest) = seqs.split_at(self.next_count(rows_needed).min(seqs.len()));
+        while !found.is_empty() && self.matching.len() < rows_needed {
+            let (next, rest) = found.split_at(self.next_count(rows_needed).min(found.len()));
             let rows = self.live_rows(next).await?;
             self.keep_matching(rows).await?;
-            seqs = rest;
+            found = rest;
         }
         Ok(())
     }
@@ -307,34 +282,42 @@ impl<'f, 'a, 'q> RowFetcher<'f, 'a, 'q> {
     }
 
     async fn keep_matching(&mut self, rows: Rows) -> Result<(), FetchError> {
-        let mut rows = self.runner.matching(self.query, rows).await?;
-        let earlier = self.matching.len();
-        if earlier == 0 {
+        let rows = self.filter(rows).await?;
+        Ok(self.keep(rows)?)
+    }
+
+    /// Joins and filters rows of the table.
+    fn filter(&mut self, rows: Rows) -> impl Future<Output = Result<Rows, FetchError>> {
+        (self.runner).matching(self.query, rows, self.constant_columns)
+    }
+
+    /// Adds the matching rows of a batch, and releases the memory of its other rows.
+    fn keep(&mut self, mut rows: Rows) -> Result<(), Fallback> {
+        self.runner.budget.recount(|| {
+            self.retained_bytes += memory_bytes(&rows);
+            self.retained_bytes
+        })?;
+        if self.matching.is_empty() {
             self.matching = rows;
         } else {
             self.matching.append(&mut rows);
         }
-        Ok(self.recount(earlier)?)
+        Ok(())
     }
 
-    /// Releases the memory of a batch, except for the matching rows that it has added after the `earlier` ones.
-    fn recount(&mut self, earlier: usize) -> Result<(), Fallback> {
-        self.runner.budget.recount(|| {
-            self.retained_bytes += memory_bytes(&self.matching[earlier..]);
-            self.retained_bytes
-        })
-    }
-
-    /// Reads the live rows among `seqs`.
-    async fn live_rows(&mut self, seqs: &[SeqId]) -> Result<Rows, FetchError> {
-        let mut rows = Vec::with_capacity(seqs.len());
-        let fetched = seqs.iter().zip(self.read(seqs).await?);
-        rows.extend(fetched.filter_map(|(seq, row)| Some((*seq, row?))));
+    /// Reads the live rows among `found`.
+    async fn live_rows(&mut self, found: &[RowRef]) -> Result<Rows, FetchError> {
+        let mut rows = Vec::with_capacity(found.len());
+        let fetched = found.iter().zip(self.read(found).await?);
+        rows.extend(fetched.filter_map(|(found, row)| Some((found.seq, row?))));
         Ok(rows)
     }
 
-    async fn read(&mut self, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, FetchError> {
-        self.examined += seqs.len();
-        self.runner.read(self.table, seqs).await
+    fn read(
+        &mut self,
+        found: &[RowRef],
+    ) -> impl Future<Output = Result<Vec<Option<Row>>, FetchError>> {
+        self.examined += found.len();
+        self.runner.read(self.table, found)
     }
 }

@@ -7,7 +7,7 @@
 //! - Limits count only the rows that pass these checks.
 //! - The reported access method names all paths that were considered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_model::{IndexNumber, OrderColumn, PolicyFilter, Restriction, RuleRestrictions, SeqId};
 
@@ -16,16 +16,17 @@ use super::{
     narrowest, via,
 };
 use crate::error::Error;
-use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::hot_tier::{Direction, KeyRange};
 use crate::read_log::LoggedRange;
-use crate::slice::SliceReader;
 use crate::slice::access_path::AccessPath;
+use crate::slice::path_scan::PathScan;
 use crate::slice::verify_candidates::{RowCheck, VisibleEntries};
+use crate::slice::{RowRef, SliceReader};
 
 /// The entries among which all visible rows of a query are found.
 #[derive(Default)]
 struct Entries {
-    listed: BTreeSet<SeqId>,
+    listed: BTreeMap<SeqId, RowRef>,
     /// The ranges of the primary key or an index that have too many entries to list.
     ranges: BTreeSet<(Option<IndexNumber>, KeyRange)>,
     /// The paths that were considered.
@@ -98,8 +99,9 @@ impl IndexSelector<'_> {
         for (selector, paths) in &paths_by_part {
             let considered = narrowest(paths);
             considered.iter().for_each(|path| entries.consider(path));
-            if let Some(listed) = selector.race(paths, LISTED_ROWS_MAX / parts.len())? {
-                entries.listed.extend(listed.seqs.iter().copied());
+            if let Some(listed) = selector.race(&considered, LISTED_ROWS_MAX / parts.len())? {
+                let rows = listed.into_rows().into_iter();
+                entries.listed.extend(rows.map(|row| (row.seq, row)));
                 continue;
             }
             let considered = considered.into_iter().rev();
@@ -175,9 +177,9 @@ impl Entries {
         rows_max: usize,
     ) -> Result<Option<CandidateRows>, Error> {
         let mut check = RowCheck::new(reader, restrictions, &self.columns);
-        let (mut unchecked, mut visible) = (self.seqs(reader), BTreeSet::new());
-        while let Some(seqs) = check.next_passing(&mut unchecked, rows_max).await? {
-            visible.extend(seqs);
+        let (mut unchecked, mut visible) = (self.rows(reader), BTreeMap::new());
+        while let Some(rows) = check.next_passing(&mut unchecked, rows_max).await? {
+            visible.extend(rows.into_iter().map(|row| (row.seq, row)));
             if visible.len() > rows_max {
                 return Ok(None);
             }
@@ -196,22 +198,19 @@ impl Entries {
         } else {
             AccessMethod::AnyOf(self.methods)
         };
-        let seqs = visible.into_iter().collect();
-        Ok(Some(CandidateRows { via, seqs }))
+        let visible = visible.into_values().collect();
+        Ok(Some(CandidateRows::of(reader, via, visible)))
     }
 
-    /// Returns the sequence numbers of all entries. They may repeat.
-    fn seqs(&self, reader: &SliceReader) -> Box<dyn Iterator<Item = Result<SeqId, Error>> + Send> {
-        let (snapshot, slice) = (reader.snapshot.clone(), reader.slice.clone());
+    /// Returns the rows of all entries. They may repeat.
+    fn rows<'r>(
+        &self,
+        reader: &'r SliceReader,
+    ) -> Box<dyn Iterator<Item = Result<RowRef, Error>> + Send + 'r> {
         let scan = move |(index, keys): (Option<IndexNumber>, KeyRange)| {
-            KeyScan::new(
-                &snapshot,
-                &slice.keys_prefix(index),
-                &keys,
-                Direction::Forward,
-            )
+            PathScan::new(reader, index, &keys, Direction::Forward)
         };
-        let listed = self.listed.clone().into_iter().map(Ok);
+        let listed = self.listed.clone().into_values().map(Ok);
         Box::new(listed.chain(self.ranges.clone().into_iter().flat_map(scan)))
     }
 }

@@ -38,8 +38,8 @@ impl RowFetcher<'_, '_, '_> {
         let Some(listed) = search.run().await.map_err(super::unreadable)? else {
             return Ok(false);
         };
-        self.runner.accesses[self.table] = Access::Listed(listed.via);
-        self.read_listed(&listed.seqs, usize::MAX).await?;
+        self.runner.accesses[self.table] = Access::Listed(listed.via.clone());
+        self.read_listed(&listed.into_rows(), usize::MAX).await?;
         Ok(true)
     }
 }

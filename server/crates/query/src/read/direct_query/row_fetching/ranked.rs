@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kalam_link_core::Value;
-use kalam_store::{AccessMethod, RankedRows};
+use kalam_store::{AccessMethod, RankedRows, RowRef};
 
 use super::{Access, Fallback, FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS};
 
@@ -38,7 +38,8 @@ impl RowFetcher<'_, '_, '_> {
             }
             ranked.advance(seqs.len());
             let mut rows = Vec::with_capacity(seqs.len());
-            for ((row, seq), score) in self.read(&seqs).await?.into_iter().zip(seqs).zip(scores) {
+            let found = Vec::from_iter(seqs.iter().copied().map(RowRef::from));
+            for ((row, seq), score) in self.read(&found).await?.into_iter().zip(seqs).zip(scores) {
                 if let Some(mut row) = row
                     && self.query.passes_recheck(&query, &row)?
                 {
