@@ -38,6 +38,8 @@ const NO_READ_VIEW: Error = Error::internal("a write set without a read view tri
 pub struct WriteSet {
     /// The view that the statement reads, or `None` if it looks up no rows.
     read_view: Option<ReadView>,
+    /// Whether the replaced versions may come from older snapshots than that of `read_view`.
+    is_folded: bool,
     slices: Vec<SliceWrites>,
     budget: WriteBudget,
     /// The names of the unique indexes that ON CONFLICT has checked.
@@ -139,6 +141,7 @@ impl WriteSet {
     pub fn new(read_view: Option<ReadView>, budget: WriteBudget) -> Self {
         Self {
             read_view,
+            is_folded: false,
             slices: Vec::with_capacity(1),
             arbiters: BTreeSet::new(),
             triggers: None,

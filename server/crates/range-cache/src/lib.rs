@@ -13,7 +13,7 @@ mod run_map;
 mod write_log;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -102,6 +102,13 @@ impl RangeCache {
         self.find(space, Bound::Included(key), None)
     }
 
+    /// Returns true if no key in a range can have changed since the snapshot with this sequence number.
+    #[must_use]
+    pub fn is_unchanged(&self, space: &KeySpace, keys: Range<&[u8]>, sequence: u64) -> bool {
+        let shard = self.shards[space.shard()].read();
+        shard.log.last_write(space.hash, keys) <= sequence
+    }
+
     /// Caches a run that was read from the snapshot with this sequence number, unless it may be outdated.
     pub fn fill(&self, space: &KeySpace, run: &Run, sequence: u64) {
         let mut shard = self.shards[space.shard()].write();
@@ -161,7 +168,7 @@ impl RangeCache {
         result
     }
 
-    fn remove_spaces(&self, shard: &mut Shard, prefixes: impl std::ops::RangeBounds<MapKey>) {
+    fn remove_spaces(&self, shard: &mut Shard, prefixes: impl RangeBounds<MapKey>) {
         let removed = shard.spaces.extract_if(prefixes, |_, _| true);
         let bytes = removed.map(|(_, runs)| runs.bytes()).sum();
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);

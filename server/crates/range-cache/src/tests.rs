@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use super::*;
 
@@ -96,6 +95,15 @@ impl Model {
         let (space, versions) = (KeySpace::new(PREFIXES[index]), self.versions.borrow());
         let (contents, numbers) = (&versions[sequence as usize][index], self.numbers(20));
         let (start, end) = (key(numbers.start), key(numbers.end));
+        if self.cache.is_unchanged(&space, &start..&end, sequence) {
+            let latest =
+                versions[self.sequence() as usize][index].range(start.clone()..end.clone());
+            assert!(
+                latest.eq(contents.range(start.clone()..end.clone())),
+                "seed {}",
+                self.seed
+            );
+        }
         let found = match self.below(2) {
             0 => self.cache.run_at(&space, &start, sequence),
             _ => self.cache.run_before(&space, &end, sequence),

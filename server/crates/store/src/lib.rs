@@ -70,8 +70,8 @@ pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,
     IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, NearestSearch, Probes, PruningBounds,
-    RankedRows, RowRef, RowScan, RowSearch, ScanFilter, ScanRequest, SliceReader, TopNScan,
-    TopNStrategy,
+    RankedRows, RowCaching, RowRef, RowScan, RowSearch, ScanFilter, ScanRequest, SliceReader,
+    TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;

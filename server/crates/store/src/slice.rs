@@ -81,6 +81,14 @@ const PART_ROWS: u64 = 65_536;
 /// that, a table scan costs about the same.
 const POLICY_LISTED_ROWS_MAX: usize = 1 << 20;
 
+/// The parts of the row cache that a reader uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RowCaching {
+    KeysAndRows,
+    /// Only keys and index entries. This suits a write, which usually replaces the rows that it has read.
+    Keys,
+}
+
 /// A reader for one slice in one snapshot.
 #[derive(Clone)]
 pub struct SliceReader {
@@ -93,7 +101,7 @@ pub struct SliceReader {
     columns: Option<Arc<[usize]>>,
     policy_check: Option<PolicyCheck>,
     caches_rows: bool,
-    /// False if the reader does not cache rows, or if the slice has uncommitted or remote keys.
+    /// False if the reader does not use the row cache, or if the slice has uncommitted or remote keys.
     caches_keys: bool,
     probes: Option<Arc<Probes>>,
     /// Set when a query would have used an index that the snapshot cannot read.
@@ -168,10 +176,9 @@ impl SliceReader {
         }
     }
 
-    /// Makes the reader use the row cache for keys, index entries and their rows. Large reads and writes should not, because
-    /// they would displace the rows of many small reads.
-    pub fn use_row_cache(&mut self) {
-        self.caches_rows = true;
+    /// Makes the reader use the row cache. A large read should not, because it would displace many small ones.
+    pub fn use_row_cache(&mut self, caching: RowCaching) {
+        self.caches_rows = caching == RowCaching::KeysAndRows;
         self.caches_keys = self.snapshot.has_only_stored_keys(&self.slice);
     }
 

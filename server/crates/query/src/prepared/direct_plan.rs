@@ -9,7 +9,7 @@ use kalam_plain_query::{Obstacle, PlainQuery, PlainRelation, PlainTable, Shapes}
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
-use kalam_store::Probes;
+use kalam_store::{Probes, RowCaching};
 
 /// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).
 pub struct DirectPlan {
@@ -40,14 +40,6 @@ pub enum PlannerSupport {
     Supported,
     /// DataFusion cannot rewrite one of the query's correlated subqueries as a join.
     Unsupported,
-}
-
-/// The use of the row cache by a direct read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum RowCaching {
-    Enabled,
-    /// For the reads of a write, which usually replaces the row versions that it has read.
-    Bypassed,
 }
 
 impl DirectPlan {
@@ -107,7 +99,7 @@ impl DirectPlan {
             unknown_name,
             query: query.map(Arc::new),
             description: OnceLock::new(),
-            row_caching: RowCaching::Enabled,
+            row_caching: RowCaching::KeysAndRows,
             is_costly: AtomicBool::new(false),
         };
         if let (Ok(query), Shapes::Simple) = (&plan.query, shapes) {
@@ -116,9 +108,9 @@ impl DirectPlan {
         plan
     }
 
-    pub fn without_row_cache(self) -> Self {
+    pub fn without_cached_rows(self) -> Self {
         Self {
-            row_caching: RowCaching::Bypassed,
+            row_caching: RowCaching::Keys,
             ..self
         }
     }

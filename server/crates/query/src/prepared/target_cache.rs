@@ -47,7 +47,7 @@ impl TargetCache {
             return Ok(Arc::clone(target));
         }
         let query = generate()?;
-        let plan = DirectPlan::compile(catalog, namespace, &query).without_row_cache();
+        let plan = DirectPlan::compile(catalog, namespace, &query).without_cached_rows();
         let target = Arc::new(CompiledTarget { key, query, plan });
         *self.0.write() = Some(Arc::clone(&target));
         Ok(target)

@@ -26,7 +26,7 @@ use kalam_sql::ast;
 use kalam_store::{NearestSearch, SliceReader};
 
 use super::fallback::Fallback;
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport, RowCaching};
+use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
 use crate::request::statement_env::StatementEnv;
 pub(super) use block_runner::FetchError;
 use block_runner::{Access, BlockRunner};
@@ -133,9 +133,7 @@ impl DirectPlan {
         let mut readers = self.readers(env, read_view, plain).await?;
         for (reader, probes) in readers.iter_mut().zip(&self.probes) {
             reader.use_probes(probes);
-            if self.row_caching == RowCaching::Enabled {
-                reader.use_row_cache();
-            }
+            reader.use_row_cache(self.row_caching);
         }
         Ok(BoundRead {
             plan: self,

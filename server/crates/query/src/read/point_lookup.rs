@@ -14,6 +14,7 @@ use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
+use kalam_store::RowCaching;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
 use crate::prepared::primary_key_filter::KeyFilter;
@@ -131,7 +132,7 @@ impl PointRead {
         let reader = env.permissions(read_view).reader(&self.table, env.now);
         let mut reader = env.read_with_deadline(reader).await?;
         if self.keys.len() <= FETCH_ROWS {
-            reader.use_row_cache();
+            reader.use_row_cache(RowCaching::KeysAndRows);
         }
         let mut found = long_polls::parse(self.keys.len() * KEY_COST_BYTES, || {
             let found = self

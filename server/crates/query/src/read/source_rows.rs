@@ -43,7 +43,7 @@ impl SourceRows {
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
         let read_view = env.read_view();
         let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
-        Self::open_compiled(env, &read_view, query, &plan.without_row_cache()).await
+        Self::open_compiled(env, &read_view, query, &plan.without_cached_rows()).await
     }
 
     /// Like [`open`](Self::open) for a prepared SELECT, which can also run as a primary key lookup.

@@ -36,8 +36,16 @@ impl WriteSet {
     /// Returns whether every version that the write set depends on is still the live version.
     pub fn is_still_live(&self, snapshot: &Snapshot) -> Result<bool, Error> {
         for writes in &self.slices {
+            let entries = writes.entries.iter().filter(|entry| entry.conditional);
+            let keys = entries.clone().filter_map(|entry| entry.key.as_ref());
+            if let Some(stored) = writes.stored.as_ref().filter(|_| !self.is_folded)
+                && let Some((first, last)) = keys.clone().min().zip(keys.max())
+                && stored.reader().has_latest_keys(first, last)
+            {
+                continue;
+            }
             let reader = writes.reader(snapshot);
-            for entry in writes.entries.iter().filter(|entry| entry.conditional) {
+            for entry in entries {
                 if let Some(key) = &entry.key
                     && reader.seq_of(key)? != entry.base
                 {

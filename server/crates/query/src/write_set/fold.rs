@@ -68,7 +68,10 @@ impl FoldedWrites {
     }
 
     pub fn into_write_set(self) -> WriteSet {
-        self.write_set
+        WriteSet {
+            is_folded: true,
+            ..self.write_set
+        }
     }
 
     fn add_mutation(

@@ -114,7 +114,11 @@ impl<'a> Fetch<'a> {
             {
                 self.add(position, payload)?;
                 covered += 1;
-            } else if let Some(row) = entry.and_then(|entry| self.usable(entry.row)) {
+            } else if let Some(row) = self
+                .cache
+                .and(entry)
+                .and_then(|entry| self.usable(entry.row))
+            {
                 self.add(position, row)?;
             } else {
                 missing.push(position);

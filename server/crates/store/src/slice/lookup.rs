@@ -21,6 +21,8 @@ pub struct Lookup {
     fetched: BTreeMap<SeqId, Option<Row>>,
     /// The number of rows to prefetch. It is reduced when the rows turn out to be too large.
     ahead_rows: usize,
+    /// The oldest version that was found in the hot tier. All later ones are hot too (I14).
+    oldest_hot: Option<SeqId>,
 }
 
 impl SliceReader {
@@ -42,6 +44,7 @@ impl Lookup {
             reader,
             fetched: BTreeMap::new(),
             ahead_rows: AHEAD_ROWS,
+            oldest_hot: None,
         }
     }
 
@@ -99,12 +102,13 @@ impl Lookup {
         }
         let versions = Vec::from_iter(versions);
         // Listing segments needs an iterator, which costs several point reads.
-        match versions[..] {
-            [] => return Ok(versions),
-            [only] if crate::hot_tier::read(snapshot, slice, only, |_| Ok(()))?.is_some() => {
-                return Ok(Vec::new());
-            }
-            _ => {}
+        let Some(&oldest) = versions.iter().min() else {
+            return Ok(versions);
+        };
+        if self.oldest_hot.is_some_and(|hot| hot <= oldest)
+            || crate::hot_tier::read(snapshot, slice, oldest, |_| Ok(()))?.is_some()
+        {
+            return Ok(Vec::new());
         }
         let versions = SeqSelection::listed(versions);
         let segments = crate::cold_tier::segments(snapshot, slice, versions.span())?;
@@ -116,11 +120,15 @@ impl Lookup {
             .collect())
     }
 
-    fn prefetched_or_hot(&self, seq: SeqId) -> Result<Option<Row>, Error> {
-        match self.fetched.get(&seq) {
-            Some(Some(row)) => Ok(Some(row.clone())),
-            _ => self.reader.hot_row(seq),
+    fn prefetched_or_hot(&mut self, seq: SeqId) -> Result<Option<Row>, Error> {
+        if let Some(Some(row)) = self.fetched.get(&seq) {
+            return Ok(Some(row.clone()));
         }
+        let row = self.reader.hot_row(seq)?;
+        if row.is_some() && self.oldest_hot.is_none_or(|hot| seq < hot) {
+            self.oldest_hot = Some(seq);
+        }
+        Ok(row)
     }
 
     async fn fetch(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {

@@ -295,6 +295,19 @@ impl SliceReader {
         }
     }
 
+    /// Returns true if the recent commits show that no primary key from `first` to `last` has changed since the snapshot.
+    #[must_use]
+    pub fn has_latest_keys(&self, first: &RowKey, last: &RowKey) -> bool {
+        let (snapshot, prefix) = (&self.snapshot, self.slice.prefix());
+        let start = key_encoding::joined(cached_key(prefix, prefix.len()), &first.0);
+        let end = [cached_key(prefix, prefix.len()), &last.0, &[0]].concat();
+        let cache = snapshot.store_state().row_cache.ranges.as_ref();
+        snapshot.has_only_stored_keys(&self.slice)
+            && cache.is_some_and(|cache| {
+                cache.is_unchanged(&KeySpace::new(prefix), &start..&end, snapshot.sequence())
+            })
+    }
+
     fn find_in(&self, cache: &RangeCache, key: &RowKey) -> Result<Option<RowRef>, Error> {
         let (snapshot, prefix) = (&self.snapshot, self.slice.prefix());
         if let Some(log) = snapshot.read_log() {

@@ -57,8 +57,11 @@ async fn uncommitted_rows_are_not_cached() {
 
 #[tokio::test]
 async fn a_write_does_not_cache_the_versions_that_it_replaces() {
-    let db = setup("UPDATE t SET body = 'c' WHERE room = 1").await;
-    assert_eq!(db.stat("row_cache_bytes").await, 0);
+    let db = setup("UPDATE t SET body = repeat('c', 4000) WHERE room = 1").await;
+    db.run(&root(), "UPDATE t SET owner = NULL WHERE room = 1")
+        .await;
+    assert_eq!(db.stat("row_cache_misses").await, 0);
+    assert!(db.stat("row_cache_bytes").await < 4_000);
 }
 
 const CHAT: &str = "CREATE SHARED TABLE posts (room INT, id INT, likes INT, owner TEXT, body TEXT, PRIMARY KEY (room, id));
