@@ -16,7 +16,7 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) ui build run cluster shell chat notes editor sensors test test-long test-rust test-wasm test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) ui build run cluster shell chat notes editor sensors test test-long build-tests test-rust test-wasm test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
@@ -82,6 +82,10 @@ test-long:
 # Tests that need privileges are marked as ignored. The full-disk tests run if this user can create a mount namespace.
 SHORT_FORM = $(if $(shell unshare -Urm echo yes 2>/dev/null),--run-ignored all --filterset 'not test(isolated_nodes::)')
 LONG_FORM := --run-ignored all --profile long
+
+# The same build that nextest starts with. CI runs it first, to time the compilation separately.
+build-tests: setup-rust ui
+	cargo test --workspace --locked --no-run
 
 test-rust: setup-rust setup-tests setup-postgres ui
 	cargo nextest run --workspace --locked --no-fail-fast $(if $(filter-out 0,$(KALAMDB_LONG_TESTS)),$(LONG_FORM),$(SHORT_FORM))
