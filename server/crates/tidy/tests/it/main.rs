@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 
+mod datafusion_features;
 mod docs;
 mod imports;
 mod layers;
