@@ -281,6 +281,8 @@ pub fn client() -> reqwest::Client {
         // Some tests count connections, so keep no spare ones.
         .pool_max_idle_per_host(1)
         .no_proxy()
+        // This client is for plain HTTP, and parsing the system's certificates is slow.
+        .tls_certs_only([])
         .tcp_nodelay(true)
         .build()
         .unwrap()

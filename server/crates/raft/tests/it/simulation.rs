@@ -91,9 +91,11 @@ impl Bug {
     /// Returns the seed at which the search for the bug starts. A seed that reveals the bug only saves time.
     fn first_seed(self) -> u64 {
         match self {
-            Self::SegmentWithOneCopy => 3,
+            Self::CallbackBeforeFsync | Self::PublishBeforeCommit => 1,
+            Self::InApply(InjectedBug::NoProxies) => 1,
+            Self::SegmentWithOneCopy => 4,
             Self::InApply(InjectedBug::ProposalNumbersIgnored) => 6,
-            Self::PositionInSeparateCommit => 11,
+            Self::PositionInSeparateCommit => 14,
             Self::InApply(InjectedBug::RelayNumbersIgnored) => 29,
             Self::InstallMarkerNotWritten => 27,
             Self::InApply(InjectedBug::MoveFinishedEarly) => 35,
@@ -265,14 +267,9 @@ fn a_cut_link_without_proxies_is_detected() {
 /// Without proxies, one cut link separates a node from the leader of the main group, but not from its other replicas.
 #[test]
 fn a_node_that_is_cut_off_from_the_leader_hands_over_its_user_groups() {
-    let simulator = Simulator::new();
-    let reports = (0..SEEDS_PER_BUG).map(|seed| {
-        simulator.run(
-            seed,
-            Some(Bug::InApply(InjectedBug::NoProxies)),
-            &[Check::Liveness],
-        )
-    });
+    let (simulator, bug) = (Simulator::new(), Bug::InApply(InjectedBug::NoProxies));
+    let seeds = bug.first_seed()..SEEDS_PER_BUG;
+    let reports = seeds.map(|seed| simulator.run(seed, Some(bug), &[Check::Liveness]));
     let mut reports = reports.filter(|report| {
         report
             .events

@@ -445,19 +445,20 @@ async fn i13_an_unread_stream_ends_with_an_error() {
 async fn repeatedly_referenced_views_are_resolved_once() {
     let db = Db::open();
     let root = root();
-    for n in 0..=10 {
+    // Five levels of 100 references have 10^10 paths. More levels are slow, because a replacement checks each view above it.
+    for n in 0..=5 {
         db.run(&root, &format!("CREATE VIEW v{n} AS SELECT 1 AS a"))
             .await;
     }
-    for n in (1..=10).rev() {
-        let ten = vec![format!("SELECT a FROM v{}", n - 1); 10].join(" UNION ALL ");
-        db.run(&root, &format!("CREATE OR REPLACE VIEW v{n} AS {ten}"))
+    for n in (1..=5).rev() {
+        let query = vec![format!("SELECT a FROM v{}", n - 1); 100].join(" UNION ALL ");
+        db.run(&root, &format!("CREATE OR REPLACE VIEW v{n} AS {query}"))
             .await;
     }
     for (sql, why) in [
-        ("CREATE VIEW top AS SELECT a FROM v10", "256"),
+        ("CREATE VIEW top AS SELECT a FROM v5", "256"),
         (
-            "CREATE OR REPLACE VIEW v0 AS SELECT a FROM v10",
+            "CREATE OR REPLACE VIEW v0 AS SELECT a FROM v5",
             "cannot read itself",
         ),
     ] {
