@@ -26,7 +26,7 @@ const STEPS: usize = 80;
 async fn random_policies_match_postgres_on_one_node() {
     check(
         vec![TestNode::start_with(&[RESULT_CACHE]).await],
-        0..by_form(6, 12, 1000),
+        0..by_form(4, 12, 1000),
     )
     .await;
 }

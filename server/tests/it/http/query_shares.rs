@@ -1,5 +1,6 @@
 //! One user's queries cannot take all query memory or threads from another user.
 
+use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::{metric, wait_for_metric};
@@ -121,18 +122,19 @@ async fn unread_responses_leave_room_for_another_user() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_queries_of_one_user_get_one_share_of_the_threads() {
     const QUERIES: usize = 40;
+    let short_rows = short_or_long(3_000_000, 10_000_000);
     let node = start().await;
     let work = |rows: u64| format!("SELECT max(value % 7) FROM range({rows})");
     node.sql_ok("bob", &work(1)).await;
     let mut short = Vec::new();
     for _ in 0..QUERIES {
-        let body = json!({"sql": work(10_000_000)});
+        let body = json!({"sql": work(short_rows)});
         short.push(tokio::spawn(node.sql_request("alice", &body).await.send()));
     }
     let finished = || short.iter().filter(|query| query.is_finished()).count();
     let have_arrived = |running: f64| running as usize + finished() >= QUERIES;
     wait_for_metric(&node, "kalamdb_sql_running", have_arrived).await;
-    node.sql_ok("bob", &work(15_000_000)).await;
+    node.sql_ok("bob", &work(short_rows * 3 / 2)).await;
     assert!(finished() < QUERIES / 2, "{} finished earlier", finished());
     for query in short {
         query.abort();

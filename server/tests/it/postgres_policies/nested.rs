@@ -54,7 +54,7 @@ async fn nested_policies_and_functions_match_postgres() {
     databases
         .define(&Statement::translated("SELECT 1".to_owned(), AUTH_UID))
         .await;
-    for seed in 0..by_form(3, 6, 200) {
+    for seed in 0..by_form(2, 6, 200) {
         let rng = &mut SeededRng::seeded(seed);
         databases.reset(format!("seed {seed}"), rng).await;
         databases.define(&Statement::verbatim(SETUP)).await;

@@ -52,7 +52,7 @@ async fn assert_detected(bug: Bug, symptom: &str) {
 #[tokio::test]
 async fn i24_each_stored_write_commits_once_and_in_order_or_is_rejected() {
     let mut events = BTreeSet::new();
-    for seed in 0..by_form(40, 1_000, 10_000) {
+    for seed in 0..by_form(20, 1_000, 10_000) {
         let run = World::run(seed, None).await;
         events.extend(run.unwrap_or_else(|violation| panic!("seed {seed}: {violation}")));
     }

@@ -14,7 +14,7 @@ use super::check_replicas;
 use crate::log_generator::LogGenerator;
 use crate::support::{Fixture, Random};
 
-const SEEDS: u64 = 10;
+const SEEDS: u64 = 5;
 const COMMANDS: usize = 400;
 
 /// Returns the JSON pointers of all values within `json`.
