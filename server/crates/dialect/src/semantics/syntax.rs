@@ -194,6 +194,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
             by_name,
             has_outer: false,
             has_right_outer: false,
+            using_names: Vec::new(),
         };
         let mut parts = Vec::new();
         for tables in &mut select.from {

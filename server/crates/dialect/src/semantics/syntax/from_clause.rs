@@ -90,10 +90,12 @@ pub(super) struct FromReader<'a, R> {
     pub exposes_seq: bool,
     /// Whether the clause has a USING or NATURAL join, so that column names must be looked up.
     pub by_name: bool,
-    /// Whether a USING or NATURAL outer join was found.
+    /// Whether a USING or NATURAL join was found that is an outer join, or that was rewritten to ON.
     pub has_outer: bool,
-    /// Whether such a join was RIGHT or FULL. DataFusion would compare only its left column in a later USING.
+    /// Whether a USING join was RIGHT or FULL. DataFusion would compare only its left column in a later USING.
     pub has_right_outer: bool,
+    /// The columns of all USING joins so far. DataFusion finds a column ambiguous in its third join.
+    pub using_names: Vec<String>,
 }
 
 impl<R: RelationLookup> FromReader<'_, R> {
@@ -123,10 +125,13 @@ impl<R: RelationLookup> FromReader<'_, R> {
                 OutputSides::Left => left,
                 OutputSides::Right => right,
                 OutputSides::Both(join_kind) => {
-                    self.has_outer |= join_kind != JoinKind::Inner;
                     let (parts, equalities) =
                         from_sources::merge(left, right, &names, join_kind, self.copies)?;
-                    if let Some(constraint) = constraint.filter(|_| self.has_right_outer) {
+                    let needs_on = self.has_right_outer
+                        || (equalities.is_some() && self.is_third_join(&names));
+                    self.using_names.extend(names);
+                    self.has_outer |= needs_on || join_kind != JoinKind::Inner;
+                    if let Some(constraint) = constraint.filter(|_| needs_on) {
                         let what = "this USING after a RIGHT or FULL JOIN of subqueries with `*`";
                         let hint = "list the columns of the subqueries, or join with ON";
                         let equalities =
@@ -152,6 +157,12 @@ impl<R: RelationLookup> FromReader<'_, R> {
             OutputSides::Both(_) => {}
         }
         Ok(left)
+    }
+
+    /// Returns whether one of `names` was already used by two USING joins.
+    fn is_third_join(&self, names: &[String]) -> bool {
+        let uses = |name: &String| self.using_names.iter().filter(|own| *own == name).count();
+        names.iter().any(|name| uses(name) >= 2)
     }
 
     fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<FromPart>, R::Error> {
