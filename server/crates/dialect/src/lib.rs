@@ -43,7 +43,9 @@ pub use semantics::enum_order::order_enums;
 pub use semantics::function_names::function_names;
 pub use semantics::functions::vector_distance::VectorDistance;
 pub use semantics::functions::{aggregate_functions, expr_planners, scalar_functions};
-pub use semantics::short_circuit::{FilteredArguments, short_circuit, short_circuit_plan};
+pub use semantics::short_circuit::{
+    FilteredArguments, hide_nested_cases, short_circuit, short_circuit_plan,
+};
 pub use semantics::subquery_order::inherit_subquery_order;
 pub use semantics::syntax::enum_casts::{enum_cast, rewrite_enum_casts};
 pub use semantics::syntax::from_clause::has_join;

@@ -3,6 +3,9 @@
 //! DataFusion evaluates each operand of AND and OR for a whole batch, and its optimizer reorders the operands. This pass
 //! runs after the optimizer. An operand then fails only on a row whose result the other operands leave open. The same
 //! applies to the arguments of a `coalesce` that the optimizer has not rewritten to CASE.
+//!
+//! The pass also hides deeply nested CASE expressions from each other. DataFusion 55 rebuilds all of them for each one
+//! around them, so `CASE WHEN a THEN 1 ELSE CASE WHEN b THEN 2 ELSE …` over different columns takes exponential time.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -27,7 +30,11 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
+use crate::limits::plan_size::ExprSize;
 use crate::limits::repeated_operands::FirstNonNull;
+
+/// The number of nested CASE expressions that stay visible to each other.
+const CASE_LEVELS_MAX: usize = 4;
 
 /// Applies [`short_circuit`] to an optimized plan. Table scans do so themselves, after they have chosen an index.
 pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<LogicalPlan> {
@@ -41,7 +48,7 @@ pub fn short_circuit_plan(plan: LogicalPlan, props: &ExecutionProps) -> Result<L
     Ok(plan?.data)
 }
 
-/// Rewrites each AND, OR and `coalesce` in `expr` whose operands can fail.
+/// Rewrites each AND, OR and `coalesce` in `expr` whose operands can fail, and each CASE around many others.
 pub fn short_circuit(
     expr: Expr,
     schema: &DFSchema,
@@ -51,6 +58,17 @@ pub fn short_circuit(
         true => Junction::call(part, schema, props).map(Transformed::yes),
         false => Ok(Transformed::no(part)),
     })
+}
+
+/// Rewrites only each CASE around many others, which an expression needs before it is compiled for any purpose.
+pub fn hide_nested_cases(expr: Expr, schema: &DFSchema, props: &ExecutionProps) -> Result<Expr> {
+    let hidden = expr.transform_down(|part| {
+        match matches!(part, Expr::Case(_)) && needs_protection(&part) {
+            true => Junction::call(part, schema, props).map(Transformed::yes),
+            false => Ok(Transformed::no(part)),
+        }
+    });
+    Ok(hidden?.data)
 }
 
 /// The analyzer rule that keeps `sum(a / b) FILTER (WHERE b > 0)` from evaluating its argument for the other rows.
@@ -110,6 +128,7 @@ fn needs_protection(expr: &Expr) -> bool {
         Expr::ScalarFunction(call) if call.func.inner().is::<FirstNonNull>() => {
             call.args[1..].iter().any(can_fail)
         }
+        Expr::Case(_) => ExprSize::of(expr).is_ok_and(|size| size.case_depth > CASE_LEVELS_MAX),
         _ => false,
     }
 }
@@ -124,13 +143,13 @@ fn can_fail(expr: &Expr) -> bool {
     found.unwrap_or(true)
 }
 
-/// The function that replaces a chain of ANDs or of ORs, or a `coalesce`. Its arguments are the columns and subqueries
+/// The function that replaces a chain of ANDs or of ORs, a `coalesce` or a CASE. Its arguments are the columns and subqueries
 /// of the chain.
 #[derive(Debug, PartialEq, Eq)]
 struct Junction {
     /// The text of the chain, for EXPLAIN.
     name: String,
-    /// The value of an operand that decides the result: false for AND, true for OR. For `coalesce`, any value does.
+    /// The value of an operand that decides the result: false for AND, true for OR. Otherwise any value does.
     decisive: Option<bool>,
     data_type: ArrowType,
     is_nullable: bool,
@@ -147,6 +166,8 @@ impl Hash for Junction {
 
 impl Junction {
     fn call(chain: Expr, schema: &DFSchema, props: &ExecutionProps) -> Result<Expr> {
+        cancellation::check()?;
+        let is_case = matches!(chain, Expr::Case(_));
         let (op, data_type) = match &chain {
             Expr::BinaryExpr(BinaryExpr { op, .. }) => (Some(*op), ArrowType::Boolean),
             other => (None, other.get_type(schema)?),
@@ -184,8 +205,16 @@ impl Junction {
         let inputs = Arc::new(Schema::new(fields));
         let names = DFSchema::try_from(Arc::clone(&inputs))?;
         let operands = operands_of(chain.data).into_iter().map(|operand| {
-            let operand = short_circuit(operand, &names, props)?.data;
-            create_physical_expr(&operand, &names, props, &PhysicalPlanningContext::default())
+            let operand = match is_case {
+                true => operand.map_children(|part| short_circuit(part, &names, props))?,
+                false => short_circuit(operand, &names, props)?,
+            };
+            create_physical_expr(
+                &operand.data,
+                &names,
+                props,
+                &PhysicalPlanningContext::default(),
+            )
         });
         let junction = Self {
             name,
@@ -233,6 +262,9 @@ impl Junction {
 
     /// Evaluates each operand for the rows in which all earlier ones are NULL.
     fn coalesce(&self, batch: &RecordBatch) -> Result<ArrayRef> {
+        if let [only] = &self.operands[..] {
+            return only.evaluate(batch)?.into_array(batch.num_rows());
+        }
         let mut result = new_null_array(&self.data_type, batch.num_rows());
         for operand in &self.operands {
             cancellation::check()?;

@@ -15,7 +15,7 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder};
-use kalam_dialect::{planned_column, short_circuit};
+use kalam_dialect::{hide_nested_cases, planned_column, short_circuit};
 use kalam_segment::{ColumnBounds, NullPresence};
 use kalam_store::{ColumnBatch, PruningBounds, ScanFilter};
 
@@ -39,7 +39,11 @@ pub(super) fn compile(
     let schema = Arc::new(whole.project(&columns)?);
     let names = DFSchema::try_from(Arc::clone(&schema))?;
     let protected = short_circuit(condition.clone(), &names, state.execution_props())?;
-    let condition = state.create_physical_expr(condition, &names)?;
+    let unprotected = |condition: Expr| {
+        let condition = hide_nested_cases(condition, &names, state.execution_props())?;
+        state.create_physical_expr(condition, &names)
+    };
+    let condition = unprotected(condition)?;
 
     let for_bounds: Vec<_> = filters
         .iter()
@@ -49,7 +53,7 @@ pub(super) fn compile(
         Some(Arc::clone(&condition))
     } else {
         conjunction(for_bounds.into_iter().cloned())
-            .map(|part| state.create_physical_expr(part, &names))
+            .map(unprotected)
             .transpose()?
     };
     let pruning = for_bounds.map(|condition| Pruning {
