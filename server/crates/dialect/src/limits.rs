@@ -6,15 +6,19 @@
 
 pub(crate) mod batch_bytes;
 pub mod cancellation;
+pub(crate) mod deep_expressions;
 pub(crate) mod filter_growth;
 pub(crate) mod function_result_size;
+pub(crate) mod join_size;
 pub mod memory;
 pub(crate) mod nested_aliases;
+pub(crate) mod nested_operands;
 pub(crate) mod nested_types;
 pub(crate) mod plan_size;
 pub(crate) mod reduce_batch_rows;
 mod regex_search_time;
 pub(crate) mod repeated_operands;
+pub(crate) mod sort_orders;
 pub mod spilling;
 pub(crate) mod syntax_size;
 mod window_aggregate_size;

@@ -7,6 +7,7 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
+use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
 use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
 use datafusion::optimizer::eliminate_join::EliminateJoin;
 use datafusion::optimizer::optimize_projections::OptimizeProjections;
@@ -22,7 +23,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
 use crate::limits::filter_growth::allows_physical_pushdown;
-use crate::limits::plan_size::check_plan;
+use crate::limits::join_size::reorder_joins;
+use crate::limits::plan_size::bound_plan;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
@@ -60,6 +62,7 @@ pub fn optimizer_rules() -> Vec<Rule> {
         ReplaceDistinctWithAggregate::new(),
         with_correct_dependencies,
     );
+    wrap_rule(&mut rules, EliminateCrossJoin::new(), reorder_joins);
     wrap_rule(&mut rules, EliminateJoin::new(), with_correct_dependencies);
     wrap_rule(
         &mut rules,
@@ -128,7 +131,7 @@ pub fn physical_optimizer_rules() -> Vec<PhysicalRule> {
     rules.into_iter().map(bounded).collect()
 }
 
-/// A rule that does not start after its query was cancelled. A logical rule also fails if its result is too large.
+/// A rule that does not start after its query was cancelled. The result of a logical rule is bounded too.
 #[derive(Debug)]
 struct Bounded<R>(R);
 
@@ -149,7 +152,7 @@ impl OptimizerRule for Bounded<Rule> {
         cancellation::check()?;
         let rewritten = self.0.rewrite(plan, config)?;
         if rewritten.transformed {
-            check_plan(&rewritten.data)?;
+            return rewritten.map_data(bound_plan);
         }
         Ok(rewritten)
     }

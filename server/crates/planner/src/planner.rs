@@ -35,7 +35,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_dialect::{
-    ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, short_circuit_plan,
+    ResultConsumer, cancellation, limit_sort_orders, memory, parameter_count, reduced_batch_rows,
+    short_circuit_plan,
 };
 use kalam_engine::{Engine, IdGenerator, ReadView};
 use kalam_model::{Caller, Field, Namespace, Row, TableId, Timestamp};
@@ -541,7 +542,8 @@ impl PlanningTask {
         plan: &LogicalPlan,
         state: &SessionState,
     ) -> PlanResult<(Arc<dyn ExecutionPlan>, TaskContext)> {
-        let plan = short_circuit_plan(state.optimize(plan)?, state.execution_props())?;
+        let plan = limit_sort_orders(state.optimize(plan)?)?;
+        let plan = short_circuit_plan(plan, state.execution_props())?;
         let planned = |state: &SessionState| {
             let planner = state.query_planner();
             self.engine

@@ -34,6 +34,16 @@ pub(crate) fn join_type(node: &Arc<dyn ExecutionPlan>) -> Option<JoinType> {
     Some(*join.join_type())
 }
 
+/// Returns the number of direct operands of `expr`.
+pub(crate) fn operand_count(expr: &Expr) -> Result<usize> {
+    let mut count = 0;
+    expr.apply_children(|_| {
+        count += 1;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(count)
+}
+
 /// Returns whether any subexpression of the plan node satisfies `is_wanted`. The node's inputs are not searched.
 pub(crate) fn any_expr(plan: &LogicalPlan, is_wanted: impl Fn(&Expr) -> bool) -> Result<bool> {
     let mut found = false;

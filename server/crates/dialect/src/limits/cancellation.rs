@@ -54,7 +54,7 @@ pub(crate) fn is_in_scope() -> bool {
 }
 
 /// Fails if this thread is running a query that was cancelled.
-pub(crate) fn check() -> Result<()> {
+pub fn check() -> Result<()> {
     CURRENT.with_borrow(|current| match current {
         Some((token, _)) if token.is_cancelled() => {
             Err(DataFusionError::External(Box::new(Error::Killed)))

@@ -12,14 +12,14 @@ use arrow::compute::is_not_null;
 use arrow::compute::kernels::zip::zip;
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::logical_expr::{
     Case, ColumnarValue, Expr, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility, lit,
 };
 
 use super::plan_size::{check_growth, own_nodes};
-use crate::common::plan_inspection::is_comparison;
+use crate::common::plan_inspection::{is_comparison, operand_count};
 use crate::common::udf::shaped_like;
 use crate::error::Error;
 
@@ -40,12 +40,7 @@ pub(crate) fn limit_repetition(expr: Expr) -> Result<Transformed<Expr>> {
     // The predicted sizes of the expressions whose parent has not been visited yet.
     let (mut sizes, mut written) = (Vec::<usize>::new(), 0);
     let limited = expr.transform_up(|mut part| {
-        let mut count = 0;
-        part.apply_children(|_| {
-            count += 1;
-            Ok(TreeNodeRecursion::Continue)
-        })?;
-        let operands = sizes.split_off(sizes.len() - count);
+        let operands = sizes.split_off(sizes.len() - operand_count(&part)?);
         let copied = copied_nodes(&part, &operands);
         let is_changed = copied > COPIED_NODES_MAX && evaluate_once(&mut part);
         let added = own_nodes(&part).saturating_add(if is_changed { 0 } else { copied });

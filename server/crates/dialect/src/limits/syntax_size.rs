@@ -3,7 +3,7 @@
 //! Nothing can interrupt DataFusion while it builds the first plan, or while it derives the type of an expression. Both
 //! take exponential time for some statements, which must therefore be rejected beforehand.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use kalam_sql::ast::{
@@ -25,10 +25,20 @@ const CUBE_ELEMENTS_MAX: usize = 12;
 /// The maximum number of CTEs in one WITH clause. Each is traversed again for every later one that reads it.
 const CTES_MAX: usize = 1_000;
 
-/// The maximum number of PARTITION BY expressions. The time to plan a window grows with its third power.
-const PARTITION_KEYS_MAX: usize = 128;
+/// The maximum number of PARTITION BY expressions, which is that of a table's columns.
+const PARTITION_KEYS_MAX: usize = 1_000;
 
-/// The maximum length of a chain of CTEs that each read the previous one inside an expression, for the same reason.
+/// The maximum number of window function calls in one query. Their operators are optimized in one step.
+const WINDOW_CALLS_MAX: usize = 1_000;
+
+/// The maximum number of these calls in one select list. Its first plan takes their square times its windows.
+const SELECTED_WINDOW_CALLS_MAX: usize = 256;
+
+/// The maximum number of different windows in one select list, apart from their frames.
+const SELECTED_WINDOWS_MAX: usize = 100;
+
+/// The maximum length of a chain of CTEs that each read the previous one inside an expression. The time to
+/// plan it grows with its third power.
 const CTE_LEVELS_MAX: usize = 32;
 
 /// Returns the predicted number of nodes, or fails if it is out of proportion to the query.
@@ -45,6 +55,7 @@ pub fn check_syntax(query: &Query) -> Result<usize, Error> {
 #[derive(Default)]
 struct SyntaxSize {
     written: usize,
+    window_calls: usize,
     /// The written nodes, each counted as often as it is repeated.
     repeated: usize,
     /// The nodes that references to CTEs stand for.
@@ -138,7 +149,7 @@ impl Visitor for SyntaxSize {
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<Error> {
         self.written += QUERY_NODES;
         self.add(QUERY_NODES + copied_result_nodes(select), 0);
-        ControlFlow::Continue(())
+        check_windows(select)
     }
 
     fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<Error> {
@@ -168,6 +179,8 @@ impl Visitor for SyntaxSize {
                 check_count(count, CUBE_ELEMENTS_MAX, "elements in CUBE")
             }
             Expr::Function(call) if let Some(WindowType::WindowSpec(window)) = &call.over => {
+                self.window_calls += 1;
+                check_count(self.window_calls, WINDOW_CALLS_MAX, "window function calls")?;
                 let count = window.partition_by.len();
                 check_count(count, PARTITION_KEYS_MAX, "expressions in PARTITION BY")
             }
@@ -179,6 +192,23 @@ impl Visitor for SyntaxSize {
         self.repetitions.pop();
         ControlFlow::Continue(())
     }
+}
+
+fn check_windows(select: &Select) -> ControlFlow<Error> {
+    let (mut calls, mut windows) = (0_usize, HashSet::new());
+    let _ = walk::expressions(&select.projection, |expr| {
+        if let Expr::Function(call) = expr
+            && let Some(WindowType::WindowSpec(window)) = &call.over
+        {
+            calls += 1;
+            windows.insert((window.partition_by.clone(), window.order_by.clone()));
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    let what = "window function calls in a select list";
+    check_count(calls, SELECTED_WINDOW_CALLS_MAX, what)?;
+    let what = "different windows in a select list";
+    check_count(windows.len(), SELECTED_WINDOWS_MAX, what)
 }
 
 fn check_count(count: usize, max: usize, what: &'static str) -> ControlFlow<Error> {

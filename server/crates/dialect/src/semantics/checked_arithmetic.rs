@@ -33,6 +33,8 @@ use super::numeric_casts::cast_as_call;
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::udf::{all_scalars, shaped_like};
+use crate::limits::deep_expressions::add_checkpoints;
+use crate::limits::plan_size::bound_plan;
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, cancellation, memory};
 use crate::workarounds::strip_comparison_metadata::strip_operand_metadata;
 
@@ -46,7 +48,7 @@ impl AnalyzerRule for CheckedArithmetic {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        Ok(plan.transform_up_with_subqueries(checked_node)?.data)
+        bound_plan(plan.transform_up_with_subqueries(checked_node)?.data)
     }
 }
 
@@ -79,7 +81,7 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 /// Applies the same rewrites to an expression that is not part of a plan.
 pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let checked = expr.transform_up(|part| rewrite_expr(part, schema))?;
-    Ok(checked.data)
+    Ok(add_checkpoints(checked.data)?.data)
 }
 
 /// Rewrites one expression whose children have already been rewritten.

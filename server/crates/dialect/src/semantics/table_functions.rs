@@ -21,6 +21,7 @@ use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
 use crate::error::Error;
+use crate::limits::deep_expressions::add_checkpoints;
 use crate::limits::repeated_operands::limit_repetition;
 
 /// The name of the only column of a series.
@@ -85,7 +86,7 @@ fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
     let simplifier = ExprSimplifier::new(context.build());
     let schema = DFSchema::empty();
     let constant = |arg| {
-        let arg = simplifier.coerce(resolve_constant(arg)?, &schema)?;
+        let arg = simplifier.coerce(add_checkpoints(resolve_constant(arg)?)?.data, &schema)?;
         simplifier.simplify(limit_repetition(checked_expr(arg, &schema)?)?.data)
     };
     args.into_iter().map(constant).collect()

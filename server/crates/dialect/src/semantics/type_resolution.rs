@@ -25,6 +25,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
 
 use crate::common::preserve_column_names::rewrite_expressions;
+use crate::limits::cancellation;
 use crate::semantics::declared_arrays::type_unnested_elements;
 use crate::semantics::interval_comparison::order_by_length;
 use common_types::{CoercionContext, unify};
@@ -100,6 +101,7 @@ impl TypeResolver {
             });
             Ok(Transformed::yes(plan))
         })?;
+        cancellation::check()?;
         let (plan, scope) = self.scope_of(type_unnested_elements(plan.data)?)?;
         let (mut computed, mut json) = (HashMap::new(), Vec::new());
         let mut plan = rewrite_expressions(plan, |expr| {

@@ -45,6 +45,7 @@ fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     if plan.inputs().is_empty() && !matches!(plan, LogicalPlan::Values(_)) {
         return Ok(Transformed::no(plan));
     }
+    cancellation::check()?;
     let schema = merge_schema(&plan.inputs());
     let plan = rewrite_expressions(plan, |expr| {
         expr.transform_up(|part| rewrite(part, &schema))

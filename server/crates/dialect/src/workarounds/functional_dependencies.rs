@@ -22,17 +22,29 @@ use datafusion::logical_expr::planner::{
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, LogicalPlan, Unnest};
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
-use kalam_sql::ast::TableFactor;
+use kalam_sql::ast::{Query, TableFactor};
+
+use crate::limits::join_size::JoinSize;
 
 /// The input position of an output column that is not a copy of an input column.
 const COMPUTED: usize = usize::MAX;
 
-/// Corrects each item of FROM, from whose dependencies the SQL planner extends GROUP BY and chooses window frames. Each
-/// query needs its own instance.
-#[derive(Debug, Default)]
+/// Corrects each item of FROM, from whose dependencies the SQL planner extends GROUP BY and chooses window frames. It
+/// also applies the limit on the size of joins. Each query needs its own instance.
+#[derive(Debug)]
 pub struct DependencyPlanner {
     /// Whether the next call is for the relation that this planner has passed back to DataFusion.
     is_delegating: AtomicBool,
+    joins: JoinSize,
+}
+
+impl DependencyPlanner {
+    pub fn new(query: &Query) -> Self {
+        Self {
+            is_delegating: AtomicBool::new(false),
+            joins: JoinSize::of(query),
+        }
+    }
 }
 
 impl RelationPlanner for DependencyPlanner {
@@ -45,6 +57,7 @@ impl RelationPlanner for DependencyPlanner {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         }
         let plan = correct_output(context.plan(relation)?)?.data;
+        self.joins.add(&plan)?;
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(
             plan, None,
         ))))

@@ -28,10 +28,10 @@ use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
     CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
-    align_recursive_cte_metadata, check_clauses, check_nodes, check_plan, check_syntax, enum_cast,
-    flatten_lateral_unnests, inherit_subquery_order, normalize_literals, number_duplicates,
-    order_enums, remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names,
-    rewrite_operators, table_function, trim_char_constants,
+    align_recursive_cte_metadata, bound_plan, check_clauses, check_nodes, check_operands,
+    check_plan, check_syntax, enum_cast, flatten_lateral_unnests, inherit_subquery_order,
+    normalize_literals, number_duplicates, order_enums, remove_repeated_sort_keys, resolve_types,
+    rewrite_enum_casts, rewrite_names, rewrite_operators, table_function, trim_char_constants,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
@@ -180,7 +180,7 @@ impl<'a> NameScope<'a> {
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)
             .and_then(align_recursive_cte_metadata)
-            .and_then(|plan| check_plan(&plan).map(|()| plan))
+            .and_then(bound_plan)
             .map_err(|error| self.convert_error(error))
     }
 
@@ -198,7 +198,7 @@ impl<'a> NameScope<'a> {
             seq: SeqColumn::Hidden,
             depth,
             searches: Vec::new(),
-            relation_planners: [Arc::new(DependencyPlanner::default())],
+            relation_planners: [Arc::new(DependencyPlanner::new(query))],
         };
         let mut query = query.clone();
         if view.is_none() {
@@ -227,6 +227,7 @@ impl<'a> NameScope<'a> {
         });
         self.nodes.set(self.nodes.get() + check_syntax(&query)?);
         check_nodes(self.nodes.get())?;
+        check_operands(&query, &|_| 0)?;
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)

@@ -13,7 +13,9 @@ use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, Visitor, VisitorMut};
-use kalam_dialect::{decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column};
+use kalam_dialect::{
+    check_operands, decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column,
+};
 use kalam_link_core::{DataType, Value};
 use kalam_sql::{Limit, metric_of_function, walk};
 use serde_json::Value as Json;
@@ -30,9 +32,12 @@ pub(crate) fn plan(
     query: &ast::Query,
     context: &StatementContext,
 ) -> Result<LogicalPlan, Error> {
-    if let Some(Err(error)) = memory::add_constant(literal_bytes(query, &context.params)) {
+    let sizes = parameter_sizes(&context.params);
+    let size = |name: &str| sizes.get(name).copied().unwrap_or(0);
+    if let Some(Err(error)) = memory::add_constant(literal_bytes(query, &size)) {
         return Err(scope.convert_error(error));
     }
+    check_operands(query, &size)?;
     if let Ok(unbound) = scope.plan(query, &context.namespace) {
         return bind(scope, unbound, query, context);
     }
@@ -104,20 +109,27 @@ fn bind(
 }
 
 /// Returns the total size of the literals that the parameters become, counting each use separately.
-fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
-    struct Uses {
-        sizes: HashMap<String, usize>,
+fn literal_bytes(query: &ast::Query, size: &dyn Fn(&str) -> usize) -> usize {
+    struct Uses<'a> {
+        size: &'a dyn Fn(&str) -> usize,
         bytes: usize,
     }
-    impl Visitor for Uses {
+    impl Visitor for Uses<'_> {
         type Break = ();
         fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<()> {
             if let ast::Value::Placeholder(name) = &value.value {
-                self.bytes += self.sizes.get(name).copied().unwrap_or(0);
+                self.bytes += (self.size)(name);
             }
             ControlFlow::Continue(())
         }
     }
+    let mut uses = Uses { size, bytes: 0 };
+    let _ = walk::visit(query, &mut uses);
+    uses.bytes
+}
+
+/// Returns the size of each parameter by its name, such as `$1`.
+fn parameter_sizes(params: &[Json]) -> HashMap<String, usize> {
     let size = |(index, json): (usize, &Json)| {
         let bytes = match json {
             Json::String(text) => text.len(),
@@ -125,12 +137,7 @@ fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
         };
         (format!("${}", index + 1), bytes)
     };
-    let mut uses = Uses {
-        sizes: params.iter().enumerate().map(size).collect(),
-        bytes: 0,
-    };
-    let _ = walk::visit(query, &mut uses);
-    uses.bytes
+    params.iter().enumerate().map(size).collect()
 }
 
 /// Gives each use of a parameter its own number. Returns the new query, and the 0-based index of the original parameter

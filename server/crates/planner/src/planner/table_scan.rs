@@ -23,7 +23,7 @@ use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::{DataFusionError, Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::expressions::Column;
@@ -33,9 +33,10 @@ use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSe
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
-    ReplaceChildrenOptions, SortOrderPushdownResult,
+    ReplaceChildrenOptions, SortOrderPushdownResult, StatisticsArgs,
 };
 use futures::{StreamExt as _, stream};
+use kalam_dialect::cancellation;
 use kalam_engine::Table;
 use kalam_model::{Restriction, SeqRange, TableKind};
 use kalam_store::{BatchScan, CandidateRows, Direction, IndexSelector, ScanRequest, SliceReader};
@@ -337,6 +338,16 @@ impl ExecutionPlan for TableScan {
         _: Vec<Arc<dyn ExecutionPlan>>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(self)
+    }
+
+    /// Knows no statistics. The optimizer asks again for each join above the scan, so a cancelled query stops here.
+    fn statistics_from_inputs(
+        &self,
+        _: &[Arc<Statistics>],
+        _: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        cancellation::check()?;
+        Ok(Arc::new(Statistics::new_unknown(&self.schema())))
     }
 
     /// Resets the scan, so that another execution reads all ranges again.

@@ -61,13 +61,13 @@ impl<'a> ExprScope<'a> {
     }
 
     pub fn resolve(&self, expr: Expr) -> Result<(Expr, TypeInfo)> {
-        cancellation::check()?;
         let mut parts = Vec::new();
         let resolved = as_operator(expr).map_children(|part| {
             let (part, typed) = self.resolve(part)?;
             parts.push(typed);
             Ok(Transformed::yes(part))
         })?;
+        cancellation::check()?;
         let mut expr = resolved.data;
         json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
