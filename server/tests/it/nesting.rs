@@ -4,11 +4,12 @@
 //! The forms are those of `tests/nesting.toml`, and the templates of the comparison with PostgreSQL. The short form of the
 //! test runs a sample of them, which `KALAMDB_NESTING_SEED` selects.
 
+use std::cell::RefCell;
 use std::net::SocketAddr;
 
 use kalam_testkit::short_or_long;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::harness::{PgClient, ServerProcess, poll_pause, unused_address};
 use crate::postgres_comparison::generator::{Generator, templates};
@@ -23,12 +24,16 @@ const LISTENER: &str = "listener: ";
 /// The documented nesting depth of parentheses.
 const NESTING_MAX: usize = 96;
 
+/// The number of the last column of the table `wide`.
+const WIDE_COLUMN_MAX: usize = 255;
+
 /// The contents of `nesting.toml`, which describes each field.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Forms {
     address_space_bytes: u64,
-    cpu_seconds_max: u64,
+    cpu_ms_until_response_max: u64,
+    cpu_ms_after_response_max: u64,
     settings: Vec<(String, String)>,
     setup: Vec<String>,
     expression_statements: Vec<String>,
@@ -52,7 +57,7 @@ async fn i13_nested_forms_succeed_or_are_rejected_within_the_limits() {
     let forms: Forms = toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let seed = std::env::var("KALAMDB_NESTING_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (mut rng, generator) = (SeededRng::seeded(seed), Generator::load());
-    let setup = [generator.setup(&mut rng), forms.setup.clone()].concat();
+    let setup = [generator.setup(&mut rng), forms.setup.clone(), wide_table()].concat();
     let server = LimitedServer::start(&forms, &setup).await;
     for group in &forms.groups {
         let statements = group.statements.as_ref();
@@ -84,6 +89,21 @@ async fn i13_nested_forms_succeed_or_are_rejected_within_the_limits() {
             server.nest(&form, NESTING_MAX, &mut rng).await;
         }
     }
+    let peak_mib = server.address_space_peak() >> 20;
+    eprintln!(
+        "{:#?}\naddress space: {peak_mib} MiB",
+        server.summary.borrow()
+    );
+}
+
+/// Returns the statements that create `wide`. Its columns are in descending order, like those of a nested expression.
+fn wide_table() -> Vec<String> {
+    let columns = Vec::from_iter((0..=WIDE_COLUMN_MAX).rev().map(|n| format!("c{n} INT")));
+    let columns = columns.join(", ");
+    vec![
+        format!("CREATE SHARED TABLE wide (id INT PRIMARY KEY, {columns})"),
+        "INSERT INTO wide (id, c0) VALUES (1, 1), (2, NULL)".to_owned(),
+    ]
 }
 
 /// A statement with one nested part.
@@ -106,73 +126,103 @@ impl Form<'_> {
     }
 }
 
-/// A server process with a short statement timeout and a limited address space.
-struct LimitedServer {
-    process: ServerProcess,
-    listener: SocketAddr,
-    cpu_seconds_max: u64,
+/// The outcomes of a run.
+#[derive(Debug, Default)]
+struct Summary {
+    succeeded: usize,
+    timed_out: usize,
+    failed_otherwise: usize,
+    /// The highest CPU times in milliseconds, with their statements.
+    until_response: (u64, String),
+    after_response: (u64, String),
 }
 
-impl LimitedServer {
-    async fn start(forms: &Forms, setup: &[String]) -> Self {
+/// A server process with a short statement timeout and a limited address space.
+struct LimitedServer<'a> {
+    process: ServerProcess,
+    listener: SocketAddr,
+    forms: &'a Forms,
+    summary: RefCell<Summary>,
+}
+
+impl<'a> LimitedServer<'a> {
+    async fn start(forms: &'a Forms, setup: &[String]) -> Self {
         let process = ServerProcess::start(&[]).await;
         for sql in setup {
             process.sql_ok(sql).await;
         }
         let (listener, mut settings) = (unused_address(), forms.settings.clone());
         settings.push(("KALAMDB_POSTGRES_LISTEN".to_owned(), listener.clone()));
-        let process = process.start_again_with_settings(settings).await;
+        let server = Self {
+            process: process.start_again_with_settings(settings).await,
+            listener: listener.parse().unwrap(),
+            forms,
+            summary: RefCell::default(),
+        };
         let limit = libc::rlimit {
             rlim_cur: forms.address_space_bytes,
             rlim_max: forms.address_space_bytes,
         };
-        let pid = process.pid().cast_signed();
+        let pid = server.process.pid().cast_signed();
         // SAFETY: `limit` is valid for the call, and the process has not been reaped.
         let status =
             unsafe { libc::prlimit(pid, libc::RLIMIT_AS, &raw const limit, std::ptr::null_mut()) };
         assert_eq!(status, 0);
-        Self {
-            process,
-            listener: listener.parse().unwrap(),
-            cpu_seconds_max: forms.cpu_seconds_max,
-        }
+        // The startup has kept the limit too.
+        assert!(server.address_space_peak() <= forms.address_space_bytes);
+        server
     }
 
-    /// Runs a form at the greatest depth that the parser accepts, and at a random lower one.
+    /// Runs a form at the greatest depth that the server accepts, and at a random lower one.
     async fn nest(&self, form: &Form<'_>, mut depth: usize, rng: &mut SeededRng) {
-        while self.check(form, depth).await.contains("nested") && depth > 1 {
+        while self.is_rejected(form, depth).await && depth > 1 {
             depth = depth * 7 / 8;
         }
-        let lower = 1 + rng.below(depth.min(24) as u64);
-        self.check(form, usize::try_from(lower).unwrap()).await;
+        let lower = usize::try_from(1 + rng.below(depth.min(24) as u64)).unwrap();
+        self.is_rejected(form, lower).await;
     }
 
-    /// Runs a statement, waits until its work has stopped, and returns its error message.
-    async fn check(&self, form: &Form<'_>, depth: usize) -> String {
+    /// Runs a statement, waits until the server is idle, and returns whether a smaller statement might be accepted.
+    async fn is_rejected(&self, form: &Form<'_>, depth: usize) -> bool {
         let name = format!("{depth} levels of `{}` in `{}`", form.step, form.statement);
         // The test harness shows this if the server dies.
         eprintln!("{name}");
-        let run = async {
-            let response = self.send(&form.sql(depth)).await;
-            let count = "SELECT count(*)::INT FROM system.queries";
-            while self.send(count).await["results"][0]["rows"] != json!([[1]]) {
-                poll_pause().await;
-            }
-            response
-        };
-        // Unlike the elapsed time, the CPU time does not depend on the load of the machine.
-        let limit = self.cpu_seconds() + self.cpu_seconds_max;
+        let (sql, limit) = (form.sql(depth), self.forms.cpu_ms_until_response_max);
+        let late = format!("the response is late: {name}");
+        let (response, until) = self.within(limit, &late, self.send(&sql)).await;
+        let limit = self.forms.cpu_ms_after_response_max;
+        let busy = format!("the work continues after the response: {name}");
+        let ((), after) = self.within(limit, &busy, self.wait_until_idle()).await;
+        let error = &response["error"];
+        assert_ne!(error["code"], "INTERNAL_ERROR", "{name}: {response}");
+        let mut summary = self.summary.borrow_mut();
+        match error["code"].as_str() {
+            Some("STATEMENT_TIMEOUT") => summary.timed_out += 1,
+            _ if error.is_null() => summary.succeeded += 1,
+            _ => summary.failed_otherwise += 1,
+        }
+        summary.until_response = summary.until_response.clone().max((until, name.clone()));
+        summary.after_response = summary.after_response.clone().max((after, name));
+        error["code"] == "INVALID_SQL" || error["message"].to_string().contains("nested")
+    }
+
+    /// Returns the output of `work` with the CPU time that the server has used meanwhile, which must not exceed
+    /// `limit_ms`. Unlike the elapsed time, the CPU time does not depend on the load of the machine.
+    async fn within<T>(
+        &self,
+        limit_ms: u64,
+        failure: &str,
+        work: impl Future<Output = T>,
+    ) -> (T, u64) {
+        let start = self.cpu_ms();
         let watch = async {
-            while self.cpu_seconds() <= limit {
+            while self.cpu_ms() - start <= limit_ms {
                 poll_pause().await;
             }
         };
         tokio::select! {
-            response = run => {
-                assert_ne!(response["error"]["code"], "INTERNAL_ERROR", "{name}: {response}");
-                response["error"]["message"].to_string()
-            }
-            () = watch => panic!("the work continues after the timeout: {name}"),
+            output = work => (output, self.cpu_ms() - start),
+            () = watch => panic!("{failure}"),
         }
     }
 
@@ -184,11 +234,34 @@ impl LimitedServer {
         client.await.unwrap().sql(sql).await
     }
 
-    fn cpu_seconds(&self) -> u64 {
-        const TICKS_PER_SECOND: u64 = 100;
+    /// Waits until no thread is running or waiting for a CPU. That includes work which `system.queries` does not list.
+    async fn wait_until_idle(&self) {
+        let is_running = || {
+            let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.pid())).unwrap();
+            let mut stats = threads
+                .flatten()
+                .flat_map(|thread| std::fs::read_to_string(thread.path().join("stat")));
+            stats.any(|stat| stat.contains(") R "))
+        };
+        // One look can miss work that moves to another thread.
+        while is_running() || is_running() {
+            poll_pause().await;
+        }
+    }
+
+    fn cpu_ms(&self) -> u64 {
+        const MS_PER_TICK: u64 = 10;
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.pid())).unwrap();
         let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
         let ticks = fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>());
-        ticks.map(Result::unwrap).sum::<u64>() / TICKS_PER_SECOND
+        ticks.map(Result::unwrap).sum::<u64>() * MS_PER_TICK
+    }
+
+    fn address_space_peak(&self) -> u64 {
+        let path = format!("/proc/{}/status", self.process.pid());
+        let status = std::fs::read_to_string(path).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:"));
+        let kib = line.unwrap().trim().trim_end_matches(" kB");
+        kib.parse::<u64>().unwrap() << 10
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kalam_testkit::{Log, Process, isolate};
+use kalam_testkit::{Log, Process, isolate, server_binary};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -215,7 +215,7 @@ impl ServerProcess {
 
 /// Returns an isolated command for the binary, whose home directory is `dir`.
 pub fn server_command(dir: &Path) -> Command {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(server_binary(BINARY));
     isolate(&mut command, dir);
     command
 }
@@ -227,7 +227,7 @@ pub(super) fn spawn_server(
     arguments: &[&str],
     settings: &BTreeMap<String, String>,
 ) -> Process {
-    Process::spawn(Path::new(BINARY), dir, log, |command| {
+    Process::spawn(&server_binary(BINARY), dir, log, |command| {
         command
             .args(arguments)
             .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)

@@ -97,7 +97,10 @@ impl Generator {
         for (name, domain) in &self.domains {
             let column = format!("{name}_a");
             let starts = sql.match_indices(&column).map(|(start, _)| start);
-            let starts = starts.filter(|start| !sql[..*start].ends_with(char::is_alphabetic));
+            let starts = starts.filter(|start| {
+                !sql[..*start].ends_with(char::is_alphabetic)
+                    && !sql[start + column.len()..].starts_with(char::is_alphabetic)
+            });
             columns.extend(starts.map(|start| (start, column.len(), domain.r#type.as_str())));
         }
         let (start, length, data_type) = (!columns.is_empty()).then(|| rng.pick(&columns))?;

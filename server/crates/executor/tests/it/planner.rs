@@ -3,6 +3,7 @@
 mod cancellation;
 mod data_types;
 mod joins;
+mod large_statements;
 mod limits;
 mod plan_cache;
 mod random_expressions;

@@ -22,6 +22,10 @@ async fn thousands_of_keys_are_looked_up_without_a_scan() {
     // The planner keeps the list, instead of comparing with each of its items.
     let other_column = rows("SELECT count(*)::INT, min(id) FROM t WHERE n = ANY($1)").await;
     assert_eq!(other_column, "[[5000,1000]]");
+    let planning = db.with_direct_rows(0);
+    let by_key = "SELECT count(*)::INT, min(id), max(id) FROM t WHERE id = ANY($1)";
+    let found = planning.rows_with(&root, by_key, &keys).await;
+    assert_eq!(found, "[[5000,1000,5999]]");
     rows("UPDATE t SET n = 0 WHERE id = ANY($1)").await;
     assert_eq!(db.rows(&root, "SELECT max(n) FROM t").await, "[[999]]");
     rows("DELETE FROM t WHERE id = ANY($1)").await;
