@@ -148,6 +148,7 @@ pub(super) async fn handle(
         presence: None,
         bytes: admitted.bytes,
         array_bytes: Default::default(),
+        data_rows: None,
         freshness: admitted.freshness,
     };
     let (caller, sql) = (&admitted.caller, &admitted.sql);

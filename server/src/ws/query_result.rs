@@ -96,6 +96,7 @@ impl QueryJob {
             presence: Some(&self.presence),
             bytes: self.bytes,
             array_bytes: Default::default(),
+            data_rows: None,
             freshness,
             is_committing: None,
             memory: None,

@@ -7,6 +7,7 @@ mod checkpoints;
 mod cluster;
 mod copy;
 mod default_table_type;
+mod direct_rows;
 mod error_fields;
 mod formats;
 mod interruptions;

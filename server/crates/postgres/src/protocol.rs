@@ -8,6 +8,7 @@ pub(crate) mod error;
 pub(crate) mod frontend;
 pub(crate) mod parameters;
 pub(crate) mod rewrite;
+pub(crate) mod row_encoder;
 pub(crate) mod rows;
 pub(crate) mod settings;
 pub(crate) mod time_zone;

@@ -70,6 +70,10 @@ impl Executor {
             None => script.check_shared_params(env.params)?,
         }
         let (statements, mut index) = (&script.statements[..], 0);
+        // Transactions, writes and routines store, hash or read the JSON of their queries.
+        if session.is_some() || !is_single_select(statements) {
+            env.meta.data_rows = None;
+        }
         while let Some(prepared) = statements.get(index) {
             let results = &mut outcome.results;
             let (first_statement, first_result) = (index, results.len());
@@ -106,7 +110,7 @@ impl Executor {
             let row_counts = results[first_result..].iter().map(|one| one.row_count);
             timer.succeed(row_counts.sum());
             for result in &mut results[first_result..] {
-                let rows = result.rows.as_ref().map_or(0, |rows| rows.get().len());
+                let rows = result.rows.as_ref().map_or(0, |rows| rows.len());
                 env.result_budget.charge(&result.schema, rows);
                 result::reserve_unsent(result, &self.state.unsent);
             }
@@ -130,6 +134,10 @@ impl Executor {
         let running = session.run(env, prepared, &self.cache, &self.open_transactions);
         long_polls::write(env.input_bytes(), Box::pin(running)).await
     }
+}
+
+fn is_single_select(statements: &[Prepared]) -> bool {
+    matches!(statements, [only] if matches!(only.parsed.statement.without_execute_as(), Statement::Select(_)))
 }
 
 /// Runs the autocommit statement or the whole transaction that starts at `index`, and returns the index after it.

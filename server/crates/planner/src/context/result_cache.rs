@@ -13,10 +13,9 @@ use kalam_model::{Caller, Field, PolicyPurpose, Scope, SeqId, SliceRead};
 use kalam_store::read_log::validation;
 use kalam_store::{Slice, Snapshot, raft_groups};
 use quick_cache::sync::Cache;
-use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::output::result::{self, EncodedColumns, StatementResult};
+use crate::output::result::{self, EncodedColumns, RowData, StatementResult};
 
 /// The size of the largest entry, so that one result cannot evict most of the others.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
@@ -30,7 +29,7 @@ pub type Key = Vec<u8>;
 /// A cached result with its dependencies.
 struct Entry {
     columns: EncodedColumns,
-    rows: Box<RawValue>,
+    rows: RowData,
     row_count: u64,
     sources: Arc<QuerySources>,
     /// Each read with the newest sequence number of its Raft group in the query's snapshot.
@@ -108,7 +107,7 @@ impl ResultCache {
             .map(|field| 2 * (size_of::<Field>() + field.name.len()));
         let bytes = ENTRY_BYTES
             + key.capacity()
-            + rows.get().len()
+            + rows.len()
             + columns.sum::<usize>()
             + slices.len() * size_of::<(SliceRead, SeqId)>();
         if bytes > ENTRY_BYTES_MAX {
@@ -122,7 +121,7 @@ impl ResultCache {
         });
         let entry = Entry {
             columns: result.schema.clone(),
-            rows: rows.to_raw(),
+            rows: rows.data.clone(),
             row_count: result.row_count,
             reads: reads.collect::<Result<_, Error>>()?,
             sources,

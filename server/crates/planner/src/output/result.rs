@@ -114,22 +114,60 @@ impl Serialize for EncodedColumns {
     }
 }
 
-/// The JSON-encoded rows of a result. They count towards the limit on unsent responses until they are dropped.
+/// The encoded rows of a result. They count towards the limit on unsent responses until they are dropped.
 #[derive(Debug)]
 pub struct EncodedRows {
-    json: Box<RawValue>,
+    pub(crate) data: RowData,
     unsent: Option<ResponseReservation>,
 }
 
+/// The bytes of a result's rows.
+#[derive(Clone, Debug)]
+pub(crate) enum RowData {
+    Json(Box<RawValue>),
+    /// Messages of the PostgreSQL protocol. Only a request with a `DataRowEncoder` can receive them.
+    DataRows(Box<[u8]>),
+}
+
+const NOT_JSON: &str = "only the PostgreSQL listener receives DataRow messages";
+
 impl EncodedRows {
+    /// Returns the JSON array of the rows.
     #[must_use]
     pub fn get(&self) -> &str {
-        self.json.get()
+        self.json().get()
     }
 
-    /// Returns a copy of the JSON.
-    pub(crate) fn to_raw(&self) -> Box<RawValue> {
-        self.json.clone()
+    /// Returns the DataRow messages, unless the rows are JSON.
+    #[inline]
+    #[must_use]
+    pub fn data_rows(&self) -> Option<&[u8]> {
+        match &self.data {
+            RowData::Json(_) => None,
+            RowData::DataRows(messages) => Some(messages),
+        }
+    }
+
+    /// Returns the size of the rows in bytes.
+    #[inline]
+    #[must_use]
+    #[allow(clippy::len_without_is_empty, reason = "it is not a collection")]
+    pub fn len(&self) -> usize {
+        self.data_rows()
+            .map_or_else(|| self.get().len(), <[u8]>::len)
+    }
+
+    /// Returns the size that was checked against the result budget, which excludes the brackets around JSON rows.
+    #[must_use]
+    pub fn checked_bytes(&self) -> usize {
+        self.len() - self.data_rows().map_or("[]".len(), |_| 0)
+    }
+
+    fn json(&self) -> &RawValue {
+        match &self.data {
+            RowData::Json(json) => json,
+            RowData::DataRows(_) => unreachable!("{NOT_JSON}"),
+        }
     }
 
     /// Takes the memory reservation of the rows, for a caller that sends them in another format.
@@ -140,19 +178,25 @@ impl EncodedRows {
 
 impl From<Box<RawValue>> for EncodedRows {
     fn from(json: Box<RawValue>) -> Self {
-        Self { json, unsent: None }
+        Self {
+            data: RowData::Json(json),
+            unsent: None,
+        }
     }
 }
 
 impl From<EncodedRows> for Box<RawValue> {
     fn from(rows: EncodedRows) -> Self {
-        rows.json
+        match rows.data {
+            RowData::Json(json) => json,
+            RowData::DataRows(_) => unreachable!("{NOT_JSON}"),
+        }
     }
 }
 
 impl Serialize for EncodedRows {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.json.serialize(serializer)
+        self.json().serialize(serializer)
     }
 }
 
@@ -163,7 +207,7 @@ pub fn try_reserve_unsent(
     unsent: &UnsentResponses,
 ) -> Result<StatementResult, Error> {
     if let Some(rows) = &mut result.rows {
-        rows.unsent = unsent.try_reserve(&result.as_user, rows.get().len())?;
+        rows.unsent = unsent.try_reserve(&result.as_user, rows.len())?;
     }
     Ok(result)
 }
@@ -174,7 +218,7 @@ pub fn reserve_unsent(result: &mut StatementResult, unsent: &UnsentResponses) {
     if let Some(rows) = &mut result.rows
         && rows.unsent.is_none()
     {
-        rows.unsent = unsent.reserve(&result.as_user, rows.get().len());
+        rows.unsent = unsent.reserve(&result.as_user, rows.len());
     }
 }
 
@@ -201,21 +245,21 @@ pub fn encoded_rows(
     raw_rows(
         as_user,
         columns.into(),
-        json_encoding::raw_rows(encoded),
+        RowData::Json(json_encoding::raw_rows(encoded)),
         row_count,
     )
 }
 
-/// Returns a result whose rows are a complete JSON array.
+/// Returns a result whose rows are completely encoded.
 #[inline]
 pub(crate) fn raw_rows(
     as_user: &UserId,
     schema: EncodedColumns,
-    rows: Box<RawValue>,
+    data: RowData,
     row_count: u64,
 ) -> StatementResult {
     StatementResult {
-        rows: (!schema.is_empty()).then(|| rows.into()),
+        rows: (!schema.is_empty()).then_some(EncodedRows { data, unsent: None }),
         schema,
         row_count,
         message: None,

@@ -189,7 +189,8 @@ impl Connection {
                 Position::BeforeOthers
             };
             let had_failed = self.transaction.has_failed;
-            let mut rows = self.run(statement, &[], position, Fetch::All).await?;
+            let fetch = Fetch::All(&formats, None);
+            let mut rows = self.run(statement, &[], position, fetch).await?;
             let columns = Arc::clone(&rows.columns);
             if !columns.is_empty() {
                 self.client.output().describe(&columns, &formats)?;

@@ -8,7 +8,9 @@ use kalam_executor::{EncodedColumns, EncodedRows, ResponseReservation, RowStream
 use kalam_link_core::BytesEncoding;
 
 use super::client::Client;
+use super::transport::BUFFERED_BYTES_MAX;
 use super::{internal_error, query_error};
+use crate::protocol::frontend::message_bytes;
 use crate::protocol::rows::{ResultStyle, TextRow, next_row};
 use crate::protocol::types::Column;
 use crate::protocol::{Error, Output};
@@ -33,6 +35,8 @@ enum Source {
     #[default]
     None,
     Json(EncodedColumns, EncodedRows),
+    /// Messages that already have the formats of the portal.
+    DataRows(EncodedRows),
     /// A running query, and its current batch as JSON lines.
     Stream(RowStream, String),
     Text {
@@ -49,20 +53,24 @@ impl Rows {
         }
     }
 
-    pub fn json(
+    pub fn encoded(
         columns: Arc<[Column]>,
         fields: EncodedColumns,
         rows: EncodedRows,
         count: u64,
         style: ResultStyle,
     ) -> Self {
+        let (source, offset) = match rows.data_rows() {
+            Some(_) => (Source::DataRows(rows), 0),
+            None => (Source::Json(fields, rows), "[".len()),
+        };
         Self {
             columns,
             affected: 0,
-            source: Source::Json(fields, rows),
+            source,
             style,
             remaining: count,
-            offset: "[".len(),
+            offset,
         }
     }
 
@@ -99,7 +107,7 @@ impl Rows {
         }
     }
 
-    /// Sends up to `limit` rows through `write`, and returns their number.
+    /// Sends up to `limit` rows, and returns their number. `write` encodes those that are not DataRow messages yet.
     pub async fn send(
         &mut self,
         client: &mut Client,
@@ -108,6 +116,10 @@ impl Rows {
     ) -> Result<u64, Error> {
         let mut sent = 0;
         while sent < limit {
+            if client.transport.is_output_full() {
+                client.flush().await?;
+                tokio::task::yield_now().await;
+            }
             let row = match &mut self.source {
                 Source::Stream(stream, lines) if self.remaining == 0 => {
                     match Box::pin(client.run(next_batch(stream))).await? {
@@ -122,6 +134,19 @@ impl Rows {
                 Source::Json(fields, rows) if self.remaining > 0 => {
                     next_row(rows.get(), &mut self.offset, fields, self.style)?
                 }
+                Source::DataRows(rows) if self.remaining > 0 => {
+                    let rest = &rows.data_rows().unwrap_or_default()[self.offset..];
+                    let (bytes, count) =
+                        if rest.len() <= BUFFERED_BYTES_MAX && self.remaining <= limit - sent {
+                            (rest.len(), self.remaining)
+                        } else {
+                            (message_bytes(rest).unwrap_or(rest.len()), 1)
+                        };
+                    client.output().0.extend_from_slice(&rest[..bytes]);
+                    self.offset += bytes;
+                    (sent, self.remaining) = (sent + count, self.remaining - count);
+                    continue;
+                }
                 Source::Text { rows, .. } if self.remaining > 0 => rows
                     .next()
                     .into_iter()
@@ -135,10 +160,6 @@ impl Rows {
             };
             write(client.output(), &row)?;
             (sent, self.remaining) = (sent + 1, self.remaining - 1);
-            if client.transport.is_output_full() {
-                client.flush().await?;
-                tokio::task::yield_now().await;
-            }
         }
         Ok(sent)
     }

@@ -17,7 +17,7 @@ use crate::protocol::{Error, Output, Severity};
 /// The size of one read. Its buffer is on the stack.
 const READ_BYTES: usize = 16 << 10;
 /// The amount of output that is sent without waiting for a Sync, and of input that is read during a statement.
-const BUFFERED_BYTES_MAX: usize = 32 << 10;
+pub(super) const BUFFERED_BYTES_MAX: usize = 32 << 10;
 /// How long a closing connection tries to deliver its last error.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 

@@ -42,30 +42,40 @@ pub(crate) fn next_row<'a>(
     fields: &[Field],
     style: ResultStyle,
 ) -> Result<TextRow<'a>, Error> {
-    let malformed = || {
-        Error::new(
-            sqlstate::INTERNAL_ERROR,
-            "internal error: a result row is malformed",
-        )
-    };
     let (mut rest, mut row) = (&json[*offset..], Vec::with_capacity(fields.len()));
     for field in fields {
-        rest = skip(rest, if row.is_empty() { b'[' } else { b',' }).ok_or_else(malformed)?;
-        let (cell, is_escaped) = first_value(rest).ok_or_else(malformed)?;
+        rest = skip(rest, if row.is_empty() { b'[' } else { b',' }).ok_or_else(malformed_row)?;
+        let (cell, is_escaped) = first_value(rest).ok_or_else(malformed_row)?;
         rest = &rest[cell.len()..];
-        row.push(match cell {
-            "null" => None,
-            _ => {
-                let mut text = to_text(cell, is_escaped, field.data_type);
-                if let Some(declared) = style.declared_type(field) {
-                    text = text.and_then(|text| declared_text(text, declared, style));
-                }
-                Some(text.ok_or_else(|| out_of_range(field))?)
-            }
-        });
+        row.push(cell_text(cell, is_escaped, field, style)?);
     }
-    *offset = json.len() - skip(rest, b']').ok_or_else(malformed)?.len();
+    *offset = json.len() - skip(rest, b']').ok_or_else(malformed_row)?.len();
     Ok(row)
+}
+
+/// Converts one JSON value to the text format. `is_escaped` must be true for a string with escapes.
+#[inline]
+pub(super) fn cell_text<'a>(
+    cell: &'a str,
+    is_escaped: bool,
+    field: &Field,
+    style: ResultStyle,
+) -> Result<Option<Cow<'a, str>>, Error> {
+    if cell == "null" {
+        return Ok(None);
+    }
+    let mut text = to_text(cell, is_escaped, field.data_type);
+    if let Some(declared) = style.declared_type(field) {
+        text = text.and_then(|text| declared_text(text, declared, style));
+    }
+    text.map(Some).ok_or_else(|| out_of_range(field))
+}
+
+pub(super) fn malformed_row() -> Error {
+    Error::new(
+        sqlstate::INTERNAL_ERROR,
+        "internal error: a result row is malformed",
+    )
 }
 
 /// Returns the text after the next `delimiter`.
@@ -240,7 +250,9 @@ impl Output {
             for (index, (value, column)) in row.iter().zip(columns).enumerate() {
                 match value {
                     None => out.put_i32(-1),
-                    Some(text) if formats.is_binary(index) => put_binary(text, column, out)?,
+                    Some(text) if formats.is_binary(index) => {
+                        put_binary(text, &column.name, &column.pg_type, out)?
+                    }
                     Some(text) => {
                         out.put_u32(text.len() as u32);
                         out.put_slice(text.as_bytes());
@@ -253,13 +265,17 @@ impl Output {
 }
 
 /// Appends the length and the binary format of a value.
-pub(super) fn put_binary(text: &str, column: &Column, out: &mut BytesMut) -> Result<(), Error> {
+pub(super) fn put_binary(
+    text: &str,
+    column: &str,
+    pg_type: &Type,
+    out: &mut BytesMut,
+) -> Result<(), Error> {
     out.put_u32(0);
     let start = out.len();
-    binary::from_text(text, &column.pg_type, out).ok_or_else(|| {
+    binary::from_text(text, pg_type, out).ok_or_else(|| {
         Error::result_type_changed().with_hint(format!(
-            "cast column '{}': its value has no binary form of type {}",
-            column.name, column.pg_type
+            "cast column '{column}': its value has no binary form of type {pg_type}"
         ))
     })?;
     let length = (out.len() - start) as u32;

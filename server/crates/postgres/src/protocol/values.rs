@@ -1,4 +1,5 @@
-//! PostgreSQL's text and binary formats of values. Every conversion goes through the text format.
+//! PostgreSQL's text and binary formats of values. A conversion goes through the text format, except in
+//! `row_encoder`.
 
 pub(crate) mod array;
 pub(crate) mod binary;
@@ -33,6 +34,11 @@ impl Formats {
         Ok(())
     }
 
+    pub(crate) fn has_binary(&self) -> bool {
+        self.0.contains(&1)
+    }
+
+    #[inline]
     pub(crate) fn is_binary(&self, index: usize) -> bool {
         self.0.get(index).or(self.0.first()) == Some(&1)
     }

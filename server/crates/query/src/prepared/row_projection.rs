@@ -11,6 +11,7 @@ use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::row_bytes;
 use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::EncodedColumns;
+use kalam_planner::output::row_writer::RowWriter;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
 
@@ -257,6 +258,31 @@ impl RowProjection {
         }
         out.push(b']');
         Ok(placeholders)
+    }
+
+    /// Writes the output of a stored row.
+    pub fn write(
+        &self,
+        row: &Row,
+        seq: SeqId,
+        context: &EvalContext<'_>,
+        out: &mut RowWriter<'_>,
+    ) -> Result<(), Error> {
+        out.begin_row()?;
+        for (index, item) in self.items.iter().enumerate() {
+            match item {
+                Item::Column(column) => {
+                    out.value(index, row.0.get(*column).unwrap_or(&Value::Null))
+                }
+                Item::Seq => out.value(index, &seq_value(seq)),
+                Item::Expr(expr) => out.value(
+                    index,
+                    &expr.eval_output(&RowValues::new(&row.0, seq), context)?,
+                ),
+            }?;
+        }
+        out.end_row();
+        Ok(())
     }
 
     /// Returns the output values of a stored row.

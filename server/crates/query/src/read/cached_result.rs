@@ -46,6 +46,7 @@ impl CacheableQuery {
             env.params,
             env.meta.bytes,
             env.meta.array_bytes,
+            env.meta.data_rows.map(|encoder| encoder.cache_key()),
         );
         let key = serde_json::to_vec(&inputs).expect("the inputs are plain data");
         Some(Self { key, sources })
@@ -65,10 +66,7 @@ impl CacheableQuery {
         else {
             return Ok(None);
         };
-        let bytes = cached
-            .rows
-            .as_ref()
-            .map_or(0, |rows| rows.get().len() - "[]".len());
+        let bytes = cached.rows.as_ref().map_or(0, |rows| rows.checked_bytes());
         env.result_budget.check(cached.row_count, bytes)?;
         result::try_reserve_unsent(cached, &env.state.unsent).map(Some)
     }

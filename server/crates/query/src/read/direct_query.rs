@@ -20,8 +20,7 @@ use kalam_link_core::value::FieldFlag;
 use kalam_model::Field;
 use kalam_plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
 use kalam_planner::Error;
-use kalam_planner::output::json_encoding::append_value;
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::StatementResult;
 use kalam_sql::ast;
 use kalam_store::{NearestSearch, SliceReader};
 
@@ -251,27 +250,19 @@ impl<'a> BoundRead<'a> {
 
 impl DirectRows<'_> {
     fn into_result(self, env: &StatementEnv<'_>) -> Result<StatementResult, FetchError> {
-        const CELL_BYTES: usize = 32;
-        let (count, fields) = (self.rows.len() as u64, self.plan.fields());
-        let mut encoded = Vec::with_capacity(self.rows.len() * fields.len() * CELL_BYTES);
-        env.result_budget.check(count, 0)?;
+        env.result_budget.check(self.rows.len() as u64, 0)?;
+        let columns = self.plan.columns();
+        let mut out = env.row_writer(&columns, self.rows.len());
         for (seq, row) in &self.rows {
-            for (index, field) in fields.iter().enumerate() {
+            out.begin_row()?;
+            for (index, field) in columns.iter().enumerate() {
                 let cell = self.query.cell(index, *seq, row)?;
                 check_not_null(field, &cell)?;
-                encoded.push(if index == 0 { b'[' } else { b',' });
-                append_value(field, &cell, env.meta.bytes, &mut encoded);
-                env.result_budget.check_bytes(encoded.len())?;
+                out.value(index, &cell)?;
             }
-            encoded.extend_from_slice(b"],");
+            out.end_row();
         }
-        encoded.pop();
-        Ok(result::encoded_rows(
-            &env.caller.user,
-            self.plan.columns(),
-            encoded,
-            count,
-        ))
+        Ok(out.finish())
     }
 
     /// Computes the result.

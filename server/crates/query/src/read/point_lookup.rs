@@ -10,7 +10,7 @@ use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, RowKey, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
+use kalam_planner::output::result::{EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
@@ -18,7 +18,7 @@ use kalam_store::RowCaching;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
 use crate::prepared::primary_key_filter::KeyFilter;
-use crate::prepared::row_projection::{RowProjection, RowSeq, mentions_seq};
+use crate::prepared::row_projection::{RowProjection, mentions_seq};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::long_polls;
 use crate::request::statement_env::StatementEnv;
@@ -50,15 +50,17 @@ pub(crate) async fn select(
     let Some(read) = PointRead::open(env, &read_view.catalog, prepared, query)? else {
         return Ok(None);
     };
-    let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
-    let columns = read
+    let PlanKind::Select(select) = &read.plan.kind else {
+        return Ok(None);
+    };
+    let columns = select.output.columns();
+    let mut out = env.row_writer(&columns, 1);
+    let found = read
         .run(env, read_view, |output, row, seq, context| {
-            output.append(row, RowSeq::Known(seq), context, env, &mut encoded)?;
-            count += 1;
-            env.result_budget.check(count, encoded.len())
+            output.write(row, seq, context, &mut out)
         })
         .await?;
-    Ok(columns.map(|columns| result::encoded_rows(&env.caller.user, columns, encoded, count)))
+    Ok(found.map(|_| out.finish()))
 }
 
 /// Like [`select`], but returns values. It reads only one key, because these rows do not count towards the query memory.

@@ -19,7 +19,8 @@ use kalam_model::writer_record::WriterKey;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_planner::context::running_queries::SQL_CHARS_MAX;
 use kalam_planner::context::statement_context::{CteResult, StatementContext};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
+use kalam_planner::output::row_writer::{DataRowEncoder, RowFormat, RowWriter};
 use kalam_planner::output::unsent_responses::UnsentResponses;
 use kalam_planner::resources::fair_budget::RequestReservation;
 use kalam_planner::{Error, Limits, Planner, ResultBudget};
@@ -57,6 +58,8 @@ pub struct RequestMeta<'a> {
     pub bytes: BytesEncoding,
     /// The preferred encoding for BYTES elements of arrays. A result may still have arrays of numbers.
     pub array_bytes: BytesEncoding,
+    /// The encoder with which a single SELECT outside a transaction may return DataRow messages instead of JSON.
+    pub data_rows: Option<&'a dyn DataRowEncoder>,
     pub freshness: Freshness,
     pub writing_calls: WritingCalls,
     /// Whether the variables of a new routine may take their types from tables that do not exist yet.
@@ -288,6 +291,21 @@ impl<'a> StatementEnv<'a> {
             ids: self.ids,
             budget: ScanBudget::new(scan_bytes),
         }
+    }
+
+    /// Returns a writer for the rows of a result, in the format that the request prefers.
+    #[inline]
+    pub fn row_writer<'w>(
+        &'w self,
+        columns: &'w EncodedColumns,
+        expected_rows: usize,
+    ) -> RowWriter<'w> {
+        let format = match self.meta.data_rows {
+            Some(encoder) if encoder.accepts(columns) => RowFormat::DataRows(encoder),
+            _ => RowFormat::Json(self.meta.bytes),
+        };
+        let user = &self.caller.user;
+        RowWriter::new(user, columns, format, self.result_budget, expected_rows)
     }
 
     pub fn message(&self, text: impl Into<String>) -> StatementResult {

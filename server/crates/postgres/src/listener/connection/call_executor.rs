@@ -7,7 +7,8 @@ use std::sync::atomic::AtomicBool;
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
-    Freshness, InputRows, LockWait, RequestMeta, RowStream, StatementResult, WritingCalls,
+    DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RowStream, StatementResult,
+    WritingCalls,
 };
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
@@ -23,6 +24,7 @@ use crate::listener::statement::Statement;
 use crate::listener::{internal_error, query_error};
 use crate::protocol::command::Effect;
 use crate::protocol::error::sqlstate;
+use crate::protocol::row_encoder::RowEncoder;
 use crate::protocol::rows::ResultStyle;
 use crate::protocol::{Error, rewrite};
 
@@ -34,6 +36,13 @@ pub(super) enum Unit {
     Alone,
     /// Alone and without cancellation, because DDL has several steps.
     Uninterrupted,
+}
+
+/// The optional parts of a request that its SQL and parameters do not contain.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Attachments<'a> {
+    pub input_rows: Option<&'a Arc<InputRows>>,
+    pub encoder: Option<&'a RowEncoder<'a>>,
 }
 
 impl Connection {
@@ -165,19 +174,22 @@ impl Connection {
         request: &SqlRequest,
         unit: Unit,
     ) -> Result<StatementResult, Error> {
-        self.call_with_rows(request, None, unit).await
+        self.call_with(request, Attachments::default(), unit).await
     }
 
-    pub(super) async fn call_with_rows(
+    pub(super) async fn call_with(
         &mut self,
         request: &SqlRequest,
-        input_rows: Option<&Arc<InputRows>>,
+        attachments: Attachments<'_>,
         unit: Unit,
     ) -> Result<StatementResult, Error> {
         let is_committing = AtomicBool::new(unit == Unit::Uninterrupted);
         let meta = self.meta();
         let meta = RequestMeta {
-            input_rows,
+            input_rows: attachments.input_rows,
+            data_rows: attachments
+                .encoder
+                .map(|encoder| encoder as &dyn DataRowEncoder),
             presence: Some(&self.presence),
             allows_missing_tables: unit == Unit::Uninterrupted
                 && self.settings.get("check_function_bodies")?.1 == "off",
@@ -211,7 +223,10 @@ impl Connection {
             .run_until_committing(running, &is_committing)
             .await?;
         match response.error {
-            Some(error) => Err(error.into()),
+            Some(error) => {
+                let failure = attachments.encoder.and_then(RowEncoder::failure);
+                Err(failure.unwrap_or_else(|| error.into()))
+            }
             None => response
                 .results
                 .pop()

@@ -10,6 +10,7 @@ use kalam_model::Field;
 use kalam_sql::parse::copy::CopyStatement;
 
 use super::Connection;
+use super::call_executor::Attachments;
 use super::run_statement::{Fetch, Position};
 use crate::listener::query_error;
 use crate::listener::statement::Statement;
@@ -130,7 +131,11 @@ impl Connection {
         };
         self.apply_role(&mut request, Effect::Write)?;
         let rows = Arc::new(rows);
-        let inserted = self.call_with_rows(&request, Some(&rows), unit).await;
+        let attachments = Attachments {
+            input_rows: Some(&rows),
+            ..Attachments::default()
+        };
+        let inserted = self.call_with(&request, attachments, unit).await;
         inserted.map(|result| result.row_count).map_err(|error| {
             let index = error.details.row.and_then(|row| row.checked_sub(1));
             let context = match index.and_then(|index| lines.get(index as usize)) {

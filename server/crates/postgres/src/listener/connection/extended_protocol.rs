@@ -210,16 +210,16 @@ impl Connection {
         let had_failed = self.transaction.has_failed;
         self.transaction
             .check_usable(&portal.prepared.statement.command)?;
-        let (limit, fetch) = match u64::try_from(execute.max_rows) {
-            Ok(limit @ 1..) => (limit, Fetch::InParts),
-            _ => (u64::MAX, Fetch::All),
+        let limit = match u64::try_from(execute.max_rows) {
+            Ok(limit @ 1..) => limit,
+            _ => u64::MAX,
         };
         let mut rows = match portal.rows.take() {
             Some(rows) => {
                 self.confirm_access("").await?;
                 rows
             }
-            None => self.open_portal(&mut portal, fetch).await?,
+            None => self.open_portal(&mut portal, limit).await?,
         };
         let (columns, formats) = (Arc::clone(&rows.columns), &portal.formats);
         let sent = rows
@@ -246,7 +246,7 @@ impl Connection {
     }
 
     /// Runs the statement of a portal. The result gets the columns that the client expects.
-    async fn open_portal(&mut self, portal: &mut Portal, fetch: Fetch) -> Result<Rows, Error> {
+    async fn open_portal(&mut self, portal: &mut Portal, limit: u64) -> Result<Rows, Error> {
         let statement = &portal.prepared.statement;
         if statement.command.is_dml() && portal.role.as_deref() != self.settings.role() {
             return Err(Error::unsupported(
@@ -278,7 +278,10 @@ impl Connection {
         } else {
             Position::BeforeOthers
         };
-
+        let fetch = match limit {
+            u64::MAX => Fetch::All(&portal.formats, described.as_deref()),
+            _ => Fetch::InParts,
+        };
         let mut rows = self
             .run(
                 statement,

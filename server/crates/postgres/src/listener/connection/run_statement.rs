@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use kalam_executor::IsolationLevel;
+use kalam_executor::{IsolationLevel, StatementResult};
 use kalam_link_core::diagnostics;
 use kalam_link_core::http::SqlRequest;
 use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 
 use super::Connection;
-use super::call_executor::Unit;
+use super::call_executor::{Attachments, Unit};
 use crate::catalog::CatalogQuery;
 use crate::listener::advisory_locks::HeldLocks;
 use crate::listener::catalog::CatalogRequest;
@@ -18,7 +18,9 @@ use crate::listener::rows::Rows;
 use crate::listener::statement::Statement;
 use crate::protocol::command::{Action, Effect};
 use crate::protocol::error::sqlstate;
-use crate::protocol::{Error, Severity, rewrite};
+use crate::protocol::row_encoder::RowEncoder;
+use crate::protocol::types::Column;
+use crate::protocol::{Error, Formats, Severity, rewrite};
 
 const USER_TABLE_NOTICE: &str = "this is a USER table, in which each account sees only its own rows: to choose the type of new tables, run ALTER USER … SET kalam.table_type = 'shared' or 'user', and reconnect";
 
@@ -30,9 +32,10 @@ pub(super) enum Position {
 }
 
 /// The way in which a client reads a result.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fetch {
-    All,
+#[derive(Clone, Copy)]
+pub(super) enum Fetch<'a> {
+    /// All rows in these formats. The client may already know the columns.
+    All(&'a Formats, Option<&'a [Column]>),
     InParts,
 }
 
@@ -43,7 +46,7 @@ impl Connection {
         statement: &Statement,
         values: &[Option<String>],
         position: Position,
-        fetch: Fetch,
+        fetch: Fetch<'_>,
     ) -> Result<Rows, Error> {
         self.transaction.check_usable(&statement.command)?;
         // A client must always be able to roll back, and COMMIT has its own checks.
@@ -78,7 +81,7 @@ impl Connection {
         effect: Effect,
         values: &[Option<String>],
         position: Position,
-        fetch: Fetch,
+        fetch: Fetch<'_>,
     ) -> Result<Rows, Error> {
         if statement.command.is_dml() {
             self.check_settings(statement, values)?;
@@ -100,7 +103,7 @@ impl Connection {
         if unit == Unit::Uninterrupted {
             Box::pin(self.commit_before_definition()).await?;
         }
-        if (effect, unit, fetch) == (Effect::Read, Unit::Alone, Fetch::InParts) {
+        if (effect, unit) == (Effect::Read, Unit::Alone) && matches!(fetch, Fetch::InParts) {
             let stream = Box::pin(self.stream(&request)).await?;
             return Ok(Rows::stream(
                 statement.columns(&stream.fields, style),
@@ -112,13 +115,35 @@ impl Connection {
             && self.settings.table_type().is_none()
             && rewrite::shared_by_default(&statement.sql) != statement.sql;
         let tables_before = lacks_table_type.then(|| self.table_count());
-        let result = self.call(&request, unit).await;
+        let encoder = match fetch {
+            Fetch::All(formats, described) => Some(RowEncoder::new(formats, described, style)),
+            Fetch::InParts => None,
+        };
+        let attachments = Attachments {
+            encoder: encoder.as_ref(),
+            ..Attachments::default()
+        };
+        let result = self.call_with(&request, attachments, unit).await;
         let result = result.map_err(|error| statement.locate(error, &request.sql))?;
         if tables_before.is_some_and(|count| count < self.table_count()) {
             self.notify(Severity::Notice, sqlstate::SUCCESS, USER_TABLE_NOTICE);
         }
         self.transaction.has_run_query |= statement.command.is_dml();
         self.transaction.has_definitions |= effect == Effect::Definition;
+        self.send_notices(&result, effect);
+        Ok(match result.rows {
+            Some(rows) => Rows::encoded(
+                statement.columns(&result.schema, style),
+                result.schema,
+                rows,
+                result.row_count,
+                style,
+            ),
+            None => Rows::affected(result.row_count),
+        })
+    }
+
+    fn send_notices(&mut self, result: &StatementResult, effect: Effect) {
         // The command tag replaces the usual message of a write or of DDL.
         if let Some(message) = &result.message
             && result.rows.is_some()
@@ -134,16 +159,6 @@ impl Connection {
                 self.notify(severity, code, &notice.message);
             }
         }
-        Ok(match result.rows {
-            Some(rows) => Rows::json(
-                statement.columns(&result.schema, style),
-                result.schema,
-                rows,
-                result.row_count,
-                style,
-            ),
-            None => Rows::affected(result.row_count),
-        })
     }
 
     fn table_count(&self) -> usize {
@@ -249,7 +264,7 @@ impl Connection {
                 Effect::Definition,
                 &[],
                 Position::Last,
-                Fetch::All,
+                Fetch::All(&Formats::default(), None),
             )
             .await?;
         }

@@ -37,7 +37,7 @@ impl BinaryWriter {
             out.put_u16(row.len() as u16);
             for (value, column) in row.iter().zip(columns) {
                 match value {
-                    Some(text) => put_binary(text, column, out)?,
+                    Some(text) => put_binary(text, &column.name, &column.pg_type, out)?,
                     None => out.put_i32(NULL_LENGTH),
                 }
             }

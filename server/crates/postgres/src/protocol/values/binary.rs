@@ -14,7 +14,7 @@ use crate::protocol::types::{USER_OID_MIN, VECTOR, is_string};
 
 /// The start of PostgreSQL's epoch, 2000-01-01, in days since 1970.
 const EPOCH_DAYS: i64 = 10_957;
-const JSONB_VERSION: u8 = 1;
+pub(crate) const JSONB_VERSION: u8 = 1;
 
 pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
     Some(match *pg_type {
@@ -93,11 +93,11 @@ pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Optio
         Type::TIMESTAMP | Type::TIMESTAMPTZ if text == "-infinity" => out.put_i64(i64::MIN),
         Type::DATE => {
             let midnight = time::parse_timestamp(text).filter(|micros| micros % DAY_MICROS == 0)?;
-            out.put_i32(i32::try_from(midnight / DAY_MICROS - EPOCH_DAYS).ok()?);
+            out.put_slice(&date(midnight / DAY_MICROS)?);
         }
         Type::TIME => out.put_i64(time::parse_time(text)?),
         Type::TIMESTAMP | Type::TIMESTAMPTZ => {
-            out.put_i64(time::parse_timestamp(text)? - EPOCH_DAYS * DAY_MICROS)
+            out.put_slice(&timestamp(time::parse_timestamp(text)?))
         }
         Type::INTERVAL => {
             let interval = Interval::parse(text)?;
@@ -120,6 +120,16 @@ pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Optio
         _ => array_from_text(text, pg_type, out)?,
     }
     Some(())
+}
+
+/// Encodes a finite date, given in days since 1970.
+pub(crate) fn date(days: i64) -> Option<[u8; 4]> {
+    Some(i32::try_from(days - EPOCH_DAYS).ok()?.to_be_bytes())
+}
+
+/// Encodes a finite timestamp, given in microseconds since 1970.
+pub(crate) const fn timestamp(micros: i64) -> [u8; 8] {
+    (micros - EPOCH_DAYS * DAY_MICROS).to_be_bytes()
 }
 
 fn array_to_text(bytes: &[u8], pg_type: &Type) -> Option<String> {

@@ -1,45 +1,77 @@
 //! The text format of dates and times, with `DateStyle` ISO in the time zone UTC.
 
-use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
+use chrono::{Datelike, NaiveDate, NaiveTime};
 use postgres_types::Type;
 
-pub(super) const DAY_MICROS: i64 = 86_400_000_000;
+pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
+
+/// The days from the start of the common era to 1970.
+const EPOCH_DAYS_FROM_CE: i64 = 719_163;
 
 /// Formats microseconds since 1970 or midnight, or for a date the days since 1970.
 pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
-    let micros = if *pg_type == Type::DATE {
-        number.checked_mul(DAY_MICROS)?
-    } else {
-        number
+    let mut text = Vec::with_capacity(32);
+    append(number, pg_type, &mut text)?;
+    String::from_utf8(text).ok()
+}
+
+/// Appends the text of [`format`]. Returns `None` if the number has no calendar day.
+pub(crate) fn append(number: i64, pg_type: &Type, out: &mut Vec<u8>) -> Option<()> {
+    let (days, micros) = match *pg_type {
+        Type::DATE => (number, 0),
+        _ => (number.div_euclid(DAY_MICROS), number.rem_euclid(DAY_MICROS)),
     };
-    let time = DateTime::from_timestamp_micros(micros)?.naive_utc();
-    let ((is_common_era, year), mut text) = (time.year_ce(), String::with_capacity(32));
-    if *pg_type != Type::TIME {
-        push_digits(&mut text, "", year, 4);
-        push_digits(&mut text, "-", time.month(), 2);
-        push_digits(&mut text, "-", time.day(), 2);
-    }
-    if *pg_type != Type::DATE {
-        push_digits(
-            &mut text,
-            if *pg_type == Type::TIME { "" } else { " " },
-            time.hour(),
-            2,
-        );
-        push_digits(&mut text, ":", time.minute(), 2);
-        push_digits(&mut text, ":", time.second(), 2);
-        if time.nanosecond() > 0 {
-            push_digits(&mut text, ".", time.nanosecond() / 1_000, 6);
-            text.truncate(text.trim_end_matches('0').len());
+    let days = i32::try_from(days.checked_add(EPOCH_DAYS_FROM_CE)?).ok()?;
+    let date = NaiveDate::from_num_days_from_ce_opt(days)?;
+    let (is_common_era, year) = date.year_ce();
+    match *pg_type {
+        Type::DATE => append_date(year, date, out),
+        Type::TIME => append_clock(micros, out),
+        _ => {
+            append_date(year, date, out);
+            out.push(b' ');
+            append_clock(micros, out);
         }
     }
-    text.push_str(if *pg_type == Type::TIMESTAMPTZ {
-        "+00"
-    } else {
-        ""
-    });
-    text.push_str(if is_common_era { "" } else { " BC" });
-    Some(text)
+    if matches!(*pg_type, Type::TIMESTAMPTZ) {
+        out.extend_from_slice(b"+00");
+    }
+    if !is_common_era {
+        out.extend_from_slice(b" BC");
+    }
+    Some(())
+}
+
+#[inline]
+fn append_date(year: u32, date: NaiveDate, out: &mut Vec<u8>) {
+    if year > 9_999 {
+        out.extend_from_slice((year / 10_000).to_string().as_bytes());
+    }
+    let [[y0, y1], [y2, y3], [m0, m1], [d0, d1]] =
+        [year / 100, year, date.month(), date.day()].map(last_two_digits);
+    out.extend_from_slice(&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1]);
+}
+
+/// Appends a time of day. Its fraction has no trailing zeros.
+#[inline]
+fn append_clock(micros: i64, out: &mut Vec<u8>) {
+    let (seconds, fraction) = ((micros / 1_000_000) as u32, (micros % 1_000_000) as u32);
+    let [[h0, h1], [m0, m1], [s0, s1]] =
+        [seconds / 3_600, seconds / 60 % 60, seconds % 60].map(last_two_digits);
+    out.extend_from_slice(&[h0, h1, b':', m0, m1, b':', s0, s1]);
+    if fraction > 0 {
+        let [[f0, f1], [f2, f3], [f4, f5]] =
+            [fraction / 10_000, fraction / 100, fraction].map(last_two_digits);
+        out.extend_from_slice(&[b'.', f0, f1, f2, f3, f4, f5]);
+        while out.last() == Some(&b'0') {
+            out.pop();
+        }
+    }
+}
+
+#[inline]
+const fn last_two_digits(number: u32) -> [u8; 2] {
+    [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8]
 }
 
 /// Returns PostgreSQL's name for the lowest or highest number of a type, which has no calendar day.
@@ -49,20 +81,6 @@ pub(crate) fn infinity(number: i64, pg_type: &Type) -> Option<&'static str> {
         _ => i64::MAX,
     };
     ((number == max).then_some("infinity")).or((number == -max - 1).then_some("-infinity"))
-}
-
-/// Appends a separator, and a number with at least `width` digits. It is several times as fast as `write!`.
-#[inline]
-fn push_digits(text: &mut String, separator: &str, number: u32, width: u32) {
-    text.push_str(separator);
-    let digits = number
-        .checked_ilog10()
-        .map_or(width, |last| width.max(last + 1));
-    for position in (0..digits).rev() {
-        text.push(char::from(
-            b'0' + (number / 10_u32.pow(position) % 10) as u8,
-        ));
-    }
 }
 
 /// Parses a date or timestamp that [`format`] has returned, as microseconds since 1970.
