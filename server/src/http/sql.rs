@@ -149,6 +149,7 @@ pub(super) async fn handle(
         bytes: admitted.bytes,
         array_bytes: Default::default(),
         data_rows: None,
+        script: None,
         freshness: admitted.freshness,
     };
     let (caller, sql) = (&admitted.caller, &admitted.sql);

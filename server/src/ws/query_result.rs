@@ -97,6 +97,7 @@ impl QueryJob {
             bytes: self.bytes,
             array_bytes: Default::default(),
             data_rows: None,
+            script: None,
             freshness,
             is_committing: None,
             memory: None,

@@ -24,6 +24,7 @@ use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::http::SqlRequest;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{Caller, Field, Namespace, ServerError, UserId};
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::context::server_facts::ServerFacts;
@@ -41,6 +42,7 @@ use kalam_query::request::impersonation_audit::RecentImpersonations;
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::long_polls;
 use kalam_query::request::routine_context::CatalogQueries;
+use kalam_query::request::script_handle::ScriptHandle;
 use kalam_query::request::statement_env::{
     ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
 };
@@ -401,15 +403,8 @@ impl Executor {
         request: &'a SqlRequest,
         meta: RequestMeta<'a>,
     ) -> Result<(Arc<Script>, StatementEnv<'a>), Error> {
-        let public = self.state.engine.catalog().public_schema();
-        let namespace = match &request.namespace_id {
-            Some(name) => Namespace::new(public.resolve(name))?,
-            None => Namespace::default_namespace(),
-        };
+        let (script, namespace) = self.script(request, meta.script)?;
         let params = request.params.as_deref().unwrap_or_default();
-        let script = long_polls::parse(request.sql.len(), || {
-            self.cache.script(&namespace, public, &request.sql, params)
-        })?;
         let env = StatementEnv {
             sql: &request.sql,
             params,
@@ -419,6 +414,35 @@ impl Executor {
             read_barrier::check_read_only(&env, &script.statements)?;
         }
         Ok((script, env))
+    }
+
+    /// Returns the parsed statements of a request, and the namespace of their unqualified names.
+    fn script(
+        &self,
+        request: &SqlRequest,
+        handle: Option<&ScriptHandle>,
+    ) -> Result<(Arc<Script>, Namespace), Error> {
+        let public = self.state.engine.catalog().public_schema();
+        let name = (request.namespace_id.as_deref()).map(|name| public.resolve(name));
+        if let Some(script) = handle.and_then(ScriptHandle::get::<Script>)
+            && let Some(namespace) = script
+                .namespace_if_cached_as(name.unwrap_or(DEFAULT_NAMESPACE), public, &request.sql)
+                .cloned()
+        {
+            return Ok((script, namespace));
+        }
+        let namespace = match name {
+            Some(name) => Namespace::new(name)?,
+            None => Namespace::default_namespace(),
+        };
+        let params = request.params.as_deref().unwrap_or_default();
+        let script = long_polls::parse(request.sql.len(), || {
+            self.cache.script(&namespace, public, &request.sql, params)
+        })?;
+        if let Some(handle) = handle {
+            handle.set(&script);
+        }
+        Ok((script, namespace))
     }
 
     async fn open_stream(

@@ -10,6 +10,7 @@ pub mod long_polls;
 pub mod rounded_parameters;
 pub mod routine_context;
 pub mod row_locks;
+pub mod script_handle;
 pub mod statement_env;
 pub mod transaction_counters;
 pub mod write_batch;

@@ -330,7 +330,8 @@ impl Metrics {
 pub struct RunningSql {
     metrics: Arc<Metrics>,
     started: Instant,
-    is_finished: bool,
+    /// The duration of the request, once it has finished.
+    finished_after: Option<Duration>,
     /// Excludes the request from the latency metrics, because it waits on purpose.
     pub is_long_poll: AtomicBool,
 }
@@ -342,19 +343,20 @@ impl RunningSql {
         Self {
             metrics: Arc::clone(metrics),
             started: Instant::now(),
-            is_finished: false,
+            finished_after: None,
             is_long_poll: AtomicBool::new(false),
         }
     }
 
     /// Marks the request as completed, so that it is not counted as cancelled.
     pub fn finish(&mut self) {
-        self.is_finished = true;
+        self.finished_after = Some(self.started.elapsed());
     }
 
     #[inline]
     pub fn took(&self) -> Duration {
-        self.started.elapsed()
+        self.finished_after
+            .unwrap_or_else(|| self.started.elapsed())
     }
 }
 
@@ -369,7 +371,7 @@ impl Drop for RunningSql {
                 .lock()
                 .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         }
-        if !self.is_finished {
+        if self.finished_after.is_none() {
             counters.statements_cancelled.increment(1);
         }
         // This comes last, so that a request counts as running until its outcome has been counted.

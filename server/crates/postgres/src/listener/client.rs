@@ -143,6 +143,7 @@ impl Client {
     }
 
     /// Waits for the next request. `timeout` is the limit for an idle transaction.
+    #[inline]
     pub async fn idle(&mut self, timeout: Option<Duration>) -> Result<(), Error> {
         self.message_memory = RequestReservation::default();
         let result = tokio::select! {
@@ -158,6 +159,7 @@ impl Client {
         self.close_on_error(result)
     }
 
+    #[inline]
     pub async fn receive(&mut self) -> Result<Message, Error> {
         let result = match self.peeked.take() {
             Some(message) => Ok(message),
@@ -224,6 +226,7 @@ impl Client {
 
     /// Returns the next message without consuming it. A client expects no response before its Sync or Flush, so waiting
     /// for the message cannot deadlock.
+    #[inline]
     pub async fn peek(&mut self) -> Result<&Message, Error> {
         let message = self.receive().await?;
         Ok(self.peeked.insert(message))
@@ -264,6 +267,7 @@ impl Client {
         }
     }
 
+    #[inline]
     pub async fn flush(&mut self) -> Result<(), Error> {
         let result = tokio::select! {
             biased;
@@ -283,6 +287,7 @@ impl Client {
     }
 
     /// Runs a statement. Once `is_committing` is set, the client must learn the real outcome, so nothing interrupts it.
+    #[inline]
     pub async fn run_until_committing<T>(
         &mut self,
         mut work: Pin<&mut impl Future<Output = T>>,

@@ -3,6 +3,7 @@
 mod call_executor;
 mod copy;
 mod extended_protocol;
+mod portals;
 mod prepare;
 mod run_statement;
 mod session_statements;
@@ -29,7 +30,8 @@ use crate::protocol::messages::response::{EmptyQueryResponse, ReadyForQuery};
 use crate::protocol::messages::startup::ParameterStatus;
 use crate::protocol::settings::Settings;
 use crate::protocol::{Error, Formats, Severity};
-use extended_protocol::{Portal, PreparedStatement};
+use extended_protocol::PreparedStatement;
+use portals::Portals;
 use run_statement::{Fetch, Position};
 use transaction::Transaction;
 
@@ -50,9 +52,9 @@ pub(super) struct Connection {
     /// The settings as the client knows them.
     reported: Option<Settings>,
     transaction: Transaction,
-    /// The statements and portals by name. The unnamed ones have the empty name.
+    /// The statements by name. The unnamed one has the empty name.
     statements: BTreeMap<String, Arc<PreparedStatement>>,
-    portals: BTreeMap<String, Box<Portal>>,
+    portals: Portals,
     locks: Option<Arc<HeldLocks>>,
     /// Whether an error makes the extended protocol ignore messages until the next Sync.
     is_skipping: bool,
@@ -81,7 +83,7 @@ impl Connection {
             reported: None,
             transaction: Transaction::default(),
             statements: BTreeMap::new(),
-            portals: BTreeMap::new(),
+            portals: Portals::default(),
             locks: None,
             is_skipping: false,
         }
@@ -111,6 +113,7 @@ impl Connection {
     }
 
     /// Handles the messages that have arrived. A failure of the socket is recorded in the client.
+    #[inline]
     async fn handle_input(&mut self) {
         self.client.output().0.reserve(RESPONSE_BYTES);
         while self.client.has_input() && self.client.fatal.is_none() {
@@ -152,6 +155,7 @@ impl Connection {
         }
     }
 
+    #[inline]
     async fn handle(&mut self, message: Message) -> Result<(), Error> {
         match message {
             Message::Query(query) => Box::pin(self.simple_query(&query.query)).await,
@@ -203,26 +207,46 @@ impl Connection {
             if position == Position::Last {
                 self.commit_implicit().await?;
             }
-            self.complete(statement, sent + rows.affected, had_failed);
+            self.complete(statement, sent + rows.affected, had_failed)?;
         }
         Ok(())
     }
 
     /// Ends the response to a statement. `had_failed` describes the transaction before the statement.
-    fn complete(&mut self, statement: &Statement, rows: u64, had_failed: bool) {
+    fn complete(
+        &mut self,
+        statement: &Statement,
+        rows: u64,
+        had_failed: bool,
+    ) -> Result<(), Error> {
         let output = self.client.output();
-        match statement.command.action {
-            Action::Empty => output.send(&EmptyQueryResponse::new()),
-            Action::Commit if !had_failed => output.complete("COMMIT"),
-            Action::Commit | Action::Rollback => output.complete("ROLLBACK"),
-            Action::Begin(_) => output.complete("BEGIN"),
-            _ => output.complete(statement.command.tag(rows)),
-        }
+        let tag = match statement.command.action {
+            Action::Empty => {
+                output.send(&EmptyQueryResponse::new());
+                return Ok(());
+            }
+            Action::Commit if !had_failed => ("COMMIT", None),
+            Action::Commit | Action::Rollback => ("ROLLBACK", None),
+            Action::Begin(_) => ("BEGIN", None),
+            _ => statement.command.tag(rows),
+        };
+        output.complete(tag)
     }
 
     /// Reports the changed settings and the transaction's status, and sends the output.
+    #[inline]
     async fn ready(&mut self) -> Result<(), Error> {
         self.is_skipping = false;
+        if !(self.reported.as_ref()).is_some_and(|known| self.settings.has_values_of(known)) {
+            self.report_settings();
+        }
+        self.client
+            .output()
+            .send(&ReadyForQuery::new(self.transaction.status()));
+        self.client.flush().await
+    }
+
+    fn report_settings(&mut self) {
         let mut has_new_zone = false;
         for (name, value) in self.settings.to_report(self.reported.as_ref()) {
             has_new_zone |= name == "TimeZone";
@@ -234,10 +258,6 @@ impl Connection {
             self.warn_about_time_zone();
         }
         self.reported = Some(self.settings.clone());
-        self.client
-            .output()
-            .send(&ReadyForQuery::new(self.transaction.status()));
-        self.client.flush().await
     }
 
     fn notify(&mut self, severity: Severity, code: &'static str, message: &str) {

@@ -108,6 +108,7 @@ impl Rows {
     }
 
     /// Sends up to `limit` rows, and returns their number. `write` encodes those that are not DataRow messages yet.
+    #[inline]
     pub async fn send(
         &mut self,
         client: &mut Client,

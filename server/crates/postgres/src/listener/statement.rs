@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use kalam_engine::Catalog;
-use kalam_executor::RequestReservation;
+use kalam_executor::{RequestReservation, ScriptHandle};
 use kalam_link_core::statements::split;
 use kalam_model::{Field, Role};
 use kalam_sql::{CODE_BYTES_MAX, STATEMENTS_MAX};
@@ -18,7 +18,7 @@ use crate::protocol::command::{Action, Command};
 use crate::protocol::parameters::{Parameter, with_casts};
 use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::Column;
-use crate::protocol::{ColumnNames, Error, Oid, rewrite, time_zone};
+use crate::protocol::{ColumnNames, Error, Formats, Oid, Output, rewrite, time_zone};
 
 /// The longest text that is cached.
 const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
@@ -39,9 +39,12 @@ pub(super) struct Statement {
     pub parameters: Vec<Parameter>,
     /// The text with the casts of its parameters, if all executions need the same casts.
     cast_sql: OnceLock<String>,
+    pub script: ScriptHandle,
     names: ColumnNames,
     /// The fields of the first result with their columns, which later results usually repeat.
     first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
+    /// The RowDescription of those columns in the text format. Many clients request it with every execution.
+    first_description: OnceLock<Box<[u8]>>,
     has_zone_dependent_syntax: OnceLock<bool>,
     /// The memory that is reserved while any connection has prepared the statement.
     memory: Mutex<Weak<RequestReservation>>,
@@ -98,8 +101,10 @@ impl Statement {
             catalog_query,
             parameters: Vec::new(),
             cast_sql: OnceLock::new(),
+            script: ScriptHandle::default(),
             names: ColumnNames::default(),
             first_result: OnceLock::new(),
+            first_description: OnceLock::new(),
             has_zone_dependent_syntax: OnceLock::new(),
             memory: Mutex::default(),
         })
@@ -160,6 +165,29 @@ impl Statement {
         } else {
             convert()
         }
+    }
+
+    /// Sends the description of one of the statement's results.
+    pub fn describe(
+        &self,
+        columns: &Arc<[Column]>,
+        formats: &Formats,
+        output: &mut Output,
+    ) -> Result<(), Error> {
+        let is_first =
+            (self.first_result.get()).is_some_and(|(_, first)| Arc::ptr_eq(first, columns));
+        if !is_first || formats.has_binary() || formats.check(columns.len()).is_err() {
+            return output.describe(columns, formats);
+        }
+        if let Some(message) = self.first_description.get() {
+            output.0.extend_from_slice(message);
+            return Ok(());
+        }
+        let start = output.0.len();
+        output.describe(columns, formats)?;
+        self.first_description
+            .get_or_init(|| output.0[start..].into());
+        Ok(())
     }
 
     /// Reserves the statement's memory. The connections that share the statement share one reservation.

@@ -1,9 +1,11 @@
 //! Encodes the messages of the server.
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
-use pgwire::messages::data::{FieldDescription, NoData, RowDescription};
-use pgwire::messages::response::{CommandComplete, ErrorResponse, NoticeResponse};
+use pgwire::messages::data::NoData;
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
 use crate::protocol::error::Error;
 use crate::protocol::types::{self, Column};
@@ -53,7 +55,7 @@ impl Output {
         let fields = required
             .into_iter()
             .chain(error.details.fields)
-            .map(|(kind, text)| (kind, without_zero_bytes(&text)))
+            .map(|(kind, text)| (kind, without_zero_bytes(&text).into_owned()))
             .collect();
         match severity {
             Severity::Notice | Severity::Warning => self.send(&NoticeResponse::new(fields)),
@@ -61,8 +63,17 @@ impl Output {
         }
     }
 
-    pub(crate) fn complete(&mut self, tag: impl Into<String>) {
-        self.send(&CommandComplete::new(tag.into()));
+    /// Sends a CommandComplete whose tag is `words`, followed by the number of rows if there is one.
+    pub(crate) fn complete(&mut self, (words, rows): (&str, Option<u64>)) -> Result<(), Error> {
+        self.send_with(b'C', |out| {
+            out.extend_from_slice(words.as_bytes());
+            if let Some(rows) = rows {
+                out.put_u8(b' ');
+                serde_json::to_writer(out.writer(), &rows).expect("writing to memory cannot fail");
+            }
+            out.put_u8(0);
+            Ok(())
+        })
     }
 
     /// Sends a RowDescription, or NoData if there are no columns.
@@ -72,25 +83,19 @@ impl Output {
             return Ok(());
         }
         formats.check(columns.len())?;
-        let field = |(index, column): (usize, &Column)| {
-            let (name, length) = (
-                without_zero_bytes(&column.name),
-                types::length(&column.pg_type),
-            );
-            FieldDescription::new(
-                name,
-                0,
-                0,
-                column.pg_type.oid(),
-                length,
-                column.modifier,
-                formats.is_binary(index).into(),
-            )
-        };
-        self.send(&RowDescription::new(
-            columns.iter().enumerate().map(field).collect(),
-        ));
-        Ok(())
+        self.send_with(b'T', |out| {
+            out.put_u16(columns.len() as u16);
+            for (index, column) in columns.iter().enumerate() {
+                out.put_slice(without_zero_bytes(&column.name).as_bytes());
+                // The end of the name, no table oid and no attribute number.
+                out.put_slice(&[0; 7]);
+                out.put_u32(column.pg_type.oid());
+                out.put_i16(types::length(&column.pg_type));
+                out.put_i32(column.modifier);
+                out.put_i16(formats.is_binary(index).into());
+            }
+            Ok(())
+        })
     }
 
     /// Sends a message whose body is written in place. An error leaves no partial message.
@@ -109,6 +114,9 @@ impl Output {
 }
 
 /// Replaces the bytes that would end a string of the protocol. Messages can quote users' values.
-fn without_zero_bytes(text: &str) -> String {
-    text.replace('\0', "\u{fffd}")
+fn without_zero_bytes(text: &str) -> Cow<'_, str> {
+    if text.contains('\0') {
+        return text.replace('\0', "\u{fffd}").into();
+    }
+    text.into()
 }

@@ -133,16 +133,16 @@ impl Command {
         )
     }
 
-    /// Returns the tag of CommandComplete.
-    pub(crate) fn tag(&self, rows: u64) -> String {
+    /// Returns the words of the tag of CommandComplete, and the number of rows if the tag shows it.
+    pub(crate) fn tag(&self, rows: u64) -> (&str, Option<u64>) {
         match self.keywords.as_str() {
-            "INSERT" => format!("INSERT 0 {rows}"),
-            "CONSUME" => format!("SELECT {rows}"),
-            "CREATE TABLE" if rows > 0 => format!("SELECT {rows}"),
+            "INSERT" => ("INSERT 0", Some(rows)),
+            "CONSUME" => ("SELECT", Some(rows)),
+            "CREATE TABLE" if rows > 0 => ("SELECT", Some(rows)),
             verb @ ("SELECT" | "UPDATE" | "DELETE" | "COPY" | "NACK" | "KEEP") => {
-                format!("{verb} {rows}")
+                (verb, Some(rows))
             }
-            other => other.to_owned(),
+            other => (other, None),
         }
     }
 

@@ -3,9 +3,9 @@
 //! `pgwire` accepts messages of 1 GiB, replaces invalid UTF-8 and skips unterminated strings, so this module checks a
 //! message first.
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 pub(crate) use pgwire::messages::PgWireFrontendMessage as Message;
-use pgwire::messages::extendedquery::Parse;
+use pgwire::messages::extendedquery::{self, Describe, Execute, Parse};
 use pgwire::messages::simplequery::Query;
 use pgwire::messages::startup::{GssEncRequest, SslRequest};
 use pgwire::messages::{DecodeContext, ProtocolVersion};
@@ -52,6 +52,12 @@ pub(crate) fn decode(input: &mut BytesMut, phase: Phase) -> Result<Option<Messag
     let Some(&tag) = input.first() else {
         return Ok(None);
     };
+    if matches!(phase, Phase::Ready { .. })
+        && let Some((bytes, message)) = fixed_message(input)
+    {
+        input.advance(bytes);
+        return Ok(Some(message));
+    }
     // `strings` is the number of strings with which the body starts.
     let (bytes_max, strings) = match (phase, tag) {
         (Phase::Startup, _) | (Phase::Ready { .. }, b'S' | b'H' | b'X' | b'c') => {
@@ -107,4 +113,20 @@ pub(crate) fn decode(input: &mut BytesMut, phase: Phase) -> Result<Option<Messag
     message
         .map(Some)
         .ok_or_else(|| Error::protocol("invalid message format"))
+}
+
+/// Recognizes the messages that follow almost every Bind, and returns their size too. Without a name, they need no checks.
+#[inline]
+fn fixed_message(input: &[u8]) -> Option<(usize, Message)> {
+    Some(match *input {
+        [b'D', 0, 0, 0, 6, target @ b'P', 0, ..] => {
+            (7, Message::Describe(Describe::new(target, None)))
+        }
+        [b'E', 0, 0, 0, 9, 0, a, b, c, d, ..] => {
+            let rows_max = i32::from_be_bytes([a, b, c, d]);
+            (10, Message::Execute(Execute::new(None, rows_max)))
+        }
+        [b'S', 0, 0, 0, 4, ..] => (5, Message::Sync(extendedquery::Sync::new())),
+        _ => return None,
+    })
 }

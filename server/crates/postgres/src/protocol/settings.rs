@@ -29,8 +29,33 @@ const REPORTED: [&str; 11] = [
     "TimeZone",
 ];
 
-/// The values that have been set, by name.
-type Values = Arc<BTreeMap<&'static str, String>>;
+/// The values that have been set, by name. Every statement looks up a dozen names that are usually absent, which is quicker
+/// in a short list than in a map.
+#[derive(Clone, Debug, Default)]
+struct Values(Arc<Vec<(&'static str, String)>>);
+
+impl Values {
+    #[inline]
+    fn get(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.0.iter().find(|(known, _)| *known == name)?;
+        Some(value)
+    }
+
+    fn set(&mut self, name: &'static str, value: Option<String>) {
+        let values = Arc::make_mut(&mut self.0);
+        values.retain(|(known, _)| *known != name);
+        values.reserve_exact(value.iter().len());
+        values.extend(value.map(|value| (name, value)));
+    }
+
+    /// Becomes a clone of `other`. Most commits change nothing, and then cost no atomic operation.
+    #[inline]
+    fn share(&mut self, other: &Self) {
+        if !Arc::ptr_eq(&self.0, &other.0) {
+            *self = other.clone();
+        }
+    }
+}
 
 /// The lifetime of a setting's value or of an advisory lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,13 +110,15 @@ impl Settings {
             match settings.set(name, Some(value), Scope::Session) {
                 // JDBC sends its machine's time zone, which can have a name that only Java knows.
                 Err(_) if name.eq_ignore_ascii_case("TimeZone") => {
-                    Arc::make_mut(&mut settings.session).insert("TimeZone", format!("{value:.60}"));
+                    settings
+                        .session
+                        .set("TimeZone", Some(format!("{value:.60}")));
                 }
                 outcome => outcome?,
             }
         }
         settings.commit();
-        settings.initial = Arc::clone(&settings.session);
+        settings.initial.share(&settings.session);
         Ok(settings)
     }
 
@@ -126,17 +153,12 @@ impl Settings {
         let definition @ (name, ..) = find(name)?;
         let value = match value {
             Some(value) => Some(normalize(definition, value)?),
-            None => self.initial.get(name).cloned(),
+            None => self.initial.get(name).map(str::to_owned),
         };
-        let session = (scope == Scope::Session).then_some(&mut self.session);
-        for values in session
-            .into_iter()
-            .chain([&mut self.current])
-            .map(Arc::make_mut)
-        {
-            values.remove(name);
-            values.extend(value.clone().map(|value| (*name, value)));
+        if scope == Scope::Session {
+            self.session.set(name, value.clone());
         }
+        self.current.set(name, value);
         Ok(())
     }
 
@@ -175,27 +197,29 @@ impl Settings {
     }
 
     pub(crate) fn commit(&mut self) {
-        self.committed = Arc::clone(&self.session);
+        self.committed.share(&self.session);
         self.roll_back();
     }
 
     pub(crate) fn roll_back(&mut self) {
-        self.session = Arc::clone(&self.committed);
-        self.current = Arc::clone(&self.committed);
+        self.session.share(&self.committed);
+        self.current.share(&self.committed);
         self.modes = TransactionModes::default();
+    }
+
+    /// Returns whether no value has changed since `earlier` was cloned.
+    pub(crate) fn has_values_of(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&earlier.current.0, &self.current.0)
     }
 
     /// Returns the reported settings that differ from those that the client knows.
     pub(crate) fn to_report(&self, known: Option<&Self>) -> Vec<(&'static str, &str)> {
-        if known.is_some_and(|known| Arc::ptr_eq(&known.current, &self.current)) {
-            return Vec::new();
-        }
         let changed = REPORTED
             .into_iter()
             .filter(|name| known.is_none_or(|known| known.value(name) != self.value(name)));
         let report = |name: &'static str| match self.current.get(name) {
             // PgBouncer must see the time zone that it has set, to reset it for the next client.
-            Some(value) if Some(value) != self.initial.get(name) => Some((name, value.as_str())),
+            Some(value) if Some(value) != self.initial.get(name) => Some((name, value)),
             _ => self.get(name).ok(),
         };
         changed.filter_map(report).collect()
@@ -227,7 +251,7 @@ impl Settings {
         let default = self
             .committed
             .get("default_transaction_isolation")
-            .and_then(|default| LEVELS.into_iter().find(|(_, name)| name == default));
+            .and_then(|default| LEVELS.into_iter().find(|(_, name)| *name == default));
         self.modes
             .isolation
             .unwrap_or(default.map_or(IsolationLevel::ReadCommitted, |(level, _)| level))
@@ -282,9 +306,10 @@ impl Settings {
 
     /// Applies the account's table type to a new connection. The startup message takes precedence.
     pub(crate) fn inherit_table_type(&mut self, name: &str) {
-        let entry = Arc::make_mut(&mut self.initial).entry("kalam.table_type");
-        entry.or_insert_with(|| name.to_owned());
-        self.session = Arc::clone(&self.initial);
+        if self.initial.get("kalam.table_type").is_none() {
+            self.initial.set("kalam.table_type", Some(name.to_owned()));
+        }
+        self.session.share(&self.initial);
         self.commit();
     }
 
@@ -296,8 +321,9 @@ impl Settings {
         )
     }
 
+    #[inline]
     fn value(&self, name: &str) -> Option<&str> {
-        self.current.get(name).map(String::as_str)
+        self.current.get(name)
     }
 }
 

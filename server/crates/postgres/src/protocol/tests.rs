@@ -247,6 +247,8 @@ fn command_tags_name_the_main_statement() {
         ("DROP SHARED TABLE t", "DROP TABLE"),
         ("CREATE OR REPLACE VIEW v AS SELECT 1", "CREATE VIEW"),
     ] {
-        assert_eq!(Command::of(sql).unwrap().tag(2), tag, "{sql}");
+        let mut output = Output::default();
+        output.complete(Command::of(sql).unwrap().tag(2)).unwrap();
+        assert_eq!(&output.0[5..], format!("{tag}\0").as_bytes(), "{sql}");
     }
 }

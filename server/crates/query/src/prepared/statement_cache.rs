@@ -32,9 +32,24 @@ const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
 /// The statements of one SQL text, prepared for one namespace.
 pub struct Script {
     pub statements: Vec<Prepared>,
+    /// `None` if the script may not be cached.
+    key: Option<Key>,
 }
 
 impl Script {
+    /// Returns the script's namespace, if the cache would return this script for the arguments.
+    #[inline]
+    pub fn namespace_if_cached_as(
+        &self,
+        namespace: &str,
+        public: PublicSchema,
+        text: &str,
+    ) -> Option<&Namespace> {
+        let key = self.key.as_ref()?;
+        (key.namespace.as_str() == namespace && key.public == public && *key.text == *text)
+            .then_some(&key.namespace)
+    }
+
     /// Checks the parameters of a request in a session, whose statements all share them.
     pub fn check_session_params(&self, params: &[Json]) -> Result<(), Error> {
         let highest = self
@@ -243,11 +258,11 @@ impl Prepared {
 }
 
 /// The key of a cache entry: the SQL text, the namespace of its unqualified names, and the meaning of `public`.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Key {
     namespace: Namespace,
     public: PublicSchema,
-    text: Box<str>,
+    text: Arc<str>,
 }
 
 impl Hash for Key {
@@ -326,16 +341,14 @@ impl StatementCache {
             && statements
                 .iter()
                 .all(|one| is_cacheable(&one.parsed.statement));
-        let script = Arc::new(Script { statements });
-        if keep {
-            self.scripts.insert(
-                Key {
-                    namespace: namespace.clone(),
-                    public,
-                    text: text.into(),
-                },
-                Arc::clone(&script),
-            );
+        let key = keep.then(|| Key {
+            namespace: namespace.clone(),
+            public,
+            text: text.into(),
+        });
+        let script = Arc::new(Script { statements, key });
+        if let Some(key) = &script.key {
+            self.scripts.insert(key.clone(), Arc::clone(&script));
         }
         Ok(script)
     }

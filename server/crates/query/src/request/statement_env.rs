@@ -35,6 +35,7 @@ use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use super::input_rows::InputRows;
 use super::routine_context::{CatalogQueries, RoutineContext, WritingCalls};
 use super::row_locks::{LockTable, LockWait};
+use super::script_handle::ScriptHandle;
 use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
@@ -60,6 +61,8 @@ pub struct RequestMeta<'a> {
     pub array_bytes: BytesEncoding,
     /// The encoder with which a single SELECT outside a transaction may return DataRow messages instead of JSON.
     pub data_rows: Option<&'a dyn DataRowEncoder>,
+    /// The place in which a prepared statement remembers its parsed form.
+    pub script: Option<&'a ScriptHandle>,
     pub freshness: Freshness,
     pub writing_calls: WritingCalls,
     /// Whether the variables of a new routine may take their types from tables that do not exist yet.
@@ -365,6 +368,7 @@ impl<'a> StatementEnv<'a> {
     }
 
     /// Awaits a row read under the deadline. A timer is only created if the read has to wait for a file.
+    #[inline]
     pub async fn read_with_deadline<T, E: Into<Error>>(
         &self,
         read: impl Future<Output = Result<T, E>>,

@@ -47,7 +47,9 @@ pub(crate) fn of_statement(
     prepared: &Prepared,
     row_count: u64,
 ) -> Option<String> {
-    if row_count <= 1 && plan_rules_out_notice(env, prepared, row_count) {
+    if let Statement::Select(query) = &prepared.parsed.statement
+        && (!may_be_empty(query, row_count) || plan_rules_out_notice(env, prepared, row_count))
+    {
         return None;
     }
     // The statement may have committed, so it must not fail.
@@ -58,16 +60,12 @@ pub(crate) fn of_statement(
 
 /// Returns whether the plan of a query shows that it needs no notice, which saves resolving its names again.
 fn plan_rules_out_notice(env: &StatementEnv<'_>, prepared: &Prepared, row_count: u64) -> bool {
-    let Statement::Select(query) = &prepared.parsed.statement else {
-        return false;
-    };
     prepared
         .cached_direct(&env.state.engine.catalog())
         .is_some_and(|plan| {
             plan.query.is_ok()
                 && plan.tables.iter().all(|table| {
                     table.def.has_one_scope()
-                        || !may_be_empty(query, row_count)
                         || matches!(
                             has_missed_rows(env, &table.def.id, row_count > 0),
                             Ok(false)

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
-    DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RowStream, StatementResult,
-    WritingCalls,
+    DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RowStream, ScriptHandle,
+    StatementResult, WritingCalls,
 };
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
@@ -43,10 +43,12 @@ pub(super) enum Unit {
 pub(super) struct Attachments<'a> {
     pub input_rows: Option<&'a Arc<InputRows>>,
     pub encoder: Option<&'a RowEncoder<'a>>,
+    pub script: Option<&'a ScriptHandle>,
 }
 
 impl Connection {
     /// Starts the statement's timeout and applies the rate limit.
+    #[inline]
     pub(super) async fn admit(&mut self, statement: &Statement) -> Result<(), Error> {
         let runner = &self.context.runner;
         if let Some(rate) = &runner.rate
@@ -59,6 +61,7 @@ impl Connection {
     }
 
     /// Fails if the connection is closing. A cluster member also checks the credentials against a recent read index.
+    #[inline]
     pub(super) async fn confirm_access(&mut self, sql: &str) -> Result<(), Error> {
         self.client.check_open()?;
         self.restart_timeout();
@@ -177,6 +180,7 @@ impl Connection {
         self.call_with(request, Attachments::default(), unit).await
     }
 
+    #[inline]
     pub(super) async fn call_with(
         &mut self,
         request: &SqlRequest,
@@ -190,6 +194,7 @@ impl Connection {
             data_rows: attachments
                 .encoder
                 .map(|encoder| encoder as &dyn DataRowEncoder),
+            script: attachments.script,
             presence: Some(&self.presence),
             allows_missing_tables: unit == Unit::Uninterrupted
                 && self.settings.get("check_function_bodies")?.1 == "off",

@@ -118,7 +118,7 @@ impl Connection {
         )?;
         let name = bind.portal_name.unwrap_or_default();
         if !name.is_empty() {
-            if self.portals.contains_key(&name) {
+            if self.portals.named().contains_key(&name) {
                 return Err(Error::new(
                     sqlstate::DUPLICATE_CURSOR,
                     format!("portal \"{name}\" already exists"),
@@ -126,8 +126,8 @@ impl Connection {
             }
             let others = self
                 .portals
+                .named()
                 .iter()
-                .filter(|(name, _)| !name.is_empty())
                 .map(|(name, other)| (name, &other.values));
             check_limits(
                 "portals",
@@ -142,7 +142,7 @@ impl Connection {
         let values_memory = self
             .client
             .retain_if_large(size_of_val(&*values) + text_bytes)?;
-        let is_counted = !name.is_empty() && self.portals.len() >= UNCOUNTED_PORTALS_MAX;
+        let is_counted = !name.is_empty() && self.portals.count() >= UNCOUNTED_PORTALS_MAX;
         let own_bytes = if is_counted { PORTAL_BYTES } else { 0 };
         let memory = self
             .client
@@ -166,6 +166,7 @@ impl Connection {
         Ok(())
     }
 
+    #[inline]
     pub(super) async fn describe(&mut self, describe: Describe) -> Result<(), Error> {
         let name = describe.name.as_deref().unwrap_or_default();
         let (prepared, formats) = match describe.target_type {
@@ -204,16 +205,15 @@ impl Connection {
         Ok(())
     }
 
+    #[inline]
     pub(super) async fn execute(&mut self, execute: Execute) -> Result<(), Error> {
         let name = execute.name.unwrap_or_default();
         let mut portal = self.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
         let had_failed = self.transaction.has_failed;
         self.transaction
             .check_usable(&portal.prepared.statement.command)?;
-        let limit = match u64::try_from(execute.max_rows) {
-            Ok(limit @ 1..) => limit,
-            _ => u64::MAX,
-        };
+        let limit = u64::try_from(execute.max_rows).ok();
+        let limit = limit.filter(|rows| *rows > 0).unwrap_or(u64::MAX);
         let mut rows = match portal.rows.take() {
             Some(rows) => {
                 self.confirm_access("").await?;
@@ -238,7 +238,7 @@ impl Connection {
                 &portal.prepared.statement,
                 sent + std::mem::take(&mut rows.affected),
                 had_failed,
-            );
+            )?;
         }
         portal.rows = Some(rows);
         self.portals.insert(name, portal);
@@ -246,6 +246,7 @@ impl Connection {
     }
 
     /// Runs the statement of a portal. The result gets the columns that the client expects.
+    #[inline]
     async fn open_portal(&mut self, portal: &mut Portal, limit: u64) -> Result<Rows, Error> {
         let statement = &portal.prepared.statement;
         if statement.command.is_dml() && portal.role.as_deref() != self.settings.role() {
@@ -254,12 +255,11 @@ impl Connection {
             ));
         }
         portal.savepoints_before = self.transaction.savepoints_created;
-        let described = portal
-            .prepared
-            .described
-            .lock()
-            .clone()
-            .filter(|_| !portal.owes_description);
+        let described = if portal.owes_description {
+            None
+        } else {
+            portal.prepared.described.lock().clone()
+        };
         if portal.owes_description && statement.command.keywords == "COPY" {
             portal.owes_description = false;
             self.client.output().describe(&[], &portal.formats)?;
@@ -292,9 +292,7 @@ impl Connection {
             .await?;
         portal.values_memory = RequestReservation::default();
         if portal.owes_description {
-            self.client
-                .output()
-                .describe(&rows.columns, &portal.formats)?;
+            statement.describe(&rows.columns, &portal.formats, self.client.output())?;
             *portal.prepared.described.lock() = Some(Arc::clone(&rows.columns));
         } else if let Some(described) = described {
             check_compatible(&rows.columns, &described).map_err(|error| {

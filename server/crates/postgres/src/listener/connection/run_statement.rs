@@ -41,6 +41,7 @@ pub(super) enum Fetch<'a> {
 
 impl Connection {
     /// Runs a statement with the decoded values of its parameters.
+    #[inline]
     pub(super) async fn run(
         &mut self,
         statement: &Statement,
@@ -67,7 +68,7 @@ impl Connection {
             }
             Action::Empty => {}
             Action::Begin(modes) => self.begin(*modes)?,
-            Action::Commit => self.commit().await?,
+            Action::Commit => Box::pin(self.commit()).await?,
             Action::Rollback => Box::pin(self.roll_back()).await,
             Action::Control(control) => Box::pin(self.control(control, &statement.sql)).await?,
             Action::Use(name) => self.use_namespace(name)?,
@@ -75,6 +76,7 @@ impl Connection {
         Ok(Rows::default())
     }
 
+    #[inline]
     async fn run_in_executor(
         &mut self,
         statement: &Statement,
@@ -121,7 +123,8 @@ impl Connection {
         };
         let attachments = Attachments {
             encoder: encoder.as_ref(),
-            ..Attachments::default()
+            script: Some(&statement.script),
+            input_rows: None,
         };
         let result = self.call_with(&request, attachments, unit).await;
         let result = result.map_err(|error| statement.locate(error, &request.sql))?;

@@ -98,9 +98,13 @@ impl Connection {
     }
 
     /// Commits the transaction unless it is a transaction block.
+    #[inline]
     pub(super) async fn commit_implicit(&mut self) -> Result<(), Error> {
         if !self.transaction.is_explicit {
-            self.commit_writes().await?;
+            if self.transaction.session.is_some() {
+                // Boxed, so that the future of a Sync stays small.
+                Box::pin(self.commit_writes()).await?;
+            }
             self.settings.commit();
             self.end_transaction().await;
         }
@@ -200,7 +204,7 @@ impl Connection {
                 let savepoint = &self.transaction.savepoints[index];
                 self.settings = savepoint.settings.clone();
                 self.portals
-                    .retain(|_, portal| portal.savepoints_before <= savepoint.number);
+                    .retain(|portal| portal.savepoints_before <= savepoint.number);
                 self.transaction.has_failed = false;
             }
         }
@@ -245,6 +249,7 @@ impl Connection {
         Ok(())
     }
 
+    #[inline]
     async fn end_transaction(&mut self) {
         self.transaction = Transaction::default();
         self.portals.clear();
