@@ -1,5 +1,7 @@
 //! The `kalamdb-server` binary.
 
+mod allocator;
+
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -13,7 +15,7 @@ use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, backup_commands, loggi
 use kalam_serving::shutdown::Signals;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// The stack size of the runtime's threads, which parse and plan deeply nested statements. Untouched stack pages use no
 /// memory.
