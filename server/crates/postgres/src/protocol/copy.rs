@@ -2,6 +2,8 @@
 
 mod binary_format;
 
+use std::borrow::Cow;
+
 use bytes::{Buf, BufMut, BytesMut};
 use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
 
@@ -24,11 +26,26 @@ const ESCAPES: [(u8, u8); 6] = [
     (b'r', 13),
 ];
 
+/// A value of an imported row.
+#[derive(Debug)]
+pub(crate) enum CopyValue<'a> {
+    Null,
+    /// The text format, which is borrowed from the input unless it had escapes.
+    Text(Cow<'a, str>),
+    /// An integer in the binary format.
+    Integer(i64),
+}
+
+/// A function that receives the position and the value of a column.
+pub(crate) type Visitor<'v> = dyn FnMut(usize, CopyValue<'_>) -> Result<(), Error> + 'v;
+
 /// A parser for COPY data, which can be split into messages at any byte.
 pub(crate) struct CopyReader {
     format: CopyFormat,
     columns: Vec<Type>,
     row_bytes_max: usize,
+    /// Whether each byte can end a value, or change the meaning of other bytes.
+    is_special: [bool; 256],
     /// The data from the start of the current row.
     pending: BytesMut,
     /// The number of pending bytes that have been scanned, and the positions of the delimiters among them.
@@ -47,7 +64,15 @@ pub(crate) struct CopyReader {
 
 impl CopyReader {
     pub(crate) fn new(format: CopyFormat, columns: Vec<Type>, row_bytes_max: usize) -> Self {
+        let (quote, escape) = format
+            .csv
+            .map_or((b'\\', b'\\'), |csv| (csv.quote, csv.escape));
+        let mut is_special = [false; 256];
+        for byte in [b'\r', b'\n', format.delimiter, quote, escape] {
+            is_special[usize::from(byte)] = true;
+        }
         Self {
+            is_special,
             format,
             columns,
             row_bytes_max,
@@ -78,62 +103,73 @@ impl CopyReader {
         self.has_all_data = true;
     }
 
-    /// Returns the next complete row.
-    pub(crate) fn next_row(&mut self) -> Result<Option<Vec<Option<String>>>, Error> {
+    /// Passes the values of the next complete row to `visit`, with their positions. Returns false if there is no such row.
+    pub(crate) fn next_row(&mut self, visit: &mut Visitor<'_>) -> Result<bool, Error> {
         loop {
             self.line = self.rows + 1;
             if self.format.is_binary {
-                return self.next_binary_row();
+                return self.next_binary_row(visit);
             }
             if !self.scan_row()? {
-                return Ok(None);
+                return Ok(false);
             }
             self.rows += 1;
-            let (row, delimiters) = (
-                self.pending.split_to(std::mem::take(&mut self.scanned)),
-                std::mem::take(&mut self.delimiters),
-            );
-            self.pending.advance(if self.pending.starts_with(b"\r\n") {
-                2
-            } else {
-                self.pending.len().min(1)
-            });
-            let start = if self.rows == 1 && row.starts_with("\u{feff}".as_bytes()) {
-                3
-            } else {
-                0
+            let end = std::mem::take(&mut self.scanned);
+            let is_data = self.visit_row(end, visit)?;
+            let line_break = match self.pending[end..] {
+                [b'\r', b'\n', ..] => 2,
+                [] => 0,
+                _ => 1,
             };
-            if self.has_end_marker && !row.is_empty() {
-                return Err(malformed("data after the end-of-copy marker"));
+            self.pending.advance(end + line_break);
+            self.delimiters.clear();
+            if is_data {
+                return Ok(true);
             }
-            self.has_end_marker |= row == END_MARKER;
-            if self.has_end_marker
-                || (self.rows == 1 && self.format.has_header)
-                || (row.is_empty() && self.columns.len() > 1)
-            {
-                continue;
-            }
-            if delimiters.len() + 1 != self.columns.len() {
-                let problem = if delimiters.len() < self.columns.len() {
-                    "missing data for a column"
-                } else {
-                    "extra data after the last expected column"
-                };
-                return Err(malformed(problem));
-            }
-            let starts = std::iter::once(start).chain(delimiters.iter().map(|at| at + 1));
-            let ends = delimiters.iter().copied().chain([row.len()]);
-            return starts
-                .zip(ends)
-                .map(|(start, end)| self.value(&row[start..end]))
-                .collect::<Result<_, _>>()
-                .map(Some);
         }
+    }
+
+    /// Visits the values of the row that ends at `end`. Returns false for a line without data.
+    fn visit_row(&mut self, end: usize, visit: &mut Visitor<'_>) -> Result<bool, Error> {
+        let row = &self.pending[..end];
+        if self.has_end_marker && !row.is_empty() {
+            return Err(malformed("data after the end-of-copy marker"));
+        }
+        self.has_end_marker |= row == END_MARKER.as_bytes();
+        if self.has_end_marker
+            || (self.rows == 1 && self.format.has_header)
+            || (row.is_empty() && self.columns.len() > 1)
+        {
+            return Ok(false);
+        }
+        if self.delimiters.len() + 1 != self.columns.len() {
+            let problem = if self.delimiters.len() < self.columns.len() {
+                "missing data for a column"
+            } else {
+                "extra data after the last expected column"
+            };
+            return Err(malformed(problem));
+        }
+        let has_byte_order_mark = self.rows == 1 && row.starts_with("\u{feff}".as_bytes());
+        let mut start = if has_byte_order_mark { 3 } else { 0 };
+        for (index, end) in self.delimiters.iter().copied().chain([end]).enumerate() {
+            visit(index, self.value(&row[start..end])?)?;
+            start = end + 1;
+        }
+        Ok(true)
     }
 
     /// Advances `scanned`, and returns whether it has reached the end of a row.
     fn scan_row(&mut self) -> Result<bool, Error> {
-        while self.scanned <= self.row_bytes_max {
+        loop {
+            let rest = &self.pending[self.scanned..];
+            let special = rest
+                .iter()
+                .position(|byte| self.is_special[usize::from(*byte)]);
+            self.scanned += special.unwrap_or(rest.len());
+            if self.scanned > self.row_bytes_max {
+                return Err(self.row_too_large());
+            }
             let (byte, next) = match self.pending[self.scanned..] {
                 [byte, next, ..] => (byte, Some(next)),
                 // The next byte can change the meaning of the last one.
@@ -165,7 +201,6 @@ impl CopyReader {
             }
             self.scanned += 1;
         }
-        Err(self.row_too_large())
     }
 
     fn row_too_large(&self) -> Error {
@@ -173,12 +208,12 @@ impl CopyReader {
         Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
     }
 
-    fn value(&self, mut raw: &[u8]) -> Result<Option<String>, Error> {
+    fn value<'a>(&self, mut raw: &'a [u8]) -> Result<CopyValue<'a>, Error> {
         if raw == self.format.null.as_bytes() {
-            return Ok(None);
+            return Ok(CopyValue::Null);
         }
-        if !raw.contains(&self.format.csv.map_or(b'\\', |csv| csv.quote)) {
-            return Ok(Some(utf8(raw)?.to_owned()));
+        if memchr::memchr(self.format.csv.map_or(b'\\', |csv| csv.quote), raw).is_none() {
+            return Ok(CopyValue::Text(utf8(raw)?.into()));
         }
         let (mut value, mut is_quoted) = (Vec::with_capacity(raw.len()), false);
         while let Ok(byte) = raw.try_get_u8() {
@@ -191,7 +226,7 @@ impl CopyReader {
                 _ => value.push(byte),
             }
         }
-        Ok(Some(utf8(&value)?.to_owned()))
+        Ok(CopyValue::Text(utf8(&value)?.to_owned().into()))
     }
 }
 

@@ -13,7 +13,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 
 use crate::protocol::command::Command;
-use crate::protocol::copy::{BinaryWriter, CopyReader};
+use crate::protocol::copy::{BinaryWriter, CopyReader, CopyValue};
 use crate::protocol::frontend::{Phase, decode};
 use crate::protocol::values::{array, binary, time};
 use crate::protocol::{Error, Output, Type, parameters, rewrite, types};
@@ -104,8 +104,16 @@ fn read_copy(
             Some(part) => reader.push(part),
             None => reader.finish(),
         }
-        while let Some(row) = reader.next_row()? {
-            rows.push(row);
+        let mut row = Vec::new();
+        while reader.next_row(&mut |_, value| {
+            row.push(match value {
+                CopyValue::Null => None,
+                CopyValue::Text(text) => Some(text.into_owned()),
+                CopyValue::Integer(number) => Some(number.to_string()),
+            });
+            Ok(())
+        })? {
+            rows.push(std::mem::take(&mut row));
         }
     }
     Ok(rows)

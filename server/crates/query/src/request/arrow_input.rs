@@ -107,7 +107,7 @@ impl ArrowInput {
                 let value = match nulls {
                     Some(nulls) if nulls.is_null(index) => Value::Null,
                     _ => read(index).map_err(|reason| {
-                        let row = rows.rows().len() + 1;
+                        let row = rows.row_count() + 1;
                         invalid(format!("row {row}: column '{name}': {reason}"))
                     })?,
                 };

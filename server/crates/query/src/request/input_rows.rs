@@ -1,21 +1,68 @@
 //! Typed rows that come with a request, from COPY or from an Arrow stream, and the INSERT that stores them.
 
+use std::ops::Range;
+
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Value, quote};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value as Json;
 
 /// The rows of a bulk insert. They take the place of the parameters of a one-row INSERT, so they get its permissions,
 /// defaults, constraints and policies without being converted to JSON.
-#[derive(Debug, Default, Serialize, Deserialize)]
+///
+/// The INSERT copies each value, because a conflict or a replay can make it run again.
+#[derive(Debug, Default, Deserialize)]
+#[serde(from = "SentRows")]
 pub struct InputRows {
     columns: Vec<String>,
     /// The values, row by row. The length is a multiple of the number of columns.
-    values: Vec<Value>,
+    values: Vec<InputValue>,
+    /// The borrowed strings, which would otherwise be allocated once here and once more for their rows.
+    strings: String,
     heap_bytes: usize,
     /// A hash of the input, which a request id covers in place of the parameters.
-    #[serde(skip)]
     pub hash: u64,
+}
+
+/// One value of [`InputRows`].
+#[derive(Debug)]
+enum InputValue {
+    Owned(Value),
+    /// The position of a TEXT value in the strings.
+    Text(Range<usize>),
+}
+
+/// The form in which input rows are sent to another node.
+#[derive(Serialize, Deserialize)]
+struct SentRows {
+    columns: Vec<String>,
+    values: Vec<Value>,
+    heap_bytes: usize,
+}
+
+impl From<SentRows> for InputRows {
+    fn from(sent: SentRows) -> Self {
+        Self {
+            values: sent.values.into_iter().map(InputValue::Owned).collect(),
+            heap_bytes: sent.heap_bytes,
+            ..Self::new(sent.columns)
+        }
+    }
+}
+
+impl Serialize for InputRows {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let sent = SentRows {
+            columns: self.columns.clone(),
+            values: self
+                .values
+                .iter()
+                .map(|value| self.copy_of(value))
+                .collect(),
+            heap_bytes: self.heap_bytes,
+        };
+        sent.serialize(serializer)
+    }
 }
 
 /// The size of some input rows.
@@ -49,7 +96,17 @@ impl InputRows {
     #[inline]
     pub fn push(&mut self, value: Value) {
         self.heap_bytes += value.heap_bytes();
-        self.values.push(value);
+        self.values.push(InputValue::Owned(value));
+    }
+
+    /// Works like [`push`](Self::push) for a TEXT value.
+    #[inline]
+    pub fn push_text(&mut self, text: &str) {
+        let start = self.strings.len();
+        self.strings.push_str(text);
+        self.heap_bytes += text.len();
+        self.values
+            .push(InputValue::Text(start..self.strings.len()));
     }
 
     #[must_use]
@@ -78,8 +135,23 @@ impl InputRows {
         }
     }
 
-    pub fn rows(&self) -> impl ExactSizeIterator<Item = &[Value]> {
-        self.values.chunks_exact(self.columns.len())
+    /// Returns the number of complete rows.
+    pub fn row_count(&self) -> usize {
+        self.values.len() / self.columns.len()
+    }
+
+    /// Returns a copy of the value at a position of a row.
+    #[inline]
+    pub fn value(&self, row: usize, position: usize) -> Value {
+        self.copy_of(&self.values[row * self.columns.len() + position])
+    }
+
+    #[inline]
+    fn copy_of(&self, value: &InputValue) -> Value {
+        match value {
+            InputValue::Owned(value) => value.clone(),
+            InputValue::Text(range) => Value::Text(self.strings[range.clone()].to_owned()),
+        }
     }
 }
 

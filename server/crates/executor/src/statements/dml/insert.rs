@@ -499,15 +499,15 @@ fn from_input(
     input: &InputRows,
     mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
-    let mut rows = Vec::with_capacity(input.rows().len());
-    for source in input.rows() {
+    let mut rows = Vec::with_capacity(input.row_count());
+    for index in 0..input.row_count() {
         let row = with_defaults(
             env,
             table,
             plan,
-            rows.len(),
+            index,
             plan.targets.len(),
-            |position, column| kalam_sql::coerce_written(source[position].clone(), column),
+            |position, column| kalam_sql::coerce_written(input.value(index, position), column),
         )?;
         budget.add_overhead(Mutation::INSERT_BYTES)?;
         budget.add(row.encoded_bytes())?;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures::TryFutureExt;
 use kalam_executor::{InputRows, RequestReservation};
+use kalam_link_core::DataType;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{DataType, Value};
 use kalam_model::Field;
 use kalam_sql::parse::copy::CopyStatement;
+use serde_json::Value as Json;
 
 use super::Connection;
 use super::call_executor::Attachments;
@@ -15,7 +16,7 @@ use super::run_statement::{Fetch, Position};
 use crate::listener::query_error;
 use crate::listener::statement::Statement;
 use crate::protocol::command::Effect;
-use crate::protocol::copy::{BinaryWriter, CopyReader};
+use crate::protocol::copy::{BinaryWriter, CopyReader, CopyValue};
 use crate::protocol::error::sqlstate;
 use crate::protocol::frontend::Message;
 use crate::protocol::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
@@ -192,15 +193,15 @@ impl Connection {
 impl Import<'_> {
     /// Takes the reader's next row. Returns false if the reader has no complete row.
     fn read_row(&mut self, reader: &mut CopyReader, bytes_max: usize) -> Result<bool, Error> {
-        let Some(row) = reader.next_row()? else {
+        let has_row = reader.next_row(&mut |index, value| {
+            let field = &self.fields[index];
+            push_value(&mut self.rows, value, field, &self.types[index]).map_err(|mut error| {
+                error.message = format!("column '{}': {}", field.name, error.message);
+                error
+            })
+        })?;
+        if !has_row {
             return Ok(false);
-        };
-        for ((text, field), pg_type) in row.into_iter().zip(&self.fields).zip(&self.types) {
-            self.rows
-                .push(value_of(text, field, pg_type).map_err(|mut error| {
-                    error.message = format!("column '{}': {}", field.name, error.message);
-                    error
-                })?);
         }
         self.lines.push(reader.line);
         if self.rows.size().written_bytes_min() > bytes_max {
@@ -212,13 +213,22 @@ impl Import<'_> {
     }
 }
 
-/// Converts a value in the same way as a parameter of the column's type.
-fn value_of(text: Option<String>, field: &Field, pg_type: &Type) -> Result<Value, Error> {
-    match (text, field.data_type) {
-        (Some(text), DataType::Text) => Ok(Value::Text(text)),
-        (text, data_type) => {
-            let json = parameters::to_json(text.as_deref(), pg_type)?;
-            Ok(kalam_sql::typed_param(&json, data_type)?)
+/// Converts a value in the same way as a parameter of the column's type, and adds it to `rows`.
+fn push_value(
+    rows: &mut InputRows,
+    value: CopyValue<'_>,
+    field: &Field,
+    pg_type: &Type,
+) -> Result<(), Error> {
+    let json = match value {
+        CopyValue::Text(text) if field.data_type == DataType::Text => {
+            rows.push_text(&text);
+            return Ok(());
         }
-    }
+        CopyValue::Text(text) => parameters::to_json(Some(&text), pg_type)?,
+        CopyValue::Integer(number) => number.into(),
+        CopyValue::Null => Json::Null,
+    };
+    rows.push(kalam_sql::typed_param(&json, field.data_type)?);
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut};
 
-use super::{CopyReader, malformed};
+use super::{CopyReader, CopyValue, Visitor, malformed};
 use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::rows::{TextRow, put_binary};
 use crate::protocol::types::Column;
@@ -55,8 +55,7 @@ impl BinaryWriter {
 }
 
 impl CopyReader {
-    /// Returns the next complete row in the text format.
-    pub(super) fn next_binary_row(&mut self) -> Result<Option<Vec<Option<String>>>, Error> {
+    pub(super) fn next_binary_row(&mut self, visit: &mut Visitor<'_>) -> Result<bool, Error> {
         if !self.has_binary_header {
             if self.pending.len() < HEADER.len() {
                 return self.await_data();
@@ -71,7 +70,7 @@ impl CopyReader {
         let mut rest = &self.pending[..];
         match rest.try_get_i16() {
             // The marker stays pending, so that later data is noticed.
-            Ok(END_MARKER) | Err(_) if rest.is_empty() => return Ok(None),
+            Ok(END_MARKER) | Err(_) if rest.is_empty() => return Ok(false),
             Ok(END_MARKER) => return Err(malformed("data after the end-of-copy marker")),
             Ok(count) if usize::try_from(count) == Ok(self.columns.len()) => {}
             Ok(count) => {
@@ -82,46 +81,54 @@ impl CopyReader {
             }
             Err(_) => return self.await_data(),
         }
-        let mut values = Vec::with_capacity(self.columns.len());
+        // The row must be complete before its first value is visited.
+        let mut values = rest;
         for _ in &self.columns {
             let length = match rest.try_get_i32() {
-                Ok(NULL_LENGTH) => None,
-                Ok(length @ 0..) => Some(length as usize),
+                Ok(NULL_LENGTH) => 0,
+                Ok(length @ 0..) => length as usize,
                 Ok(_) => return Err(malformed("a value has a negative length")),
                 Err(_) => return self.await_data(),
             };
-            if self.pending.len() - rest.len() + length.unwrap_or(0) > self.row_bytes_max {
+            if self.pending.len() - rest.len() + length > self.row_bytes_max {
                 return Err(self.row_too_large());
             }
-            let Some(bytes) = rest.split_off(..length.unwrap_or(0)) else {
+            if rest.split_off(..length).is_none() {
                 return self.await_data();
-            };
-            values.push(length.and(Some(bytes)));
+            }
         }
-        let row = values
-            .into_iter()
-            .zip(&self.columns)
-            .enumerate()
-            .map(|(index, (value, pg_type))| {
-                value.map(|bytes| decode(bytes, pg_type, index)).transpose()
-            })
-            .collect::<Result<_, _>>()?;
+        for (index, pg_type) in self.columns.iter().enumerate() {
+            let length = usize::try_from(values.get_i32()).ok();
+            match length.and_then(|length| values.split_off(..length)) {
+                Some(bytes) => visit(index, decode(bytes, pg_type, index)?)?,
+                None => visit(index, CopyValue::Null)?,
+            }
+        }
         let length = self.pending.len() - rest.len();
         self.pending.advance(length);
         self.rows += 1;
-        Ok(Some(row))
+        Ok(true)
     }
 
-    fn await_data<T>(&self) -> Result<Option<T>, Error> {
+    fn await_data(&self) -> Result<bool, Error> {
         if self.has_all_data {
             return Err(malformed("unexpected end of the binary data"));
         }
-        Ok(None)
+        Ok(false)
     }
 }
 
-fn decode(bytes: &[u8], pg_type: &Type, index: usize) -> Result<String, Error> {
-    binary::to_text(bytes, pg_type).ok_or_else(|| {
+fn decode<'a>(bytes: &'a [u8], pg_type: &Type, index: usize) -> Result<CopyValue<'a>, Error> {
+    let value = match *pg_type {
+        Type::INT2 | Type::INT4 | Type::INT8 => {
+            binary::to_integer(bytes, pg_type).map(CopyValue::Integer)
+        }
+        Type::TEXT => str::from_utf8(bytes)
+            .ok()
+            .map(|text| CopyValue::Text(text.into())),
+        _ => binary::to_text(bytes, pg_type).map(|text| CopyValue::Text(text.into())),
+    };
+    value.ok_or_else(|| {
         let message = format!(
             "column {}: invalid or unsupported binary value of type {pg_type}",
             index + 1

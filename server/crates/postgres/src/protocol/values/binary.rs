@@ -24,9 +24,7 @@ pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
             "f"
         }
         .to_owned(),
-        Type::INT2 => wire::int2_from_sql(bytes).ok()?.to_string(),
-        Type::INT4 => wire::int4_from_sql(bytes).ok()?.to_string(),
-        Type::INT8 => wire::int8_from_sql(bytes).ok()?.to_string(),
+        Type::INT2 | Type::INT4 | Type::INT8 => to_integer(bytes, pg_type)?.to_string(),
         Type::OID | Type::REGCLASS | Type::REGTYPE => wire::oid_from_sql(bytes).ok()?.to_string(),
         Type::FLOAT4 => wire::float4_from_sql(bytes).ok()?.to_string(),
         Type::FLOAT8 => wire::float8_from_sql(bytes).ok()?.to_string(),
@@ -72,6 +70,15 @@ pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
         }
         _ => array_to_text(bytes, pg_type)?,
     })
+}
+
+pub(crate) fn to_integer(bytes: &[u8], pg_type: &Type) -> Option<i64> {
+    match *pg_type {
+        Type::INT2 => wire::int2_from_sql(bytes).ok().map(i64::from),
+        Type::INT4 => wire::int4_from_sql(bytes).ok().map(i64::from),
+        Type::INT8 => wire::int8_from_sql(bytes).ok(),
+        _ => None,
+    }
 }
 
 pub(crate) fn from_text(text: &str, pg_type: &Type, out: &mut BytesMut) -> Option<()> {
