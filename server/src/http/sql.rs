@@ -268,7 +268,10 @@ impl AsRef<[u8]> for TrackedResponseBody {
 
 pub(super) fn encode(mut response: EncodedResponse, staleness: Option<Duration>) -> Response {
     let code = response.error.as_ref().map(|error| error.code);
-    let bytes = rows_bytes(&response) + 512;
+    // An estimate that is too low makes the buffer grow, which copies the rows again.
+    const COLUMN_BYTES: usize = 96;
+    let columns: usize = response.results.iter().map(|one| one.schema.len()).sum();
+    let bytes = rows_bytes(&response) + columns * COLUMN_BYTES + 256;
     let text = match staleness {
         Some(age) => json_text(&StaleResponse::new(&response, age), bytes),
         None => json_text(&response, bytes),

@@ -16,13 +16,10 @@ pub enum Authorization<'a> {
 /// Parses the `Authorization` header. Returns `None` if it is absent.
 pub fn authorization(headers: &HeaderMap) -> Option<Authorization<'_>> {
     let header = headers.get(AUTHORIZATION)?;
-    Some(
-        header
-            .to_str()
-            .ok()
-            .and_then(parse)
-            .unwrap_or(Authorization::Malformed),
-    )
+    // `HeaderValue::to_str` has the same result, but checks a long token one byte at a time.
+    let text = str::from_utf8(header.as_bytes()).ok();
+    let parsed = text.filter(|text| text.is_ascii()).and_then(parse);
+    Some(parsed.unwrap_or(Authorization::Malformed))
 }
 
 fn parse(header: &str) -> Option<Authorization<'_>> {
