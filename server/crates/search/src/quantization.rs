@@ -5,12 +5,23 @@
 //!
 //! A code consists of three little-endian `f32` values (norm, scale and error), followed by little-endian 16-bit words. Bits
 //! `4j..4j + 4` of word `i` hold the level of dimension `j × words + i`, which lets the compiler vectorise the dot product.
+//!
+//! The kernels use [`black_box`] to make the compiler vectorise their inner loops, instead of the short loop over the blocks.
+
+mod code_list;
+mod shortlist;
+
+use std::hint::black_box;
 
 use crate::distance::{Metric, norm};
-use crate::simd::with_wide_vectors;
+use code_list::{BLOCK_BYTES, SignQuery};
+
+pub use code_list::CodeList;
+pub use shortlist::Shortlist;
 
 const HEADER_BYTES: usize = 12;
 const LEVELS_PER_WORD: usize = 4;
+const BLOCK_WORDS: usize = BLOCK_BYTES / 2;
 const LEVEL_MAX: u16 = 15;
 
 /// The level that stands for zero, which is halfway between two stored levels.
@@ -74,14 +85,15 @@ pub struct Estimate {
 
 /// A query vector that is prepared for comparisons with codes.
 pub struct Estimator {
-    metric: Metric,
-    norm: f64,
-    /// The quantised direction, padded with zeros to whole words.
-    levels: Vec<i16>,
+    /// The coefficients of [`distance_terms`](Self::distance_terms), with which a scan need not branch on the metric.
+    coefficients: [f64; 3],
+    /// The quantised direction, padded with zeros. For each block, it is ordered by the position in a word, and then by word.
+    levels: Vec<[[i16; BLOCK_WORDS]; LEVELS_PER_WORD]>,
     step: f64,
     /// The dot product of `levels` with a code whose levels all stand for zero.
     offset: f64,
     margin_per_error: f64,
+    signs: SignQuery,
 }
 
 impl Estimator {
@@ -93,46 +105,54 @@ impl Estimator {
             .iter()
             .fold(0.0, |max, value| value.abs().max(max))
             / QUERY_LEVEL_MAX;
-        let mut levels =
-            Vec::from_iter(direction.iter().map(|value| (value / step).round() as i16));
-        levels.resize(query.len().next_multiple_of(LEVELS_PER_WORD), 0);
+        let count = query.len().div_ceil(LEVELS_PER_WORD);
+        let (mut levels, mut sum) = (
+            vec![[[0; BLOCK_WORDS]; LEVELS_PER_WORD]; count.div_ceil(BLOCK_WORDS)],
+            0.0,
+        );
+        for (dimension, value) in direction.iter().enumerate() {
+            let (word, level) = (dimension % count, (value / step).round());
+            levels[word / BLOCK_WORDS][dimension / count][word % BLOCK_WORDS] = level as i16;
+            sum += level;
+        }
         Some(Self {
-            metric,
-            norm,
-            offset: ZERO_LEVEL * levels.iter().copied().map(f64::from).sum::<f64>(),
+            coefficients: match metric {
+                Metric::Cosine => [0.0, -1.0, 0.0],
+                Metric::Euclidean => [1.0, 0.0, -2.0 * norm],
+                Metric::InnerProduct => [0.0, 0.0, 1.0],
+                Metric::NegativeInnerProduct => [0.0, 0.0, -1.0],
+            },
+            offset: ZERO_LEVEL * sum,
             levels,
             step,
             margin_per_error: MARGIN / (query.len() as f64).sqrt(),
+            signs: SignQuery::new(&direction),
         })
     }
 
-    /// Estimates the distance to the vector that has this code.
-    ///
-    /// # Panics
-    ///
-    /// If the code is shorter than [`code_bytes`] of the query's dimensions.
-    #[must_use]
-    pub fn estimate(&self, code: &[u8]) -> Estimate {
-        let (header, words) = code.split_at(HEADER_BYTES);
-        let field = |index: usize| f64::from(f32::from_le_bytes(header.as_chunks().0[index]));
-        let (norm, scale, error) = (field(0), field(1), field(2));
+    /// Returns the base and the factor that turn a cosine into a number that sorts as the distance does.
+    #[inline(always)]
+    fn distance_terms(&self, norm: f64) -> (f64, f64) {
+        let [squared, constant, linear] = self.coefficients;
+        (squared * norm * norm, constant + linear * norm)
+    }
+
+    /// Estimates the distance to a vector from the header and the words of its code.
+    #[inline(always)]
+    fn estimate(
+        &self,
+        header: [f32; 3],
+        blocks: impl Iterator<Item = [u8; BLOCK_BYTES]>,
+    ) -> Estimate {
+        let [norm, scale, error] = header.map(f64::from);
         if norm == 0.0 {
             return Estimate {
                 lower: f64::NEG_INFINITY,
                 upper: f64::INFINITY,
             };
         }
-        let product = with_wide_vectors(
-            #[inline(always)]
-            || self.dot_product(words),
-        );
-        let cosine = (f64::from(product) - self.offset) * self.step * scale;
-        let (base, factor) = match self.metric {
-            Metric::Cosine => (0.0, -1.0),
-            Metric::Euclidean => (norm * norm, -2.0 * norm * self.norm),
-            Metric::InnerProduct => (0.0, norm),
-            Metric::NegativeInnerProduct => (0.0, -norm),
-        };
+        let cosine = (f64::from(self.dot_product(blocks)) - self.offset) * self.step * scale;
+        let (base, factor) = self.distance_terms(norm);
         // Rounding the query adds an error whose standard deviation is less than a third of a step.
         let margin =
             (error * self.margin_per_error + self.step) * factor.abs() + base * ROUNDING_ERROR;
@@ -144,31 +164,27 @@ impl Estimator {
     }
 
     #[inline(always)]
-    fn dot_product(&self, words: &[u8]) -> i32 {
-        let count = self.levels.len() / LEVELS_PER_WORD;
-        let words = &words.as_chunks().0[..count];
-        let quarter = |index: usize| &self.levels[index * count..][..count];
-        let quarters = quarter(0)
-            .iter()
-            .zip(quarter(1))
-            .zip(quarter(2))
-            .zip(quarter(3));
-        // Nothing overflows, but checked operations would not be vectorised.
-        words
-            .iter()
-            .zip(quarters)
-            .fold(0, |sum, (word, (((a, b), c), d))| {
-                let term = |shift: u16, level: &i16| {
-                    level.wrapping_mul((u16::from_le_bytes(*word) >> shift & LEVEL_MAX) as i16)
+    fn dot_product(&self, blocks: impl Iterator<Item = [u8; BLOCK_BYTES]>) -> i32 {
+        // The high and low bytes are added separately, so that 256 blocks fit into lanes of 16 bits.
+        let (mut highs, mut lows) = ([0_i16; BLOCK_WORDS], [0_u16; BLOCK_WORDS]);
+        for (block, levels) in blocks.zip(&self.levels) {
+            let (words, levels) = (block.as_chunks().0, black_box(levels));
+            // Nothing overflows, but checked operations would not be vectorised.
+            for at in 0..BLOCK_WORDS {
+                let term = |part: usize| {
+                    let level = u16::from_le_bytes(words[at]) >> (4 * part) & LEVEL_MAX;
+                    levels[part][at].wrapping_mul(level as i16)
                 };
-                sum.wrapping_add(
-                    term(0, a)
-                        .wrapping_add(term(4, b))
-                        .wrapping_add(term(8, c))
-                        .wrapping_add(term(12, d))
-                        .into(),
-                )
-            })
+                let sum = term(0)
+                    .wrapping_add(term(1))
+                    .wrapping_add(term(2))
+                    .wrapping_add(term(3));
+                highs[at] = highs[at].wrapping_add(sum >> 8);
+                lows[at] = lows[at].wrapping_add(sum as u16 & 0xff);
+            }
+        }
+        let sum = |at: usize| (i32::from(highs[at]) << 8).wrapping_add(lows[at].into());
+        (0..BLOCK_WORDS).map(sum).fold(0, i32::wrapping_add)
     }
 }
 
@@ -231,6 +247,13 @@ mod tests {
         vector
     }
 
+    fn estimate(estimator: &Estimator, row: &[f32]) -> Estimate {
+        let (mut codes, mut shortlist) = (CodeList::new(row.len()), Shortlist::new(1));
+        codes.push(0, &encode(row));
+        codes.scan(0..1, estimator, &mut shortlist);
+        shortlist.into_rows()[0].1
+    }
+
     #[test]
     fn i2_codes_are_frozen() {
         let codes = DIMENSIONS.map(|dimensions| encode(&vector(1, dimensions)));
@@ -250,9 +273,8 @@ mod tests {
                     vector(5_000 + seed / 2, dimensions),
                 );
                 let query = Vec::from_iter(query.into_iter().map(f64::from));
-                let Estimate { lower, upper } = Estimator::new(Metric::Cosine, &query)
-                    .unwrap()
-                    .estimate(&encode(&row));
+                let Estimate { lower, upper } =
+                    estimate(&Estimator::new(Metric::Cosine, &query).unwrap(), &row);
                 assert!(upper - lower < 2.0 / (dimensions as f64).sqrt());
                 !(lower..=upper).contains(&(Metric::Cosine.between(&row, &query).unwrap() - 1.0))
             });
@@ -261,10 +283,51 @@ mod tests {
     }
 
     #[test]
+    fn i16_skipping_rows_does_not_change_a_shortlist() {
+        for (dimensions, metric) in [
+            (100, Metric::Euclidean),
+            (384, Metric::Cosine),
+            (64, Metric::InnerProduct),
+        ] {
+            let centered = |seed| {
+                Vec::from_iter(
+                    vector(3 * seed + 1, dimensions)
+                        .iter()
+                        .map(|value| value - 5.0),
+                )
+            };
+            let query = Vec::from_iter(centered(7).into_iter().map(f64::from));
+            let estimator = Estimator::new(metric, &query).unwrap();
+            let (mut codes, mut expected) = (CodeList::new(dimensions), Shortlist::new(2));
+            for id in 0..200 {
+                let row = if id == 99 {
+                    vec![0.0; dimensions]
+                } else {
+                    centered(id % 150)
+                };
+                codes.push(id, &encode(&row));
+                expected.add(id, estimate(&estimator, &row));
+            }
+            let mut found = Shortlist::new(2);
+            for positions in [0..21, 21..22, 22..200] {
+                codes.scan(positions, &estimator, &mut found);
+            }
+            let [found, expected] = [found, expected].map(|list| {
+                let rows = list.into_rows().into_iter();
+                std::collections::BTreeMap::from_iter(
+                    rows.map(|(id, one)| (id, (one.lower, one.upper))),
+                )
+            });
+            assert_eq!(found, expected);
+            assert!(found.contains_key(&99));
+        }
+    }
+
+    #[test]
     fn a_vector_without_a_usable_norm_has_no_bounds() {
         let estimator = Estimator::new(Metric::Euclidean, &[1.0, 2.0]).unwrap();
         for value in [0.0, 1e-44, f32::MAX, f32::INFINITY, f32::NAN] {
-            let Estimate { lower, upper } = estimator.estimate(&encode(&[value; 2]));
+            let Estimate { lower, upper } = estimate(&estimator, &[value; 2]);
             assert_eq!((lower, upper), (f64::NEG_INFINITY, f64::INFINITY));
         }
     }

@@ -4,12 +4,12 @@
 #[inline]
 pub(crate) fn with_wide_vectors<T>(kernel: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2") {
-        #[target_feature(enable = "avx2")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+        #[target_feature(enable = "avx2,popcnt")]
         fn with_avx2<T>(kernel: impl FnOnce() -> T) -> T {
             kernel()
         }
-        // SAFETY: the CPU has AVX2.
+        // SAFETY: the CPU has both features.
         return unsafe { with_avx2(kernel) };
     }
     kernel()

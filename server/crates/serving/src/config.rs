@@ -233,7 +233,7 @@ settings! {
         /// Size of the cache for hot and cold rows that queries have fetched through a key range or an index; 0 turns
         /// it off.
         row_cache_bytes: usize = kalam_store::StoreOptions::default().row_cache_bytes,
-        /// Size of the cache for vector indexes; 0 turns it off. A row takes half a byte per dimension, plus 24 bytes.
+        /// Size of the cache for vector indexes; 0 turns it off. A row takes 32 bytes for every 64 dimensions, plus 28 bytes.
         vector_cache_bytes: usize = kalam_store::StoreOptions::default().vector_cache_bytes,
         /// Size of the buffer that holds rows in memory before RocksDB writes them to a file.
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,

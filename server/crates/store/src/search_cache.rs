@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::lock::{Mutex, MutexGuard};
 use kalam_model::{IndexNumber, SeqId};
+use kalam_search::quantization::CodeList;
 use quick_cache::sync::Cache;
 
 use crate::error::Error;
@@ -19,15 +20,16 @@ use crate::{hot_tier, raft_groups};
 /// The number of slices that are remembered as large.
 const LARGE_SLICES_MAX: usize = 1_024;
 
-/// The memory of a cached index without its codes.
-const LIST_BYTES: usize = 512;
+/// The memory of a [`CodePart`] without its codes.
+const PART_BYTES: u64 = 256;
 
-/// The memory that a cached code needs besides its bytes.
-const CODE_OVERHEAD_BYTES: usize = size_of::<SeqId>() + size_of::<u32>();
+/// The entries of a vector index in one slice, including those of hidden rows. The first part was loaded from the index.
+/// Each further part has the rows that were written since the part before it, so an older snapshot can use a prefix.
+pub(crate) type CodeParts = Arc<[Arc<CodePart>]>;
 
 /// The search caches of a store.
 pub(crate) struct SearchCache {
-    pub codes: Cache<(Slice, IndexNumber), Arc<CodeList>, Weighter>,
+    pub codes: Cache<(Slice, IndexNumber), CodeParts, Weighter>,
     /// The slices that had at least as many rows as a ranked search counts.
     pub large_slices: Cache<Slice, SliceVersion>,
     loading: Mutex<()>,
@@ -48,8 +50,8 @@ impl SearchCache {
         self.loading.try_lock()
     }
 
-    pub fn has_room_for(&self, codes: &CodeList) -> bool {
-        codes.memory_bytes() <= self.codes.capacity()
+    pub fn has_room_for(&self, earlier: CodeTotals, codes: &CodeList) -> bool {
+        earlier.bytes_with(codes) <= self.codes.capacity()
     }
 
     pub fn bytes(&self) -> u64 {
@@ -79,91 +81,71 @@ impl SliceVersion {
         })
     }
 
-    /// Returns whether the snapshot includes this version, and is known to have deleted at most `deletes_max` rows since.
-    pub fn is_recent(
+    /// Returns the number of rows that the snapshot has deleted since this version. Returns `None` if the snapshot is older,
+    /// or if the number is unknown or above `deletes_max`.
+    pub fn deletes_since(
         self,
         snapshot: &Snapshot,
         slice: &Slice,
         deletes_max: usize,
-    ) -> Result<bool, Error> {
-        let (now, later) = (
-            Self::of(snapshot, slice)?,
-            (Bound::Excluded(self.seq), Bound::Unbounded),
-        );
-        Ok(now.seq >= self.seq
-            && now.tombstone_floor == self.tombstone_floor
-            && TRUNCATIONS.get(snapshot, &(slice.table(), slice.clone()))? <= Some(self.seq)
-            && hot_tier::tombstones(snapshot, slice, later, deletes_max + 1)?.len() <= deletes_max)
-    }
-}
-
-/// The entries of a vector index in one slice, including those of hidden rows.
-pub(crate) struct CodeList {
-    pub version: SliceVersion,
-    code_bytes: usize,
-    seqs: Vec<SeqId>,
-    codes: Vec<u8>,
-    /// The positions in `seqs`, ordered by sequence number. [`finish`](Self::finish) fills it.
-    by_seq: Vec<u32>,
-}
-
-impl CodeList {
-    pub const fn new(version: SliceVersion, code_bytes: usize) -> Self {
-        Self {
-            version,
-            code_bytes,
-            seqs: Vec::new(),
-            codes: Vec::new(),
-            by_seq: Vec::new(),
+    ) -> Result<Option<usize>, Error> {
+        let now = Self::of(snapshot, slice)?;
+        if now.seq < self.seq
+            || now.tombstone_floor != self.tombstone_floor
+            || TRUNCATIONS.get(snapshot, &(slice.table(), slice.clone()))? > Some(self.seq)
+        {
+            return Ok(None);
         }
-    }
-
-    pub fn push(&mut self, seq: SeqId, code: &[u8]) {
-        self.seqs.push(seq);
-        self.codes.extend_from_slice(code);
-    }
-
-    pub fn finish(mut self) -> Arc<Self> {
-        self.seqs.shrink_to_fit();
-        self.codes.shrink_to_fit();
-        self.by_seq = (0..u32::MAX).take(self.seqs.len()).collect();
-        self.by_seq
-            .sort_unstable_by_key(|position| self.seqs[*position as usize]);
-        Arc::new(self)
-    }
-
-    pub const fn rows(&self) -> usize {
-        self.seqs.len()
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (SeqId, &[u8])> {
-        self.seqs
-            .iter()
-            .copied()
-            .zip(self.codes.chunks_exact(self.code_bytes))
-    }
-
-    pub fn get(&self, seq: SeqId) -> Option<&[u8]> {
-        let found = self
-            .by_seq
-            .binary_search_by_key(&seq, |position| self.seqs[*position as usize])
-            .ok()?;
-        self.codes
-            .chunks_exact(self.code_bytes)
-            .nth(self.by_seq[found] as usize)
-    }
-
-    const fn memory_bytes(&self) -> u64 {
-        (LIST_BYTES + self.seqs.len() * (self.code_bytes + CODE_OVERHEAD_BYTES)) as u64
+        let later = (Bound::Excluded(self.seq), Bound::Unbounded);
+        let deletes = hot_tier::tombstones(snapshot, slice, later, deletes_max + 1)?.len();
+        Ok((deletes <= deletes_max).then_some(deletes))
     }
 }
 
-/// Weighs a list of codes by its size in memory.
+/// The codes of the rows that were live at `version`, and are in no earlier part. Their ids are sequence numbers.
+pub(crate) struct CodePart {
+    pub version: SliceVersion,
+    pub codes: CodeList,
+    /// The totals of this part and all earlier parts.
+    pub totals: CodeTotals,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct CodeTotals {
+    pub codes: usize,
+    /// The number of rows that were deleted after the first part was loaded.
+    pub deletes: usize,
+    pub bytes: u64,
+}
+
+impl CodePart {
+    pub fn new(version: SliceVersion, mut codes: CodeList, earlier: CodeTotals) -> Arc<Self> {
+        codes.finish();
+        let totals = CodeTotals {
+            codes: earlier.codes + codes.rows(),
+            bytes: earlier.bytes_with(&codes),
+            ..earlier
+        };
+        Arc::new(Self {
+            version,
+            codes,
+            totals,
+        })
+    }
+}
+
+impl CodeTotals {
+    const fn bytes_with(self, codes: &CodeList) -> u64 {
+        self.bytes + PART_BYTES + codes.memory_bytes() as u64
+    }
+}
+
+/// Weighs the codes of an index by their size in memory.
 #[derive(Clone)]
 pub(crate) struct Weighter;
 
-impl<K> quick_cache::Weighter<K, Arc<CodeList>> for Weighter {
-    fn weight(&self, _: &K, codes: &Arc<CodeList>) -> u64 {
-        codes.memory_bytes()
+impl<K> quick_cache::Weighter<K, CodeParts> for Weighter {
+    fn weight(&self, _: &K, parts: &CodeParts) -> u64 {
+        parts.last().map_or(0, |part| part.totals.bytes)
     }
 }

@@ -10,21 +10,25 @@
 
 mod read_codes;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_model::{IndexDef, SeqId, SeqRange};
-use kalam_search::quantization::{Estimate, Estimator};
+use kalam_search::quantization::{Estimate, Estimator, Shortlist};
 use kalam_segment::yield_now;
 
 use super::{AccessMethod, CandidateRows, ScanRequest, SliceReader};
 use crate::cold_tier::read_segment::seqs_of;
 use crate::error::Error;
 use crate::hot_tier::Direction;
-use crate::search_cache::CodeList;
 use read_codes::CodeReader;
 
 /// The number of best estimates that the first method may check.
 const CHECKED_ROWS_MAX: usize = 8_192;
+
+/// Without a filter, only stale codes fail the check. The first attempt then needs only twice k estimates and this many more,
+/// which lets the scan skip most codes.
+const SPARE_ROWS: usize = 16;
 
 /// Checking one row by its seq takes about as long as scanning this many rows.
 const SCANNED_ROWS_PER_CHECK: usize = 4;
@@ -49,8 +53,6 @@ pub struct NearestSearch<'a> {
     pub listed: Option<&'a CandidateRows>,
 }
 
-type Estimates = Vec<(SeqId, Estimate)>;
-
 impl NearestSearch<'_> {
     /// The largest number of neighbours for which the index saves time.
     pub const K_MAX: usize = 1_000;
@@ -58,36 +60,19 @@ impl NearestSearch<'_> {
     /// Fewer rows than this are compared exactly.
     pub const ROWS_MIN: usize = 1_000;
 
-    /// Returns the number of the index's codes, if a search can read them from the cache. It includes hidden rows.
-    pub fn cached_rows(&self) -> Result<Option<usize>, Error> {
-        let Some(codes) = self.cached_codes() else {
-            return Ok(None);
-        };
-        let is_usable = CodeReader::new(self.reader, self.index, None)?.is_usable(codes.version)?;
-        Ok(is_usable.then(|| codes.rows()))
-    }
-
-    fn cached_codes(&self) -> Option<Arc<CodeList>> {
-        let cache = &self.reader.snapshot.store_state().search_cache;
-        cache
-            .codes
-            .peek(&(self.reader.slice.clone(), self.index.number))
+    /// Returns the size of the index's codes, if a search can read them from the cache. It includes hidden rows.
+    pub fn cached_bytes(&self) -> Result<Option<u64>, Error> {
+        let cached = CodeReader::new(self.reader, self.index, None)?.cached()?;
+        Ok(cached.map(|cached| cached.last().totals.bytes))
     }
 
     /// Returns whether the slice is too small for the index. The cached codes can show that it is not, which saves counting.
     fn has_few_rows(&self) -> Result<bool, Error> {
-        let SliceReader {
-            snapshot, slice, ..
-        } = self.reader;
-        if let Some(codes) = self.cached_codes()
-            && let Some(spare) = codes.rows().checked_sub(Self::ROWS_MIN)
-            && codes
-                .version
-                .is_recent(snapshot, slice, spare.min(Self::ROWS_MIN))?
-        {
-            return Ok(false);
-        }
-        Ok(self.reader.count_rows_up_to(Self::ROWS_MIN - 1)?.is_some())
+        let cached = CodeReader::new(self.reader, self.index, None)?.cached()?;
+        Ok(
+            cached.is_none_or(|cached| cached.rows_min() < Self::ROWS_MIN)
+                && self.reader.count_rows_up_to(Self::ROWS_MIN - 1)?.is_some(),
+        )
     }
 
     /// Returns the candidates, or `None` if there are too few rows to use the index.
@@ -103,27 +88,35 @@ impl NearestSearch<'_> {
             self.reader.record_whole_read();
         }
         // Hidden rows must not decide which rows the filter sees (I16). Listed rows are visible.
-        if (self.listed.is_some() || self.reader.policy_filter().is_none())
-            && let Some(found) = self.check_best_estimates().await?
-        {
-            return Ok(Some(found));
+        if self.listed.is_some() || self.reader.policy_filter().is_none() {
+            let few = self
+                .request
+                .filter
+                .is_none()
+                .then_some(2 * self.k + SPARE_ROWS);
+            for depth in few.into_iter().chain([CHECKED_ROWS_MAX]) {
+                match self.check_best_estimates(depth).await? {
+                    ControlFlow::Break(Some(found)) => return Ok(Some(found)),
+                    ControlFlow::Break(None) => break,
+                    ControlFlow::Continue(()) => {}
+                }
+            }
         }
         self.estimate_matching_rows().await.map(Some)
     }
 
-    async fn check_best_estimates(&self) -> Result<Option<CandidateRows>, Error> {
-        let (mut best, mut cutoff, mut rows) = (Estimates::new(), f64::INFINITY, 0);
-        self.estimate(self.listed.map(|listed| &*listed.seqs), |seq, estimate| {
-            rows += 1;
-            if estimate.lower <= cutoff {
-                best.push((seq, estimate));
-                if best.len() == 2 * CHECKED_ROWS_MAX {
-                    cutoff = keep_best(&mut best);
-                }
-            }
-        })
-        .await?;
-        keep_best(&mut best);
+    /// Checks the rows that may be among the `depth` nearest. Continues if too few of them match, and breaks without
+    /// candidates if checking has become too expensive.
+    async fn check_best_estimates(
+        &self,
+        depth: usize,
+    ) -> Result<ControlFlow<Option<CandidateRows>>, Error> {
+        let (mut best, among) = (
+            Shortlist::new(depth),
+            self.listed.map(|listed| &*listed.seqs),
+        );
+        let rows = self.estimate(among, &mut best).await?;
+        let (cutoff, mut best) = (best.prune(), best.into_rows());
         let (mut shortlist, mut checked) = (Shortlist::new(self.k), 0);
         while checked < best.len() {
             let end = best
@@ -133,25 +126,31 @@ impl NearestSearch<'_> {
             let (before_last, ..) =
                 best[checked..].select_nth_unstable_by(end - checked - 1, by_lower_bound);
             before_last.sort_unstable_by(by_lower_bound);
-            let count = best[checked..end]
-                .partition_point(|(_, estimate)| estimate.lower <= shortlist.threshold());
+            let threshold = shortlist.prune();
+            let count =
+                best[checked..end].partition_point(|(_, estimate)| estimate.lower <= threshold);
             if count == 0 {
-                return Ok(Some(self.candidates(&shortlist.finish())));
-            }
-            if checked * SCANNED_ROWS_PER_CHECK > rows {
                 break;
+            }
+            if checked * SCANNED_ROWS_PER_CHECK > rows || checked >= CHECKED_ROWS_MAX {
+                return Ok(ControlFlow::Break(None));
             }
             let chunk = &best[checked..][..count];
             let matching = self.matching_candidates(&self.candidates(chunk)).await?;
-            for (seq, estimate) in chunk
-                .iter()
-                .filter(|(seq, _)| matching.binary_search(seq).is_ok())
-            {
-                shortlist.add(*seq, *estimate);
+            for (seq, estimate) in chunk {
+                if matching.binary_search(&SeqId(*seq)).is_ok() {
+                    shortlist.add(*seq, *estimate);
+                }
             }
             checked += count;
         }
-        Ok(None)
+        // The lower bound of every row that is not in `best` exceeds the cutoff.
+        let threshold = shortlist.prune();
+        Ok(if threshold.is_finite() && threshold <= cutoff {
+            ControlFlow::Break(Some(self.candidates(&shortlist.into_rows())))
+        } else {
+            ControlFlow::Continue(())
+        })
     }
 
     async fn estimate_matching_rows(&self) -> Result<CandidateRows, Error> {
@@ -160,13 +159,10 @@ impl NearestSearch<'_> {
             Shortlist::new(self.k),
         );
         if matching.len() >= Self::ROWS_MIN {
-            self.estimate(Some(&matching), |seq, estimate| {
-                shortlist.add(seq, estimate)
-            })
-            .await?;
+            self.estimate(Some(&matching), &mut shortlist).await?;
         }
-        if shortlist.threshold().is_finite() {
-            return Ok(self.candidates(&shortlist.finish()));
+        if shortlist.prune().is_finite() {
+            return Ok(self.candidates(&shortlist.into_rows()));
         }
         // Few rows match, or fewer than k of them have a vector. All of them are compared exactly.
         Ok(CandidateRows {
@@ -178,12 +174,10 @@ impl NearestSearch<'_> {
     async fn estimate(
         &self,
         among: Option<&[SeqId]>,
-        mut visit: impl FnMut(SeqId, Estimate) + Send,
-    ) -> Result<(), Error> {
+        shortlist: &mut Shortlist,
+    ) -> Result<usize, Error> {
         let codes = CodeReader::new(self.reader, self.index, among)?;
-        codes
-            .visit(&mut |seq, code| visit(seq, self.estimator.estimate(code)))
-            .await
+        codes.scan(&self.estimator, shortlist).await
     }
 
     /// Works like [`matching_rows`](Self::matching_rows). Without a filter, one multi-get is cheaper than a scan.
@@ -214,63 +208,13 @@ impl NearestSearch<'_> {
         Ok(seqs)
     }
 
-    fn candidates(&self, estimates: &[(SeqId, Estimate)]) -> CandidateRows {
-        let mut seqs = Vec::from_iter(estimates.iter().map(|(seq, _)| *seq));
+    fn candidates(&self, estimates: &[(u64, Estimate)]) -> CandidateRows {
+        let mut seqs = Vec::from_iter(estimates.iter().map(|(seq, _)| SeqId(*seq)));
         seqs.sort_unstable();
         CandidateRows::new(AccessMethod::Index(Arc::clone(self.index)), seqs.into())
     }
 }
 
-/// Keeps the [`CHECKED_ROWS_MAX`] best estimates, and returns the lowest bound among the others.
-fn keep_best(estimates: &mut Estimates) -> f64 {
-    if estimates.len() <= CHECKED_ROWS_MAX {
-        return f64::INFINITY;
-    }
-    let (_, first_dropped) = *estimates
-        .select_nth_unstable_by(CHECKED_ROWS_MAX, by_lower_bound)
-        .1;
-    estimates.truncate(CHECKED_ROWS_MAX);
-    first_dropped.lower
-}
-
-fn by_lower_bound(a: &(SeqId, Estimate), b: &(SeqId, Estimate)) -> std::cmp::Ordering {
+fn by_lower_bound(a: &(u64, Estimate), b: &(u64, Estimate)) -> std::cmp::Ordering {
     a.1.lower.total_cmp(&b.1.lower).then(a.0.cmp(&b.0))
-}
-
-/// The matching rows so far that may be among the k nearest.
-struct Shortlist {
-    /// The k smallest upper bounds in ascending order, padded with infinity.
-    upper_bounds: Vec<f64>,
-    rows: Estimates,
-}
-
-impl Shortlist {
-    fn new(k: usize) -> Self {
-        Self {
-            upper_bounds: vec![f64::INFINITY; k],
-            rows: Vec::new(),
-        }
-    }
-
-    fn threshold(&self) -> f64 {
-        *self.upper_bounds.last().expect("k is at least 1")
-    }
-
-    fn add(&mut self, seq: SeqId, estimate: Estimate) {
-        if estimate.lower <= self.threshold() {
-            self.rows.push((seq, estimate));
-            let position = self
-                .upper_bounds
-                .partition_point(|upper| *upper <= estimate.upper);
-            self.upper_bounds.insert(position, estimate.upper);
-            self.upper_bounds.pop();
-        }
-    }
-
-    fn finish(mut self) -> Estimates {
-        let threshold = self.threshold();
-        self.rows
-            .retain(|(_, estimate)| estimate.lower <= threshold);
-        self.rows
-    }
 }

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use kalam_executor::{Autocommit, IsolationLevel, RequestMeta, Session};
+use kalam_link_core::http::SqlRequest;
 use serde_json::Value as Json;
 
 use super::POLICIES;
@@ -220,4 +222,75 @@ async fn a_few_visible_rows_are_compared_without_reading_the_index() {
     .await;
     compare(&db, &alice(), &mut random, "true").await;
     assert_eq!(db.stat("vector_cache_bytes").await, 0);
+}
+
+/// Returns a vector near one of 100 centres. It has enough dimensions for a search to skip rows by their signs.
+fn clustered_vector(random: &mut Random) -> Json {
+    let mut center = Random::new(random.below(100) as u64 + 1);
+    (0..72)
+        .map(|_| center.below(19) + random.below(9) - 13)
+        .collect()
+}
+
+#[tokio::test]
+async fn i15_changes_are_appended_to_cached_codes_that_older_snapshots_still_use() {
+    let (db, mut random) = (Db::on_disk(), Random::new(7));
+    let query = clustered_vector(&mut random);
+    let mut insert = |ids: Range<i64>| {
+        let rows = ids.map(|id| format!("({id}, '{}')", clustered_vector(&mut random)));
+        format!("INSERT INTO @ VALUES {}", Vec::from_iter(rows).join(","))
+    };
+    let nearest = |source: &str, operator: &str| {
+        format!("SELECT id FROM {source} ORDER BY e {operator} '{query}' LIMIT 5")
+    };
+    on_both(
+        &db,
+        "CREATE SHARED TABLE @ (id INT PRIMARY KEY, e EMBEDDING(72))",
+    )
+    .await;
+    on_both(&db, &insert(0..1_200)).await;
+    let policy = "CREATE INDEX ON t USING vector (e); CREATE POLICY p ON t USING (id > 2)";
+    db.run(&root(), policy).await;
+    let mut session = Session::new(IsolationLevel::Serializable, Autocommit::On);
+    let mut in_transaction = async |sql: String| {
+        let request = SqlRequest {
+            sql,
+            ..SqlRequest::default()
+        };
+        let (caller, meta) = (root(), RequestMeta::default());
+        let mut outcome = db
+            .executor
+            .execute_in(&mut session, &caller, &request, meta)
+            .await;
+        assert!(outcome.error.is_none(), "{:?}", outcome.error);
+        serde_json::to_string(&outcome.results.pop().unwrap().rows).unwrap()
+    };
+    let before = in_transaction(format!("BEGIN; {}", nearest("t", "<=>"))).await;
+    let mut changes = Vec::from_iter((12..22).map(|part| insert(part * 100..part * 100 + 100)));
+    // These leave more stale codes near the query than a search expects.
+    changes.push(format!("UPDATE @ SET e = '{query}' WHERE id >= 2100"));
+    changes.push("DELETE FROM @ WHERE id >= 2102".to_owned());
+    for (change, operator) in changes
+        .iter()
+        .zip(["<=>", "<->", "<#>"].into_iter().cycle())
+    {
+        on_both(&db, change).await;
+        // A direct read searches only cached codes.
+        let plan = db
+            .rows(&root(), &format!("EXPLAIN {}", nearest("t", operator)))
+            .await;
+        assert!(
+            plan.contains("DirectRead: table=default.t, index="),
+            "{plan}"
+        );
+        for (caller, plain) in [(root(), "plain"), (alice(), "plain WHERE id > 2")] {
+            assert_eq!(
+                db.rows(&caller, &nearest("t", operator)).await,
+                db.rows(&root(), &nearest(plain, operator)).await
+            );
+        }
+    }
+    let bytes = db.stat("vector_cache_bytes").await;
+    assert_eq!(in_transaction(nearest("t", "<=>")).await, before);
+    assert_eq!(db.stat("vector_cache_bytes").await, bytes);
 }

@@ -24,7 +24,7 @@ pub(super) async fn up_to_sample(reader: &SliceReader) -> Result<usize, Error> {
     }
     let large_slices = &snapshot.store_state().search_cache.large_slices;
     if let Some(version) = large_slices.get(slice)
-        && version.is_recent(snapshot, slice, 0)?
+        && version.deletes_since(snapshot, slice, 0)?.is_some()
     {
         return Ok(SAMPLE_ROWS);
     }

@@ -1,9 +1,12 @@
 //! Fetches the rows that a vector index lists for `ORDER BY distance LIMIT k`. The block sorts them by their exact distances.
 
 use kalam_search::quantization::Estimator;
-use kalam_store::{LISTED_ROWS_MAX, NearestSearch, ScanRequest};
+use kalam_store::{NearestSearch, ScanRequest};
 
 use super::{Access, FetchError, RowFetcher};
+
+/// The size of the codes that a direct read searches, in a few milliseconds. Planning adds little to a longer search.
+const CODE_BYTES_MAX: u64 = 64 << 20;
 
 impl RowFetcher<'_, '_, '_> {
     /// Returns false unless the query has no other condition, and the index's codes are cached and few. The planner runs
@@ -29,8 +32,8 @@ impl RowFetcher<'_, '_, '_> {
             return Ok(false);
         };
         if search
-            .cached_rows()?
-            .is_none_or(|rows| rows > LISTED_ROWS_MAX)
+            .cached_bytes()?
+            .is_none_or(|bytes| bytes > CODE_BYTES_MAX)
             || !reader.can_read(search.index)?
         {
             return Ok(false);
