@@ -1,21 +1,32 @@
-//! A size-limited cache of parsed footers and file blocks. Only data with a verified checksum is inserted.
+//! A size-limited cache of parsed footers, file blocks and decoded pages. Only data with a verified checksum is inserted.
 
 use std::sync::Arc;
 
+use arrow::array::ArrayRef;
 use bytes::Bytes;
 use kalam_model::{Segment, SeqId};
 
-use crate::footer::{BLOCK_BYTES, Footer};
+use crate::footer::{BLOCK_BYTES, Footer, PageId};
 
-/// The segment's name, its tail checksum, and the block number, which is `None` for the footer.
-type Key = (SeqId, u32, Option<usize>);
+/// The segment's name, its tail checksum, and a part of its file.
+type Key = (SeqId, u32, Part);
 
-/// A cached footer or block.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Part {
+    Footer,
+    Block(usize),
+    Page(PageId),
+}
+
 #[derive(Clone)]
 enum Entry {
     Footer { footer: Arc<Footer>, bytes: usize },
     Block(Bytes),
+    Page { values: ArrayRef, bytes: usize },
 }
+
+/// The memory of the allocations that own the buffers of an array.
+const ARRAY_OVERHEAD_BYTES: usize = 256;
 
 /// Weighs cache entries by their size in memory.
 #[derive(Clone)]
@@ -24,7 +35,7 @@ struct SizeWeighter;
 impl quick_cache::Weighter<Key, Entry> for SizeWeighter {
     fn weight(&self, _: &Key, entry: &Entry) -> u64 {
         let bytes = match entry {
-            Entry::Footer { bytes, .. } => *bytes,
+            Entry::Footer { bytes, .. } | Entry::Page { bytes, .. } => *bytes,
             Entry::Block(block) => block.len(),
         };
         (size_of::<(Key, Entry)>() + bytes) as u64
@@ -51,31 +62,46 @@ impl Cache {
     }
 
     pub fn footer(&self, segment: &Segment) -> Option<Arc<Footer>> {
-        match self.0.get(&key(segment, None))? {
+        match self.0.get(&key(segment, Part::Footer))? {
             Entry::Footer { footer, .. } => Some(footer),
-            Entry::Block(_) => None,
+            _ => None,
         }
     }
 
     pub fn insert_footer(&self, segment: &Segment, footer: Arc<Footer>) {
         let bytes = footer.memory_bytes();
         self.0
-            .insert(key(segment, None), Entry::Footer { footer, bytes });
+            .insert(key(segment, Part::Footer), Entry::Footer { footer, bytes });
     }
 
     pub fn block(&self, segment: &Segment, number: usize) -> Option<Bytes> {
-        match self.0.get(&key(segment, Some(number)))? {
+        match self.0.get(&key(segment, Part::Block(number)))? {
             Entry::Block(block) => Some(block),
-            Entry::Footer { .. } => None,
+            _ => None,
         }
     }
 
     pub fn insert_block(&self, segment: &Segment, number: usize, block: Bytes) {
         self.0
-            .insert(key(segment, Some(number)), Entry::Block(block));
+            .insert(key(segment, Part::Block(number)), Entry::Block(block));
+    }
+
+    pub fn page(&self, segment: &Segment, id: PageId) -> Option<ArrayRef> {
+        match self.0.get(&key(segment, Part::Page(id)))? {
+            Entry::Page { values, .. } => Some(values),
+            _ => None,
+        }
+    }
+
+    pub fn insert_page(&self, segment: &Segment, id: PageId, values: &ArrayRef) {
+        let page = Entry::Page {
+            values: Arc::clone(values),
+            bytes: values.get_array_memory_size() + ARRAY_OVERHEAD_BYTES,
+        };
+        self.0.insert(key(segment, Part::Page(id)), page);
     }
 }
 
-fn key(segment: &Segment, block: Option<usize>) -> Key {
-    (segment.name, segment.tail_crc, block)
+fn key(segment: &Segment, part: Part) -> Key {
+    (segment.name, segment.tail_crc, part)
 }

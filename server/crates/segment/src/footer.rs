@@ -13,12 +13,25 @@ use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::page_index::offset_index::PageLocation;
 
 /// The size of a block, which is the unit of checksumming, reading and caching. Parquet pages have no checksums of
 /// their own here, and half of all bit flips would otherwise produce wrong rows without an error.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 
 const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
+
+/// The largest average size of decoded pages that are worth caching. Pages are larger if their values are huge, or if they
+/// repeat long values from a dictionary.
+const SMALL_PAGE_BYTES_MAX: i64 = 256 << 10;
+
+/// The position of a data page in its file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct PageId {
+    pub group: usize,
+    pub column: usize,
+    pub page: usize,
+}
 
 /// A range of consecutive rows in one row group.
 #[derive(Clone, Debug)]
@@ -146,6 +159,49 @@ impl Footer {
 
     pub fn rows_of(&self, group: usize) -> usize {
         self.arrow.metadata().row_group(group).num_rows() as usize
+    }
+
+    pub fn has_small_pages(&self, group: usize, column: usize) -> bool {
+        let chunk = self.arrow.metadata().row_group(group).column(column);
+        let bytes = chunk.unencoded_byte_array_data_bytes().unwrap_or(0)
+            + chunk.num_values() * size_of::<f32>() as i64;
+        bytes <= SMALL_PAGE_BYTES_MAX * self.locations(group, column).len() as i64
+    }
+
+    /// Returns the page that has a row of a row group.
+    pub fn page_of(&self, group: usize, column: usize, row: usize) -> PageId {
+        let pages = self.locations(group, column);
+        let page = pages.partition_point(|page| page.first_row_index as usize <= row) - 1;
+        PageId {
+            group,
+            column,
+            page,
+        }
+    }
+
+    pub fn rows_of_page(&self, id: PageId) -> Range<usize> {
+        let pages = self.locations(id.group, id.column);
+        let first_row = |page: &PageLocation| page.first_row_index as usize;
+        let end = pages
+            .get(id.page + 1)
+            .map_or_else(|| self.rows_of(id.group), first_row);
+        first_row(&pages[id.page])..end
+    }
+
+    pub fn bytes_of_page(&self, id: PageId) -> Range<u64> {
+        let page = &self.locations(id.group, id.column)[id.page];
+        page.offset as u64..page.offset as u64 + page.compressed_page_size as u64
+    }
+
+    /// Returns the position of the dictionary of a page's column chunk, which is empty if there is none.
+    pub fn bytes_of_dictionary(&self, id: PageId) -> Range<u64> {
+        let chunk = self.arrow.metadata().row_group(id.group).column(id.column);
+        chunk.byte_range().0..self.locations(id.group, id.column)[0].offset as u64
+    }
+
+    fn locations(&self, group: usize, column: usize) -> &[PageLocation] {
+        let offsets = self.arrow.metadata().offset_index();
+        offsets.expect("`new` has read the page index")[group][column].page_locations()
     }
 
     /// Splits a row group into runs at every page boundary of the given columns, and returns each column's statistics

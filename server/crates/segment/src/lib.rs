@@ -11,6 +11,7 @@ mod error;
 pub mod file_names;
 mod footer;
 pub mod manifest;
+mod page;
 mod read;
 mod replicas;
 mod storage;

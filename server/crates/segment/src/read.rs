@@ -1,5 +1,7 @@
 //! Reads selected rows and columns of a segment. Checksums are verified before anything is decoded.
 
+mod lookup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,10 +32,15 @@ const WHOLE_BYTES_MAX: u64 = 256 << 10;
 const SCAN_ROWS_MIN: usize = 4_096;
 const BLOCKS_AHEAD: usize = 8;
 
+/// A selection of at most this many rows is treated as a lookup, and caches the pages that it decodes.
+const LOOKUP_ROWS_MAX: usize = 1_024;
+
 /// A selection of rows in one row group.
 pub struct SelectedRows {
     group: usize,
     selection: RowSelection,
+    /// A scan stays a scan when its filter leaves few rows.
+    is_lookup: bool,
 }
 
 impl SelectedRows {
@@ -131,7 +138,11 @@ impl Reader {
     pub fn select(&self, group: usize, runs: &[RowRun]) -> SelectedRows {
         let ranges = runs.iter().map(|run| run.rows.clone());
         let selection = RowSelection::from_consecutive_ranges(ranges, self.footer.rows_of(group));
-        SelectedRows { group, selection }
+        SelectedRows {
+            group,
+            is_lookup: selection.row_count() <= LOOKUP_ROWS_MAX,
+            selection,
+        }
     }
 
     /// Decodes the selected rows, of which there must be at least one. `columns` are positions in the file.
@@ -143,6 +154,19 @@ impl Reader {
         if columns.is_empty() {
             return Ok(Vec::new());
         }
+        let has_small_pages = |column: &usize| self.footer.has_small_pages(selected.group, *column);
+        if selected.is_lookup && columns.iter().all(has_small_pages) {
+            return self.look_up(selected, columns).await;
+        }
+        Box::pin(self.scan(selected, columns)).await
+    }
+
+    /// Decodes only the selected values, and caches only the compressed blocks.
+    async fn scan(
+        &self,
+        selected: &SelectedRows,
+        columns: &[usize],
+    ) -> Result<Vec<ArrayRef>, Error> {
         let undecodable = |error| corrupt(&self.segment, error);
         let (arrow, rows) = (&self.footer.arrow, selected.rows());
         let mut decoder = ParquetPushDecoderBuilder::new_with_metadata(arrow.clone())

@@ -40,7 +40,7 @@ impl Default for FileOptions {
     fn default() -> Self {
         Self {
             local: None,
-            cache_bytes: 64 << 20,
+            cache_bytes: 240 << 20,
             runtime: None,
             bucket_timeout_ms: 20_000,
             secret: Vec::new(),

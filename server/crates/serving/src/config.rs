@@ -237,7 +237,7 @@ settings! {
         vector_cache_bytes: usize = kalam_store::StoreOptions::default().vector_cache_bytes,
         /// Size of the buffer that holds rows in memory before RocksDB writes them to a file.
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
-        /// Size of the cache for segment blocks and footers.
+        /// Size of the cache for the footers, blocks and decoded pages of segments.
         segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
         /// How long a segment file or an uploaded file is kept after it is replaced or deleted. A copy of `db` that is
         /// younger than this can still find all the files that it refers to. Files are deleted earlier if the disk

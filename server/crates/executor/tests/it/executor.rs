@@ -1,6 +1,7 @@
 //! Tests of statement execution: DDL, writes, transactions, permissions and limits.
 
 mod check_database;
+mod cold_lookups;
 mod concurrent_writes;
 mod covering_indexes;
 mod ddl;

@@ -40,7 +40,7 @@ impl Config {
             (
                 "storage.segment_cache_bytes",
                 &mut storage.segment_cache_bytes,
-                memory / 64,
+                memory / 32,
             ),
         ] {
             *bytes = fit(path, *bytes as u64, part) as usize;

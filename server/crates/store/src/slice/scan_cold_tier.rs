@@ -385,19 +385,14 @@ impl ColdScanParams {
             for &seq in listed {
                 live.extend((!cold_tier::is_dead(snapshot, slice, name, seq)?).then_some(seq));
             }
-            selected.narrow(mask(&file.seqs(selected).await?, &live, |_, is_live| {
-                is_live
-            }));
-            return Ok(());
+            return Ok(file.reader.keep_seqs(selected, &live).await?);
         }
         let (range, dead) = (
             self.seqs.span(),
             cold_tier::dead(snapshot, slice, name, span)?,
         );
         if !dead.is_empty() || !range.covers(span) {
-            selected.narrow(mask(&file.seqs(selected).await?, &dead, |seq, is_dead| {
-                !is_dead && range.contains(seq)
-            }));
+            selected.narrow(live_mask(&file.seqs(selected).await?, &dead, range));
         }
         Ok(())
     }
@@ -408,12 +403,12 @@ fn span_of(runs: &[RowRun]) -> SeqRange {
     SeqRange::new(runs[0].seqs.first, runs[runs.len() - 1].seqs.last)
 }
 
-/// Calls `keep` with each sequence number and whether it is in `list`. Both inputs must be in ascending order.
-fn mask(seqs: &ArrayRef, list: &[SeqId], keep: impl Fn(SeqId, bool) -> bool) -> BooleanArray {
-    let mut list = list.iter().peekable();
+/// Returns which sequence numbers are in `range` and not in `dead`. `seqs` and `dead` must be in ascending order.
+fn live_mask(seqs: &ArrayRef, dead: &[SeqId], range: SeqRange) -> BooleanArray {
+    let mut dead = dead.iter().peekable();
     let kept = seqs_of(seqs).map(|seq| {
-        while list.next_if(|listed| **listed < seq).is_some() {}
-        keep(seq, list.peek() == Some(&&seq))
+        while dead.next_if(|dead| **dead < seq).is_some() {}
+        dead.peek() != Some(&&seq) && range.contains(seq)
     });
     kept.collect::<BooleanBuffer>().into()
 }
