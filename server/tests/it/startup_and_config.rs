@@ -174,6 +174,36 @@ fn unknown_arguments_are_rejected() {
 }
 
 #[test]
+fn the_cache_budget_is_divided_among_the_caches_whose_size_is_not_set() {
+    let dir = temp_dir();
+    let print = |budget: u64| {
+        let file = format!(
+            "[storage]\ncache_bytes = {budget}\nvector_cache_bytes = 1000\n[limits]\nmemory_bytes = 1073741824"
+        );
+        std::fs::write(dir.path().join("server.toml"), file).unwrap();
+        let arguments = ["--config", "server.toml", "--print-config"];
+        let mut command = server_command(dir.path());
+        command
+            .env_remove("KALAMDB_LIMITS_RESULT_CACHE_BYTES")
+            .args(arguments)
+            .output()
+            .unwrap()
+    };
+    let printed = text(&print(4_800_001_000).stdout);
+    for line in [
+        "block_cache_bytes = 1600000000  # cache budget",
+        "row_cache_bytes = 1600000000  # cache budget",
+        "vector_cache_bytes = 1000  # file",
+        "segment_cache_bytes = 1500000000  # cache budget",
+        "result_cache_bytes = 100000000  # cache budget",
+    ] {
+        assert!(printed.contains(line), "no `{line}` in:\n{printed}");
+    }
+    let rejected = print(999);
+    assert!(!rejected.status.success() && text(&rejected.stderr).contains("storage.cache_bytes"));
+}
+
+#[test]
 fn a_valid_configuration_is_checked_and_printed_without_a_start() {
     let dir = temp_dir();
     let file = "durability = 'relaxed:50ms'\n[log]\nlevel = 'warn'\n[security]\nallowed_origins = ['https://a.example']\n";

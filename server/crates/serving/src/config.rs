@@ -5,6 +5,7 @@
 
 mod accounts;
 mod backup_schedule;
+mod cache_budget;
 mod cluster_addresses;
 mod display_setting;
 #[cfg(test)]
@@ -228,6 +229,9 @@ settings! {
     }
     /// The hot tier (RocksDB) and the cold tier.
     storage: StorageConfig {
+        /// Total size of the block, row, vector, segment and result [caches](../guides/performance.md#caches). It is divided
+        /// among those whose size is not set. If unset, each cache has its own default, and together they take up to 1 GiB.
+        cache_bytes: Option<u64> = None,
         /// Size of the RocksDB block cache. It also holds indexes and key filters, which take about 2 bytes per row.
         block_cache_bytes: usize = kalam_store::StoreOptions::default().block_cache_bytes,
         /// Size of the cache for hot and cold rows that queries have fetched through a key range or an index; 0 turns

@@ -11,6 +11,8 @@ pub enum Origin {
     Default,
     /// A default that was lowered to fit the server's memory.
     MemoryLimit,
+    /// A share of `storage.cache_bytes`.
+    CacheBudget,
     File,
     Environment,
     Argument,
@@ -21,6 +23,7 @@ impl fmt::Display for Origin {
         f.write_str(match self {
             Self::Default => "default",
             Self::MemoryLimit => "memory limit",
+            Self::CacheBudget => "cache budget",
             Self::File => "file",
             Self::Environment => "environment",
             Self::Argument => "argument",

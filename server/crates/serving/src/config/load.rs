@@ -53,6 +53,7 @@ impl Config {
                 reason,
             })?;
         config.override_with(overrides);
+        config.divide_cache_budget()?;
         config.fit_defaults_to_memory();
         config.check()?;
         Ok(config)
