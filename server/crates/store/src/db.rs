@@ -267,6 +267,7 @@ pub struct Store {
 /// The state that a store shares with its batches and snapshots.
 pub(crate) struct StoreState {
     pub(crate) database: Database,
+    pub(crate) has_raft_log: bool,
     cache: Cache,
     pub(crate) record_cache: RecordCache,
     pub(crate) row_cache: RowCache,
@@ -402,12 +403,12 @@ impl Store {
         synced: Option<SyncMarker>,
         options: &StoreOptions,
     ) -> Self {
+        let has_raft_log = database.cf_handle(Family::Raft.name()).is_some();
         Self {
-            visibility: database
-                .cf_handle(Family::Raft.name())
-                .map(|_| Arc::default()),
+            visibility: has_raft_log.then(Arc::default),
             inner: Arc::new(StoreState {
                 database,
+                has_raft_log,
                 cache,
                 record_cache: RecordCache::new(),
                 row_cache: RowCache::new(options.row_cache_bytes),

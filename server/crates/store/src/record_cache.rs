@@ -17,7 +17,7 @@ const ENTRIES_MAX: usize = 4_096;
 
 /// The number of commits that may have changed a cached kind of record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Generation(u64);
+pub(crate) struct Generation(pub u64);
 
 /// The record cache of a store.
 pub(crate) struct RecordCache {

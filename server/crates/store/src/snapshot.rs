@@ -165,6 +165,10 @@ impl Snapshot {
         self.pinned.sequence
     }
 
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        self.pinned.generation
+    }
+
     /// Returns whether the snapshot shows only this node's committed keys of the slice.
     pub(crate) fn has_only_stored_keys(&self, slice: &Slice) -> bool {
         let is_remote = |view: &Arc<RemoteView>| view.may_own(Family::Keys, slice.prefix());
@@ -269,11 +273,7 @@ impl Reader for Snapshot {
     }
 
     fn may_be_split(&self) -> bool {
-        self.pinned
-            .inner
-            .database
-            .cf_handle(Family::Raft.name())
-            .is_some()
+        self.pinned.inner.has_raft_log
     }
 
     fn read_log(&self) -> Option<&ReadLog> {

@@ -5,10 +5,12 @@
 
 use std::mem::{Discriminant, discriminant};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_model::{AllowedValues, OrderColumn, Restriction, RuleRestrictions};
 
 use super::IndexSelector;
+use crate::db::Reader as _;
 use crate::error::Error;
 use crate::slice::access_path::{AccessPath, PathLayout, PathOrder, is_short};
 
@@ -30,6 +32,8 @@ struct Probe {
     layout: PathLayout,
     /// The order in which the path is followed, or `None` if its rows are listed.
     sorted: Option<PathOrder>,
+    /// The last generation of definitions in which the path was readable.
+    readable_in: AtomicU64,
 }
 
 /// The inputs of a choice, apart from the restrictions.
@@ -50,11 +54,22 @@ impl<'a> IndexSelector<'a> {
             return Ok(None);
         };
         let path = probe.layout.with(self.restrictions);
-        let is_readable = match path.index {
-            Some(index) => self.reader.can_read(index)?,
-            None => self.reader.has_current_keys()?,
-        };
-        Ok(is_readable.then(|| (path, probe.sorted.clone())))
+        // In a split cluster, each slice can have other definitions.
+        let snapshot = &self.reader.snapshot;
+        let generation = snapshot.generation().filter(|_| !snapshot.may_be_split());
+        if generation.is_none_or(|own| own.0 != probe.readable_in.load(Ordering::Relaxed)) {
+            let is_readable = match path.index {
+                Some(index) => self.reader.can_read(index)?,
+                None => self.reader.has_current_keys()?,
+            };
+            if !is_readable {
+                return Ok(None);
+            }
+            if let Some(own) = generation {
+                probe.readable_in.store(own.0, Ordering::Relaxed);
+            }
+        }
+        Ok(Some((path, probe.sorted.clone())))
     }
 
     /// Returns whether a probe shows that the rule confines all paths.
@@ -92,6 +107,7 @@ impl<'a> IndexSelector<'a> {
             is_confined,
             layout: path.layout(),
             sorted: sorted.cloned(),
+            readable_in: AtomicU64::new(u64::MAX),
         });
         Ok(())
     }
