@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kalam_model::{IndexNumber, Row, SeqId};
+use kalam_model::{IndexNumber, Row, SeqId, Value};
 use kalam_range_cache::{CachedRow, Entry, KeySpace, RangeCache, Run, RunBuilder};
 
 use super::{RowRef, SliceReader, scan_cold_tier};
@@ -61,6 +61,7 @@ impl SliceReader {
             reader: self,
             cache: cache.filter(|_| is_cached && are_live),
             columns: self.needed_column_set(),
+            other_columns: 0,
             found,
             rows: Vec::from_iter(found.iter().map(|_| None)),
             bytes: 0,
@@ -95,6 +96,8 @@ struct Fetch<'a> {
     reader: &'a SliceReader,
     cache: Option<&'a RangeCache>,
     columns: Option<u64>,
+    /// The columns with which missing cold rows are cached. They are read too, or two queries would displace each other's rows.
+    other_columns: u64,
     found: &'a [RowRef],
     rows: Vec<Option<Row>>,
     /// The encoded size of the visible rows so far.
@@ -154,10 +157,14 @@ impl<'a> Fetch<'a> {
                 *run = cache.any_run_at(space, wanted.key);
             }
             let entry = (run.as_ref()).and_then(|run| Some(run.entry(run.find(wanted.key)?)));
-            let entry = entry.filter(|entry| entry.value == wanted.value);
-            match entry.and_then(|entry| self.usable(entry.row)) {
-                Some(row) => self.add(position, row)?,
-                None => missing.push(position),
+            let row = entry.and_then(|entry| entry.row.filter(|_| entry.value == wanted.value));
+            if let Some(row) = self.usable(row) {
+                self.add(position, row)?;
+                continue;
+            }
+            missing.push(position);
+            if let Some((row, needed)) = row.filter(|row| self.is_current(row)).zip(self.columns) {
+                self.other_columns |= row.columns & !needed;
             }
         }
         Ok(missing)
@@ -186,26 +193,31 @@ impl<'a> Fetch<'a> {
 
     async fn read_cold(&mut self, positions: &[usize]) -> Result<(), Error> {
         let mut reader = self.reader.clone();
+        let others = Vec::from_iter((0..63).filter(|column| self.other_columns >> column & 1 == 1));
         if let Some(columns) = self.reader.needed_columns() {
-            reader = reader.of_columns(BTreeSet::from_iter(columns).into_iter().copied().collect());
+            let columns = BTreeSet::from_iter(columns.chain(&others).copied());
+            reader = reader.of_columns(columns.into_iter().collect());
         }
         let (seqs, bytes_left) = (self.seqs_at(positions), self.bytes_max - self.bytes);
         let mut found = scan_cold_tier::rows_at(&reader, seqs, bytes_left).await?;
         for positions in positions.chunks(MULTI_GET_ROWS) {
             let (columns, mut encoded) = (self.cache.and(self.columns), Vec::new());
             for &position in positions {
-                let Some(row) = found.remove(&self.found[position].seq) else {
+                let Some(mut row) = found.remove(&self.found[position].seq) else {
                     continue;
                 };
                 if columns.is_some() {
                     encoded.push((position, row_codec::encode(&reader.layouts, &row)?));
                 }
                 self.bytes += row.encoded_bytes();
+                others
+                    .iter()
+                    .for_each(|column| row.0[*column] = Value::Null);
                 self.rows[position] = Some(row);
             }
             if let Some(columns) = columns {
                 let rows = encoded.iter().map(|(position, row)| (*position, &row[..]));
-                self.offer(rows, columns);
+                self.offer(rows, columns | self.other_columns);
             }
         }
         Ok(())
@@ -259,12 +271,17 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    /// Returns a cached row if it has the reader's columns. The positions of columns depend on the schema version.
+    /// Returns a cached row if it has the reader's columns.
     #[inline]
     fn usable<'r>(&self, row: Option<CachedRow<'r>>) -> Option<&'r [u8]> {
         let (row, needed) = (row?, self.columns.unwrap_or(ALL_COLUMNS));
-        let is_current = row.schema_version == self.reader.layouts.current().schema_version;
-        (is_current && row.columns & needed == needed).then_some(row.bytes)
+        (self.is_current(&row) && row.columns & needed == needed).then_some(row.bytes)
+    }
+
+    /// Returns whether a row was cached in the reader's schema version, on which the positions of columns depend.
+    #[inline]
+    fn is_current(&self, row: &CachedRow<'_>) -> bool {
+        row.schema_version == self.reader.layouts.current().schema_version
     }
 
     /// Decodes a row, unless it is hidden or exceeds the size limit.

@@ -1,4 +1,4 @@
-//! Encodes the result of a query such as `SELECT * FROM todos` straight from the stored rows. Nothing is filtered, sorted
+//! Encodes the JSON result of a query such as `SELECT * FROM todos` straight from the stored rows. Nothing is filtered, sorted
 //! or computed, so no row has to be decoded.
 
 use kalam_model::{Field, SeqRange};
@@ -20,8 +20,9 @@ pub(super) fn try_encode(
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
     let reader = &read.readers[0];
-    let is_simple =
-        read.plain.shapes == Shapes::Simple && !read.plan.fields().iter().any(Field::is_array);
+    let is_simple = env.meta.data_rows.is_none()
+        && read.plain.shapes == Shapes::Simple
+        && !read.plan.fields().iter().any(Field::is_array);
     let Some((columns, limit)) = (is_simple.then(|| read.query.as_column_scan()).flatten())
         // The scan cannot repeat a column.
         .filter(|(columns, _)| columns.len() == read.plain.columns[0].len())
