@@ -16,6 +16,8 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
+use kalam_wal::inspect::{self as inspect_wal, LogCorruption};
+use kalam_wal::sync_marker::SyncMarker;
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, Env, FlushOptions, Options, SingleThreaded, properties,
 };
@@ -30,13 +32,11 @@ use self::rocksdb_options::{
 };
 use crate::cluster_records::Identity;
 use crate::error::Error;
-use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::record_cache::RecordCache;
 use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
-use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
 use crate::worker::Workers;
 use crate::write_batch::{Batch, Sync};
@@ -676,3 +676,6 @@ fn open_error(dir: &Path, source: rocksdb::Error) -> Error {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod wal_tests;

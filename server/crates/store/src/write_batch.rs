@@ -30,7 +30,7 @@ use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::record_cache::RecordCache;
 use crate::snapshot::Snapshot;
-use crate::{inspect_wal, row_cache, system_records};
+use crate::{row_cache, system_records};
 
 /// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
 /// read takes 30 times as long.
@@ -392,7 +392,7 @@ impl Batch {
             None => {
                 let mut writes = WriteBatch::with_capacity_bytes(SMALL_COMMIT_BYTES);
                 if sync == Sync::Yes {
-                    inspect_wal::mark_synced(&mut writes);
+                    mark_synced(&mut writes);
                 }
                 writes
             }
@@ -626,6 +626,11 @@ impl Reader for Batch {
         }
         Ok(())
     }
+}
+
+/// Writes the marker that starts a synced commit, for [`kalam_wal::inspect`].
+pub(crate) fn mark_synced(writes: &mut WriteBatch) {
+    writes.put_log_data(b"");
 }
 
 fn visit_entry(

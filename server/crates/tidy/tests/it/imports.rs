@@ -20,7 +20,9 @@ functions    | link-core search model | sqlparser
 sql          | link-core search model functions | sqlparser
 plain-query  | link-core search model functions sql | sqlparser
 segment      | model | arrow futures object_store parquet reqwest tokio
-store        | link-core search model segment | arrow futures rocksdb
+range-cache  | |
+wal          | |
+store        | link-core search model segment range-cache wal | arrow futures rocksdb
 state        | link-core model sql segment store | futures tokio
 live         | link-core model sql segment store state | futures tokio
 jobs         | model segment store state | futures tokio

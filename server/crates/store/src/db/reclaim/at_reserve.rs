@@ -8,7 +8,7 @@ use rocksdb::{LiveFile, WriteBatch, WriteOptions};
 use super::garbage::KeySpan;
 use crate::db::{Family, Store};
 use crate::error::Error;
-use crate::inspect_wal;
+use crate::write_batch::mark_synced;
 
 /// RocksDB's default of `max_compaction_bytes`, which is 25 times the target file size.
 const COMPACTION_BYTES_MAX: u64 = 800 << 20;
@@ -47,7 +47,7 @@ impl Store {
     /// looks free, so the node would leave its reserve after every flush and return to it with the next write.
     fn allocate_log(&self) -> Result<(), Error> {
         let (mut writes, mut options) = (WriteBatch::default(), WriteOptions::default());
-        inspect_wal::mark_synced(&mut writes);
+        mark_synced(&mut writes);
         options.set_sync(true);
         let (database, gate) = (&self.inner.database, &self.inner.commit_gate);
         let _committing = gate.read().unwrap_or_else(PoisonError::into_inner);

@@ -10,13 +10,13 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-pub(crate) const FILE_NAME: &str = "SYNCED";
+pub const FILE_NAME: &str = "SYNCED";
 
 /// The first byte of the file (I11).
 const VERSION: u8 = 1;
 
 /// The open `SYNCED` file of a writable database.
-pub(crate) struct SyncMarker {
+pub struct SyncMarker {
     file: File,
     /// The number in the file. It never decreases.
     sequence: Mutex<u64>,
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn i11_version_1_is_read_and_a_torn_file_is_ignored() {
-        let fixture = include_bytes!("../fixtures/v1/SYNCED");
+        let fixture = include_bytes!("../../store/fixtures/v1/SYNCED");
         assert_eq!(decode(fixture), Some(4711));
         assert_eq!(decode(&fixture[..12]), None);
         assert_eq!(decode(&[0; 13]), None);

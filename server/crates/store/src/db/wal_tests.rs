@@ -1,9 +1,12 @@
-use std::fs;
-use std::ops::Range;
+//! Tests that opening a store detects a damaged write-ahead log.
 
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use kalam_wal::inspect::{LogCorruption, inspect};
 use tempfile::TempDir;
 
-use super::*;
 use crate::system_records::{self, AtRisk, EmptyKey};
 use crate::{Error, Family, Reader as _, Store, StoreOptions, Sync};
 
@@ -20,7 +23,7 @@ fn damage(dir: &Path) -> io::Result<Option<LogCorruption>> {
 
 /// Simulates a crash before the last fsync completed, or before its entry in `SYNCED` reached the disk.
 fn lose_synced_mark(directory: &TempDir) {
-    fs::remove_file(directory.path().join(crate::sync_marker::FILE_NAME)).unwrap();
+    fs::remove_file(directory.path().join(kalam_wal::sync_marker::FILE_NAME)).unwrap();
 }
 
 fn log(directory: &TempDir) -> PathBuf {

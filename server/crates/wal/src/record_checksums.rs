@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use super::{BLOCK_BYTES, HEADER_BYTES, record, unmask};
+use crate::inspect::{BLOCK_BYTES, HEADER_BYTES, record, unmask};
 
 /// A record that is neither valid nor the incomplete last write of its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct CorruptRecord {
     pub offset: u64,
     /// True if only the length is wrong. RocksDB mistakes such a record for an incomplete write, and ignores the rest of
     /// the file.
-    pub(crate) has_wrong_length: bool,
+    pub has_wrong_length: bool,
 }
 
 /// Returns whether a file of the database has the log format.

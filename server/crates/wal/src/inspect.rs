@@ -9,17 +9,13 @@
 //! sequence number and the count of numbers it uses, so a missing commit can be detected. In a synced commit, a marker
 //! follows these two fields.
 
-pub mod record_checksums;
-
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use rocksdb::WriteBatch;
-
-const BLOCK_BYTES: usize = 32 << 10;
+pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 /// The size of a record header: checksum, length and type.
-const HEADER_BYTES: usize = 4 + 2 + 1;
+pub(crate) const HEADER_BYTES: usize = 4 + 2 + 1;
 /// The size of a commit header: sequence number, count, and the type of the first operation.
 const COMMIT_HEADER_BYTES: usize = 8 + 4 + 1;
 /// The type of a log-only operation. Only [`mark_synced`] writes one.
@@ -28,7 +24,7 @@ const LOG_DATA: u8 = 3;
 const MASK: u32 = 0xa282_ead8;
 
 /// The result of inspecting a database's logs.
-pub(crate) struct LogInspection {
+pub struct LogInspection {
     /// The first corruption, if any.
     pub damage: Option<LogCorruption>,
     /// The last sequence number of the last complete commit, or 0 if there is none.
@@ -39,20 +35,15 @@ pub(crate) struct LogInspection {
 
 /// The location of an invalid record that is followed by valid commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LogCorruption {
+pub struct LogCorruption {
     pub path: PathBuf,
     pub offset: u64,
     /// True if a later fsync completed, which proves that the record was once intact on disk.
     pub was_synced: bool,
 }
 
-/// Writes the marker that starts a synced commit.
-pub(crate) fn mark_synced(writes: &mut WriteBatch) {
-    writes.put_log_data(b"");
-}
-
 /// Removes all logs of the database in `dir`.
-pub(crate) fn remove(dir: &Path) -> io::Result<()> {
+pub fn remove(dir: &Path) -> io::Result<()> {
     logs(dir)?
         .iter()
         .try_for_each(|(_, path)| std::fs::remove_file(path))
@@ -75,7 +66,7 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Inspects the logs in `dir`. It reads all of them, which is no more than a replay reads.
-pub(crate) fn inspect(dir: &Path) -> io::Result<LogInspection> {
+pub fn inspect(dir: &Path) -> io::Result<LogInspection> {
     let logs = logs(dir)?;
     let mut reader = LogReader::default();
     for (log, (_, path)) in logs.iter().enumerate() {
@@ -127,7 +118,7 @@ struct LogReader {
 }
 
 /// A record with a valid checksum.
-struct Record<'a> {
+pub(crate) struct Record<'a> {
     kind: u8,
     payload: &'a [u8],
 }
@@ -230,7 +221,7 @@ impl LogReader {
 
 /// Parses the record at the start of `bytes`, which is the rest of a block. Returns its length, and the record if it is
 /// valid. If the start of the next record cannot be determined, the length covers all of `bytes`.
-fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
+pub(crate) fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
     let [c0, c1, c2, c3, l0, l1, rest @ ..] = bytes else {
         return (bytes.len(), None);
     };
@@ -251,11 +242,8 @@ fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
     (HEADER_BYTES + length, record)
 }
 
-fn unmask(checksum: [u8; 4]) -> u32 {
+pub(crate) fn unmask(checksum: [u8; 4]) -> u32 {
     u32::from_le_bytes(checksum)
         .wrapping_sub(MASK)
         .rotate_left(15)
 }
-
-#[cfg(test)]
-mod tests;
