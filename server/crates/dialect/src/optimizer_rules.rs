@@ -22,6 +22,7 @@ use datafusion::physical_plan::ExecutionPlan;
 
 use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
+use crate::limits::deep_expressions::allows_physical_merging;
 use crate::limits::filter_growth::allows_physical_pushdown;
 use crate::limits::join_size::reorder_joins;
 use crate::limits::plan_size::bound_plan;
@@ -161,7 +162,11 @@ impl OptimizerRule for Bounded<Rule> {
 impl Bounded<PhysicalRule> {
     fn may_run(&self, plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
         cancellation::check()?;
-        Ok(!self.0.name().starts_with("FilterPushdown") || allows_physical_pushdown(plan)?)
+        let name = self.0.name();
+        if name.starts_with("FilterPushdown") {
+            return Ok(allows_physical_merging(plan) && allows_physical_pushdown(plan)?);
+        }
+        Ok(name != "ProjectionPushdown" || allows_physical_merging(plan))
     }
 }
 

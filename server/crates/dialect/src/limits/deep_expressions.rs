@@ -6,6 +6,7 @@
 //! A physical cast also asks its operand twice whether it can be NULL, so `((a = b)::TEXT::BOOLEAN = b)::TEXT::BOOLEAN …`
 //! takes exponential time in DataFusion 55. A physical function call stores that property, and so ends the recursion.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
@@ -17,6 +18,10 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::{CaseExpr, CastExpr, Column};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::projection::ProjectionExec;
 
 use super::cancellation;
 use crate::common::plan_inspection::{is_comparison, operand_count};
@@ -26,6 +31,9 @@ pub(super) const CAST_LEVELS_MAX: usize = 5;
 
 /// The number of computations that may be nested between two checkpoints.
 const LEVELS_MAX: usize = 24;
+
+/// The number of casts and CASE expressions that the physical optimizer may nest by merging projections.
+const MERGED_LEVELS_MAX: usize = 7;
 
 /// Returns whether [`add_checkpoints`] would change `expr`.
 pub(super) fn lacks_checkpoints(expr: &Expr) -> Result<bool> {
@@ -55,6 +63,46 @@ pub(crate) fn add_checkpoints(expr: Expr) -> Result<Transformed<Expr>> {
 pub(super) fn checkpoint(expr: Expr) -> Expr {
     let function = Checkpoint(Signature::any(1, Volatility::Immutable));
     ScalarUDF::new_from_impl(function).call(vec![expr])
+}
+
+/// Returns whether the physical optimizer may replace the columns of `plan` with their expressions. It adds no checkpoints.
+pub(crate) fn allows_physical_merging(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    column_levels(plan).is_some()
+}
+
+/// Returns the levels of the computed columns by name, or `None` if one has too many.
+fn column_levels(plan: &Arc<dyn ExecutionPlan>) -> Option<HashMap<String, usize>> {
+    let mut columns = HashMap::<String, usize>::new();
+    for child in plan.children() {
+        for (name, levels) in column_levels(child)? {
+            let known = columns.entry(name).or_default();
+            *known = levels.max(*known);
+        }
+    }
+    let Some(projection) = plan.downcast_ref::<ProjectionExec>() else {
+        return Some(columns);
+    };
+    let mut outputs = HashMap::<String, usize>::new();
+    for output in projection.expr() {
+        let levels = merged_levels(&output.expr, &columns);
+        if levels > MERGED_LEVELS_MAX {
+            return None;
+        }
+        let known = outputs.entry(output.alias.clone()).or_default();
+        *known = levels.max(*known);
+    }
+    Some(outputs)
+}
+
+fn merged_levels(expr: &Arc<dyn PhysicalExpr>, columns: &HashMap<String, usize>) -> usize {
+    if let Some(column) = expr.downcast_ref::<Column>() {
+        return columns.get(column.name()).copied().unwrap_or(0);
+    }
+    let operands = expr.children().into_iter();
+    let below = operands
+        .map(|operand| merged_levels(operand, columns))
+        .max();
+    below.unwrap_or(0) + usize::from(expr.is::<CastExpr>() || expr.is::<CaseExpr>())
 }
 
 fn is_checkpoint(expr: &Expr) -> bool {

@@ -40,7 +40,7 @@ const OPERATOR_DEPTH: usize = 4;
 const VISITS_MAX: usize = 4_000_000;
 
 /// The number of visits that one operator counts for.
-const OPERATOR_VISITS: usize = 32;
+const OPERATOR_VISITS: usize = 64;
 
 /// The maximum amount of SQL that one pass over a syntax tree may duplicate.
 const COPIED_BYTES_MAX: usize = 1 << 20;

@@ -60,6 +60,13 @@ async fn nested_casts_are_planned() {
     let rows = nested(24, step, "t");
     let sql = format!("SELECT id FROM {rows} WHERE abs(c39) = 0");
     check(&db, &sql, "[[5]]").await;
+    let rows = nested(
+        20,
+        "(SELECT (c39 = 1)::TEXT::BOOLEAN::INT AS c39 FROM @) s",
+        "t",
+    );
+    let sql = format!("SELECT c39 FROM {rows} WHERE c39::TEXT <> '0'");
+    check(&db, &sql, "[[1],[1],[1]]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
