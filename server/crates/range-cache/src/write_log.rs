@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 
 use crate::map_key::KeyHead;
 
-/// The number of finished writes that are remembered. Only snapshots that are newer than all others can fill the cache.
+/// The number of finished writes that are remembered. A snapshot that predates a forgotten write cannot fill the cache.
 const WRITES_MAX: usize = 128;
 
 /// The sequence number of a write whose commit has not finished.

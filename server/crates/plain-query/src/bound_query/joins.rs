@@ -11,7 +11,7 @@ use crate::ExprId;
 
 impl BoundQuery<'_> {
     /// Applies the conditions that read only the first source to its rows. `constant_columns` has a bit for each column in
-    /// which the rows are equal. A condition that reads no other column is true for all rows if it is true for one.
+    /// which the rows are equal. A condition on only those columns is evaluated once, on the first row.
     pub fn filter_first_source(&self, rows: &mut Rows, constant_columns: u64) -> Result<(), Error> {
         let conditions = &self.block.sources[0].filter;
         let [(seq, first), _, _, ..] = &rows[..] else {

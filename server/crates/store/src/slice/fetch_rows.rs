@@ -21,7 +21,7 @@ const CACHED_ROW_BYTES_MAX: usize = 8 << 10;
 /// The set of all columns. In other sets, each of the first 63 columns has a bit.
 const ALL_COLUMNS: u64 = u64::MAX;
 
-/// The fetched rows, or `None` if they exceed the size limit. A row is `None` if it is hidden or no longer live.
+/// The fetched rows, or `None` if they exceed the size limit. A hidden, replaced or deleted row is `None`.
 type Fetched = Result<Option<Vec<Option<Row>>>, Error>;
 
 impl SliceReader {

@@ -27,7 +27,7 @@ use read_codes::CodeReader;
 const CHECKED_ROWS_MAX: usize = 8_192;
 
 /// Without a filter, only stale codes fail the check. The first attempt then needs only twice k estimates and this many more,
-/// which lets the scan skip most codes.
+/// so that the scan can skip most codes.
 const SPARE_ROWS: usize = 16;
 
 /// Checking one row by its seq takes about as long as scanning this many rows.

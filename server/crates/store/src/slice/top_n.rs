@@ -95,7 +95,7 @@ impl TopNScan {
         !self.sorted.is_complete
     }
 
-    /// Returns the next rows to fetch, or none at the end. Some may no longer be live. Neither the rows nor their count
+    /// Returns the next rows to fetch, or none at the end. An index entry may be stale. Neither the rows nor their count
     /// depends on hidden rows (I16).
     #[inline]
     pub async fn next_rows(&mut self) -> Result<Vec<RowRef>, Error> {

@@ -257,7 +257,7 @@ impl<'a> BlockRunner<'a> {
         Ok(selector)
     }
 
-    /// Reads the rows that a table's reader has found. A row is `None` if it is hidden or no longer live.
+    /// Reads the rows that a table's reader has found. A hidden, replaced or deleted row is `None`.
     pub async fn read(
         &mut self,
         table: usize,
