@@ -15,9 +15,13 @@ use parking_lot::Mutex;
 
 use super::cancellation;
 use super::plan_size::too_complex;
+use crate::error::Error;
 
 /// The maximum number of columns of all joins in one chain.
 const COLUMNS_MAX: usize = 500_000;
+
+/// The largest product of the columns that a chain of FULL JOINs merges and the square of its tables.
+const MERGE_COST_MAX: usize = 256 * 256;
 
 /// The largest product of a join's columns and the square of its tables for which the tables are reordered.
 const REORDERING_COST_MAX: usize = 2_000_000;
@@ -52,6 +56,15 @@ impl JoinSize {
         }
         Ok(())
     }
+}
+
+/// Fails if a chain of FULL JOINs must not merge `columns` columns of `tables` tables. The condition of each join repeats
+/// these columns of all tables before it.
+pub(crate) fn check_merged_columns(columns: usize, tables: usize) -> Result<(), Error> {
+    if columns * tables * tables > MERGE_COST_MAX {
+        return Err(too_complex());
+    }
+    Ok(())
 }
 
 /// The visitor that finds the number of items in the longest FROM clause.

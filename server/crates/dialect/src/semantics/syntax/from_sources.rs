@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::expression_builders::{self, binary, call, call_parts};
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
+use crate::limits::join_size::check_merged_columns;
 use crate::limits::plan_size::CopyBudget;
 
 /// One element of the expansion of `*`.
@@ -84,12 +85,12 @@ pub(super) fn merge(
             JoinKind::Inner => left.or(right),
             JoinKind::Left => left,
             JoinKind::Right => right,
-            JoinKind::Full => left.zip(right).map(|(left, right)| {
-                call(
-                    "coalesce",
-                    [left, right].into_iter().flat_map(alternatives).collect(),
-                )
-            }),
+            JoinKind::Full if is_resolved => {
+                let columns = Vec::from_iter(left.into_iter().chain(right).flat_map(alternatives));
+                check_merged_columns(names.len(), columns.len())?;
+                Some(call("coalesce", columns))
+            }
+            JoinKind::Full => None,
         };
         Ok(FromPart::Merged(MergedColumn {
             name: name.clone(),
