@@ -37,7 +37,11 @@ pub fn append_cell(value: &Value, out: &mut Vec<u8>) {
             append_number(micros, out)
         }
         Value::Text(text) | Value::Json(text) => append_text(text, out),
-        Value::Uuid(bytes) => append_quoted(out, &UuidText(bytes)),
+        Value::Uuid(bytes) => {
+            out.push(b'"');
+            out.extend_from_slice(&uuid_text(bytes));
+            out.push(b'"');
+        }
         Value::Bytes(bytes) => append_list(bytes, out, append_number),
         Value::Embedding(floats) => {
             append_list(floats, out, |number, out| {
@@ -108,14 +112,21 @@ pub struct UuidText<'a>(pub &'a [u8; 16]);
 
 impl std::fmt::Display for UuidText<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (index, byte) in self.0.iter().enumerate() {
-            if matches!(index, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        f.write_str(str::from_utf8(&uuid_text(self.0)).map_err(|_| std::fmt::Error)?)
     }
+}
+
+/// Returns the text of [`UuidText`] without the cost of a formatter.
+#[must_use]
+pub fn uuid_text(bytes: &[u8; 16]) -> [u8; 36] {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    const POSITIONS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
+    let mut text = [b'-'; 36];
+    for (byte, at) in bytes.iter().zip(POSITIONS) {
+        text[at] = DIGITS[usize::from(byte >> 4)];
+        text[at + 1] = DIGITS[usize::from(byte & 0xf)];
+    }
+    text
 }
 
 /// Parses a hexadecimal UUID in either case, with or without hyphens.

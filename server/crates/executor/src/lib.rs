@@ -27,7 +27,7 @@ pub use kalam_planner::cluster::overview::{ClusterOverview, NodeOverview, NodeSt
 pub use kalam_planner::context::server_facts::{
     LogLine, MailStats, MetricsSample, RingBuffer, ServerFacts, SettingRow,
 };
-pub use kalam_planner::output::json_encoding::{ndjson_rows, uuid_text};
+pub use kalam_planner::output::json_encoding::ndjson_rows;
 pub use kalam_planner::output::result::{EncodedColumns, EncodedRows, StatementResult};
 pub use kalam_planner::output::row_writer::DataRowEncoder;
 pub use kalam_planner::output::unsent_responses::ResponseReservation;

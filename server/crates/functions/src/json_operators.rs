@@ -45,8 +45,26 @@ pub fn json_text(json: &str) -> Result<Option<Cow<'_, str>>, Error> {
     if !json.starts_with('"') {
         return Ok(Some(Cow::Borrowed(json)));
     }
-    let text: String = serde_json::from_str(json).map_err(|_| invalid(json, DataType::Text))?;
-    Ok(Some(Cow::Owned(text)))
+    let text = unquote(json).map_err(|_| invalid(json, DataType::Text))?;
+    Ok(Some(text))
+}
+
+/// Returns the text of a JSON string. Only a string with escapes is copied.
+pub(crate) fn unquote(json: &str) -> serde_json::Result<Cow<'_, str>> {
+    let inner = json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    match inner.filter(|inner| !needs_escapes(inner)) {
+        Some(text) => Ok(Cow::Borrowed(text)),
+        None => serde_json::from_str(json).map(Cow::Owned),
+    }
+}
+
+/// Returns whether a string has a character that JSON escapes. Without an early exit, the compiler vectorizes the check.
+pub(crate) fn needs_escapes(text: &str) -> bool {
+    text.bytes().fold(false, |found, byte| {
+        found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+    })
 }
 
 /// Replaces each escape that is half of a surrogate pair with U+FFFD. JSON allows such an escape, and JavaScript writes one

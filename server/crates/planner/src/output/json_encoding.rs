@@ -112,26 +112,8 @@ fn written_bytes(array: &ArrayRef) -> usize {
 pub fn append_value(field: &Field, value: &Value, encoding: BytesEncoding, out: &mut Vec<u8>) {
     match value {
         Value::Json(array) if field.is_array() => out.extend_from_slice(array.as_bytes()),
-        Value::Uuid(bytes) => {
-            out.push(b'"');
-            out.extend_from_slice(&uuid_text(bytes));
-            out.push(b'"');
-        }
         _ => append_cell(&encoding.apply(value), out),
     }
-}
-
-/// Returns the same text as [`cell::UuidText`], without the cost of a formatter.
-#[must_use]
-pub fn uuid_text(bytes: &[u8; 16]) -> [u8; 36] {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    const POSITIONS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
-    let mut text = [b'-'; 36];
-    for (byte, at) in bytes.iter().zip(POSITIONS) {
-        text[at] = DIGITS[usize::from(byte >> 4)];
-        text[at + 1] = DIGITS[usize::from(byte & 0xf)];
-    }
-    text
 }
 
 /// Appends rows of values in the same format as [`json_rows`].

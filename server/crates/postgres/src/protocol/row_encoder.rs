@@ -4,8 +4,9 @@
 use std::sync::OnceLock;
 
 use bytes::BytesMut;
-use kalam_executor::{DataRowEncoder, uuid_text};
+use kalam_executor::DataRowEncoder;
 use kalam_link_core::Value;
+use kalam_link_core::cell::uuid_text;
 use kalam_model::{DataType, DeclaredType, Field};
 
 use crate::protocol::Error;

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use kalam_functions::cast::cast;
 use kalam_functions::result_types::comparison_type;
-use kalam_link_core::cell::UuidText;
+use kalam_link_core::cell::uuid_text;
 use kalam_link_core::value::compare_floats;
 use kalam_link_core::{Decimal, Value};
 
@@ -109,12 +109,4 @@ fn micros(value: &Value) -> Option<i128> {
         Value::Date(days) => Some(i128::from(*days) * DAY_MICROS),
         _ => None,
     }
-}
-
-/// Formats a UUID without allocating.
-fn uuid_text(uuid: &[u8; 16]) -> [u8; 36] {
-    use std::io::Write as _;
-    let mut text = [0_u8; 36];
-    write!(text.as_mut_slice(), "{}", UuidText(uuid)).expect("a UUID has 36 characters");
-    text
 }

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use kalam_functions::scan_budget::ScanBudget;
+use memchr::memmem;
 
 use crate::error::Error;
 use crate::expr::CaseSensitivity;
@@ -21,6 +22,7 @@ pub(crate) fn matches(
 ) -> Result<bool, Error> {
     let text = match sensitivity {
         CaseSensitivity::Sensitive => Cow::Borrowed(text),
+        CaseSensitivity::Insensitive if text.is_ascii() => Cow::Owned(text.to_ascii_lowercase()),
         CaseSensitivity::Insensitive => Cow::Owned(text.chars().map(fold).collect()),
     };
     let (first, rest) = PatternPart::read(pattern, escape, sensitivity);
@@ -118,7 +120,7 @@ impl PatternPart {
         let Some(mut text) = skip(text, *skipped) else {
             return Ok(None);
         };
-        while let Some(start) = text.find(first.as_str()) {
+        while let Some(start) = memmem::find(text.as_bytes(), first.as_bytes()) {
             if let Some(left) = match_literals(others, &text[start + first.len()..]) {
                 return Ok(Some(left));
             }

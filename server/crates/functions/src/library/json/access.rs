@@ -1,6 +1,6 @@
 //! Reads parts and properties of a JSON value.
 
-use super::document::Level;
+use super::document::{Level, Member};
 use crate::PARAMETERS_MAX;
 use crate::array_literal::parse_array_literal;
 use crate::error::Error;
@@ -123,7 +123,7 @@ pub(super) fn values<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     Ok(Datum::json(Level::Array(values.collect()).to_json()))
 }
 
-fn members<'j>(call: &Call<'_>, object: &'j str) -> Result<Vec<(String, &'j str)>, Error> {
+fn members<'j>(call: &Call<'_>, object: &'j str) -> Result<Vec<Member<'j>>, Error> {
     match Level::read(call, object, 0)? {
         Level::Object(members) => Ok(members),
         _ => Err(Error::argument(

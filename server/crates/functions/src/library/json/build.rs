@@ -3,6 +3,7 @@
 use super::access::path;
 use crate::coerce::check_json;
 use crate::error::Error;
+use crate::json_operators::needs_escapes;
 use crate::library::format::output_text;
 use crate::library::{Call, Datum};
 
@@ -31,9 +32,7 @@ pub fn append_json(datum: &Datum<'_>, json: &mut String) -> Result<(), Error> {
 
 /// Appends a string in quotes, with JSON's escapes.
 pub fn append_json_string(text: &str, json: &mut String) {
-    if text.bytes().fold(false, |found, byte| {
-        found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
-    }) {
+    if needs_escapes(text) {
         json.push_str(&serde_json::to_string(text).expect("a string can be serialized"));
     } else {
         json.extend(["\"", text, "\""]);

@@ -1,10 +1,11 @@
 //! The containment operator `@>` and the existence operator `?`.
 
-use std::collections::{HashMap, HashSet};
+use std::borrow::Cow;
+use std::collections::HashSet;
 
 use kalam_link_core::Decimal;
 
-use super::document::{DEPTH_MAX, Level, sort_members};
+use super::document::{DEPTH_MAX, Level, key_order, sort_members};
 use crate::error::Error;
 use crate::library::{Call, Datum};
 
@@ -13,15 +14,15 @@ pub(super) fn existing_keys(call: &Call<'_>) -> Result<HashSet<String>, Error> {
     let document = call.json(0)?;
     let mut keys = HashSet::new();
     match Level::read(call, &document, 0)? {
-        Level::Object(members) => keys.extend(members.into_iter().map(|(key, _)| key)),
+        Level::Object(members) => keys.extend(members.into_iter().map(|(key, _)| key.into_owned())),
         Level::Array(items) => {
             for item in items.into_iter().filter(|item| item.starts_with('"')) {
                 if let Level::String(text) = Level::read(call, item, 1)? {
-                    keys.insert(text);
+                    keys.insert(text.into_owned());
                 }
             }
         }
-        Level::String(text) => keys.extend([text]),
+        Level::String(text) => keys.extend([text.into_owned()]),
         Level::Literal(_) => {}
     }
     Ok(keys)
@@ -52,12 +53,12 @@ fn contains_at(call: &Call<'_>, outer: &str, inner: &str, depth: usize) -> Resul
         Level::read(call, outer, depth)?,
         Level::read(call, inner, depth)?,
     ) {
-        (Level::Object(members), Level::Object(mut wanted)) => {
-            let members: HashMap<_, _> = members.into_iter().collect();
+        (Level::Object(mut members), Level::Object(mut wanted)) => {
+            sort_members(&mut members);
             sort_members(&mut wanted);
             for (key, value) in wanted {
-                match members.get(&key) {
-                    Some(own) if contains_at(call, own, value, depth + 1)? => {}
+                match members.binary_search_by(|(own, _)| key_order(own, &key)) {
+                    Ok(at) if contains_at(call, members[at].1, value, depth + 1)? => {}
                     _ => return Ok(false),
                 }
             }
@@ -71,22 +72,22 @@ fn contains_at(call: &Call<'_>, outer: &str, inner: &str, depth: usize) -> Resul
 /// Returns whether each of `wanted` is contained in one of `items`.
 fn contains_all(
     call: &Call<'_>,
-    items: Vec<&str>,
+    mut items: Vec<&str>,
     wanted: Vec<&str>,
     depth: usize,
 ) -> Result<bool, Error> {
-    let (containers, scalars): (Vec<&str>, Vec<&str>) =
-        items.into_iter().partition(|item| is_container(item));
-    let scalars = scalars.into_iter().map(|item| scalar_key(call, item));
-    let scalars = scalars.collect::<Result<HashSet<_>, _>>()?;
+    let scalars = items.extract_if(.., |item| !is_container(item));
+    let scalars = scalars.map(|item| scalar_key(call, item));
+    let mut scalars = scalars.collect::<Result<Vec<_>, _>>()?;
+    scalars.sort_unstable();
     'wanted: for item in wanted {
         if !is_container(item) {
-            if scalars.contains(&scalar_key(call, item)?) {
+            if scalars.binary_search(&scalar_key(call, item)?).is_ok() {
                 continue;
             }
             return Ok(false);
         }
-        for container in &containers {
+        for container in &items {
             if contains_at(call, container, item, depth)? {
                 continue 'wanted;
             }
@@ -96,20 +97,17 @@ fn contains_all(
     Ok(true)
 }
 
-/// Returns a string that is the same for equal scalars, such as `1.0` and `1`.
-fn scalar_key(call: &Call<'_>, json: &str) -> Result<String, Error> {
+/// Returns whether a scalar is a string, and a text that is the same for equal scalars, such as `1.0` and `1`.
+fn scalar_key<'j>(call: &Call<'_>, json: &'j str) -> Result<(bool, Cow<'j, str>), Error> {
     if let Level::String(text) = Level::read(call, json, 0)? {
-        return Ok(format!("\"{text}"));
+        return Ok((true, text));
     }
     let Ok(number) = json.parse::<Decimal>() else {
-        return Ok(json.to_owned());
+        return Ok((false, json.into()));
     };
-    let digits = number.to_string();
-    Ok(match number.scale() {
-        0 => digits,
-        _ => digits
-            .trim_end_matches('0')
-            .trim_end_matches('.')
-            .to_owned(),
-    })
+    let mut digits = number.to_string();
+    if number.scale() > 0 {
+        digits.truncate(digits.trim_end_matches('0').trim_end_matches('.').len());
+    }
+    Ok((false, digits.into()))
 }

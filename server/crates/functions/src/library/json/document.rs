@@ -2,11 +2,15 @@
 //!
 //! Values are slices of the original text, so numbers keep their exact digits.
 
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
 use kalam_link_core::DataType;
 
 use super::build::append_json_string;
 use crate::cast::invalid;
 use crate::error::Error;
+use crate::json_operators::unquote;
 use crate::library::{Call, Datum};
 
 /// The maximum nesting depth that a recursive function descends into. Each level reads its text again.
@@ -18,13 +22,16 @@ const LEVEL_COST: usize = 192;
 /// The time that one member or element takes, relative to scanning one byte. Charging it also limits their memory.
 const ITEM_COST: usize = 48;
 
+/// The key of an object's member, with its escapes resolved, and the member's value.
+pub(super) type Member<'j> = (Cow<'j, str>, &'j str);
+
 /// The top level of a JSON value.
 pub(super) enum Level<'j> {
     /// The members in their original order, including duplicate keys.
-    Object(Vec<(String, &'j str)>),
+    Object(Vec<Member<'j>>),
     Array(Vec<&'j str>),
     /// A string, with its escapes resolved.
-    String(String),
+    String(Cow<'j, str>),
     /// A number, `true`, `false` or `null`.
     Literal(&'j str),
 }
@@ -33,7 +40,8 @@ impl<'j> Level<'j> {
     /// Reads valid JSON that is `depth` levels below the top of its document.
     pub fn read(call: &Call<'_>, json: &'j str, depth: usize) -> Result<Self, Error> {
         descend(call, json, depth)?;
-        Document::index(json).level(call, json)
+        let containers = Vec::new();
+        Document { json, containers }.level(call, json)
     }
 
     /// Writes the level as JSON again.
@@ -70,7 +78,8 @@ fn descend(call: &Call<'_>, json: &str, depth: usize) -> Result<(), Error> {
 /// Valid JSON with the positions of its brackets, so that reading a level skips the levels below it.
 struct Document<'j> {
     json: &'j str,
-    /// The start and the end of each array and object, ordered by their start. A value is far smaller than 4 GiB.
+    /// The start and the end of each array and object, ordered by their start. A value is far smaller than 4 GiB. The list
+    /// is empty if only the top level is read.
     containers: Vec<(u32, u32)>,
 }
 
@@ -98,9 +107,7 @@ impl<'j> Document<'j> {
 
     /// Reads the top level of `value`, which is a slice of the document.
     fn level(&self, call: &Call<'_>, value: &'j str) -> Result<Level<'j>, Error> {
-        let unquote = |text: &str| {
-            serde_json::from_str::<String>(text).map_err(|_| invalid(text, DataType::Json))
-        };
+        let unquote = |text: &'j str| unquote(text).map_err(|_| invalid(text, DataType::Json));
         let mut rest = value.get(1..).unwrap_or_default();
         let mut next = || self.next_item(&mut rest);
         Ok(match value.as_bytes().first() {
@@ -127,6 +134,7 @@ impl<'j> Document<'j> {
         let text = rest.trim_start_matches([',', ':', ' ', '\n', '\r', '\t']);
         let length = match text.as_bytes().first()? {
             b']' | b'}' => return None,
+            b'[' | b'{' if self.containers.is_empty() => container_length(text),
             b'[' | b'{' => {
                 let start = (text.as_ptr().addr() - self.json.as_ptr().addr()) as u32;
                 let index = self.containers.partition_point(|(other, _)| *other < start);
@@ -139,6 +147,21 @@ impl<'j> Document<'j> {
         *rest = after;
         Some(item.trim_ascii_end())
     }
+}
+
+/// Returns the length of the array or object at the start of `json`.
+fn container_length(json: &str) -> usize {
+    let (mut depth, mut at) = (1_usize, 1);
+    while let Some(byte) = json.as_bytes().get(at).filter(|_| depth > 0) {
+        match byte {
+            b'"' => at += string_length(&json[at..]) - 1,
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            _ => {}
+        }
+        at += 1;
+    }
+    at.min(json.len())
 }
 
 /// Returns the length of the string at the start of `json`, including its quotes.
@@ -189,7 +212,7 @@ pub(super) fn walk<'j>(
             Level::Object(members) => (
                 members
                     .get(index)
-                    .map(|(key, value)| (Some(key.as_str()), *value)),
+                    .map(|(key, value)| (Some(&**key), *value)),
                 Some('}'),
             ),
             Level::Array(items) => (items.get(index).map(|value| (None, *value)), Some(']')),
@@ -207,11 +230,18 @@ pub(super) fn walk<'j>(
     }
 }
 
-/// Sorts members as `jsonb` does, shorter keys first. Of duplicate keys, the last one is kept.
-pub(super) fn sort_members(members: &mut Vec<(String, &str)>) {
-    members.reverse();
-    members.sort_by(|(a, _), (b, _)| a.len().cmp(&b.len()).then_with(|| a.cmp(b)));
-    members.dedup_by(|(a, _), (b, _)| a == b);
+/// Sorts members as `jsonb` does. Of duplicate keys, the last one is kept.
+pub(super) fn sort_members(members: &mut Vec<Member<'_>>) {
+    if !members.is_sorted_by(|(a, _), (b, _)| key_order(a, b).is_lt()) {
+        members.reverse();
+        members.sort_by(|(a, _), (b, _)| key_order(a, b));
+        members.dedup_by(|(a, _), (b, _)| a == b);
+    }
+}
+
+/// Compares keys as `jsonb` does, shorter keys first.
+pub(super) fn key_order(a: &str, b: &str) -> Ordering {
+    a.len().cmp(&b.len()).then_with(|| a.cmp(b))
 }
 
 /// The whitespace and key order of written JSON.

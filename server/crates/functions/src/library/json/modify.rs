@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::access::path;
-use super::document::{Level, jsonb, sort_members};
+use super::document::{Level, Member, jsonb, sort_members};
 use crate::error::Error;
 use crate::library::{Call, Datum};
 
@@ -57,7 +57,7 @@ pub(super) fn delete<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     };
     let mut level = Level::read(call, &document, 0)?;
     match &mut level {
-        Level::Object(members) => members.retain(|(key, _)| !keys.contains(key)),
+        Level::Object(members) => members.retain(|(key, _)| !keys.contains(&**key)),
         Level::Array(items) => items.retain(|item| {
             !serde_json::from_str::<String>(item).is_ok_and(|text| keys.contains(&text))
         }),
@@ -147,13 +147,16 @@ impl<'j> Edit<'j> {
 }
 
 fn edit_member<'j>(
-    members: &mut Vec<(String, &'j str)>,
+    members: &mut Vec<Member<'j>>,
     found: Option<usize>,
     key: &str,
     edit: Edit<'j>,
 ) -> Result<(), Error> {
     match (found, edit) {
-        (None, _) => members.extend(edit.added_value().map(|value| (key.to_owned(), value))),
+        (None, _) => members.extend(
+            edit.added_value()
+                .map(|value| (key.to_owned().into(), value)),
+        ),
         (Some(at), Edit::Replace(value) | Edit::Set(value)) => members[at].1 = value,
         (Some(at), Edit::Delete) => {
             members.remove(at);

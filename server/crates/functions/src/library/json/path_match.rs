@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::document::Level;
+use super::document::{Level, Member};
 use super::order::append_level;
 use crate::coerce::check_json;
 use crate::error::Error;
@@ -89,7 +89,7 @@ fn operand<'j>(
     call: &Call<'_>,
     tokens: &[&'j str],
     document: &'j str,
-    variables: &[(String, &'j str)],
+    variables: &[Member<'j>],
 ) -> Result<Vec<(ItemType, String)>, Error> {
     let (&first, steps) = tokens.split_first().ok_or_else(unsupported)?;
     let mut items = vec![match first.strip_prefix('$') {
@@ -123,7 +123,7 @@ fn operand<'j>(
         .collect())
 }
 
-fn member<'j>(members: &[(String, &'j str)], key: &str) -> Option<&'j str> {
+fn member<'j>(members: &[Member<'j>], key: &str) -> Option<&'j str> {
     Some(members.iter().rfind(|(own, _)| own == key)?.1)
 }
 
