@@ -36,8 +36,7 @@ pub use uploads::{NewUpload, UploadGuard, UploadWriter};
 
 use crate::audit_scope;
 use crate::cluster_sockets::ClusterSockets;
-use crate::local_proposer::LocalProposer;
-use crate::local_proposer::unclean_shutdown;
+use crate::local_proposer::{LocalProposer, Preview, Previews, unclean_shutdown};
 use crate::users::Users;
 use bulk_appends::AppendPacer;
 use key_locks::KeyLocks;
@@ -47,11 +46,15 @@ use snowflake_watermark::SnowflakeWatermark;
 /// The maximum size of a command in bytes. It keeps a single statement from filling a group's log.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 
+/// A proposer, and its previews if it has any.
+type StartedProposer = (Arc<dyn Proposer>, Option<Previews>);
+
 /// A running database engine. Call [`close`](Self::close) before the process exits.
 pub struct Engine {
     store: Store,
     pub(crate) state: Arc<NodeState>,
     pub(crate) proposer: Arc<dyn Proposer>,
+    previews: Option<Previews>,
     pub(crate) sockets: ClusterSockets,
     live: Arc<Live>,
     retention: Retention,
@@ -88,12 +91,9 @@ impl Engine {
         let mut applier = Applier::load(&store)?;
         reconcile_schemas(&mut applier, &store)?;
         Self::start(store.clone(), applier, &options, |applier, live| {
-            Ok(Arc::new(LocalProposer::start(
-                store,
-                applier,
-                live,
-                options.durability,
-            )?))
+            let proposer = LocalProposer::start(store, applier, live, options.durability)?;
+            let previews = proposer.previews();
+            Ok((Arc::new(proposer) as Arc<dyn Proposer>, previews))
         })
     }
 
@@ -105,14 +105,16 @@ impl Engine {
         start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
     ) -> Result<Arc<Self>, E> {
         let applier = Applier::load(&store)?;
-        Self::start(store, applier, options, start_proposer)
+        Self::start(store, applier, options, |applier, live| {
+            Ok((start_proposer(applier, live)?, None))
+        })
     }
 
     fn start<E: From<Error>>(
         store: Store,
         mut applier: Applier,
         options: &EngineOptions,
-        start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
+        start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<StartedProposer, E>,
     ) -> Result<Arc<Self>, E> {
         let last_seq = LastSeqs::read(&store.snapshot())
             .map_err(Error::from)?
@@ -125,7 +127,7 @@ impl Engine {
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
-        let proposer = start_proposer(applier, Arc::clone(&live))?;
+        let (proposer, previews) = start_proposer(applier, Arc::clone(&live))?;
         let cold = ColdTier::start(store.clone(), &proposer, Arc::clone(&state), options)?;
         let jobs = Arc::clone(cold.jobs());
         let retention =
@@ -141,6 +143,7 @@ impl Engine {
             store,
             state,
             proposer,
+            previews,
             sockets: ClusterSockets::default(),
             live,
             retention,
@@ -394,6 +397,18 @@ impl Engine {
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
     ) -> KeyGuard {
         self.locks.lock(keys).await
+    }
+
+    /// Returns whether a write should [release its key locks](KeyGuard::release_keys) before its commit.
+    #[must_use]
+    pub const fn has_previews(&self) -> bool {
+        self.previews.is_some()
+    }
+
+    /// Returns a preview if the previous owners of the locked keys have writes in the open batch. Without one, the caller
+    /// must [wait for those writes](KeyGuard::wait_for_previous_writes).
+    pub async fn preview_for(&self, guard: &KeyGuard) -> Option<Preview> {
+        guard.preview(self.previews.as_ref()?).await
     }
 
     /// Works like [`lock_keys`](Self::lock_keys) on a separate set of locks, for statements that take turns before they

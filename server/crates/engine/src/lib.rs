@@ -55,6 +55,7 @@ pub use engine::{
     COMMAND_BYTES_MAX, Engine, KeyGuard, NewUpload, RejectedWrites, UploadGuard, UploadWriter,
 };
 pub use id_generator::{DrawnIds, IdGenerator};
+pub use local_proposer::Preview;
 pub use presence::Presence;
 pub use read_view::ReadView;
 pub use recovered_format::raise_recovered_format;

@@ -1,10 +1,12 @@
 //! The single-node proposer: a queue and the writer thread, which applies commands with group commit. The thread
 //! takes all queued commands, applies each in its own savepoint of one batch, commits the batch with a single fsync and
-//! then returns all results. A lone client skips the queue: see [`inline_commit`].
+//! then returns all results. A lone client skips the queue: see [`inline_commit`]. Writers of the same row share a
+//! batch through [`previews`].
 
 mod health;
 mod inline_commit;
 mod large_writes;
+mod previews;
 mod sync_timer;
 pub(crate) mod unclean_shutdown;
 
@@ -26,7 +28,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use health::Health;
 use inline_commit::{Concurrency, QueueTicket};
 use large_writes::LargeWrites;
+use previews::{Inbox, LastPreviews};
 use sync_timer::SyncTimer;
+
+pub use previews::Preview;
+pub(crate) use previews::{BatchHold, Previews};
 
 /// The capacity of the command queue. When it is full, callers wait.
 const QUEUE_COMMANDS_MAX: usize = 1_024;
@@ -61,11 +67,31 @@ struct Proposal {
     _ticket: Option<QueueTicket>,
 }
 
+/// A reply that is sent after the commit.
+type Reply = (ReplySender, Result<ApplyResult, Error>);
+
+/// A batch that takes commands, and those who wait for its commit.
+struct OpenCommit<'a> {
+    batch: Batch,
+    bytes: usize,
+    has_only_small_writes: bool,
+    pins: Vec<oneshot::Sender<Snapshot>>,
+    replies: &'a mut Vec<Reply>,
+}
+
+impl OpenCommit<'_> {
+    const fn is_full(&self) -> bool {
+        self.bytes >= COMMIT_BYTES_MAX || self.replies.len() >= COMMIT_COMMANDS_MAX
+    }
+}
+
 /// A proposer that orders the commands of all groups of this node.
 pub(crate) struct LocalProposer {
     store: Store,
     /// The command queue. `None` wakes the writer thread so that it sees `closing` or a finished draft.
     queue: mpsc::Sender<Option<Proposal>>,
+    /// `None` with relaxed durability, where no write waits for an fsync.
+    previews: Option<Previews>,
     closing: Arc<AtomicBool>,
     large: Arc<Semaphore>,
     health: Health,
@@ -82,7 +108,7 @@ impl LocalProposer {
         live: Arc<Live>,
         durability: Durability,
     ) -> Result<Self, Error> {
-        let (queue, proposals) = mpsc::channel(QUEUE_COMMANDS_MAX);
+        let (queue, previews, inbox) = Inbox::new();
         let (health, closing) = (Health::default(), Arc::new(AtomicBool::new(false)));
         let timer = match durability {
             Durability::Sync => None,
@@ -90,6 +116,7 @@ impl LocalProposer {
                 Some(SyncTimer::start(store.clone(), health.clone(), window_ms)?)
             }
         };
+        let previews = timer.is_none().then_some(previews);
         let writer = Writer {
             store: store.clone(),
             applier,
@@ -99,17 +126,19 @@ impl LocalProposer {
             timer,
             streams_at_risk: false,
             large_writes: LargeWrites::new(&queue),
+            last_previews: LastPreviews::default(),
         };
         let writer = Arc::new(Mutex::new(Some(writer)));
         let (shared, panic_guard) = (Arc::clone(&writer), PanicGuard(health.clone()));
         let thread = std::thread::Builder::new()
             .name("kalam-writer".to_owned())
             .stack_size(APPLY_STACK_BYTES)
-            .spawn(move || run_writer(&shared, proposals, panic_guard))
+            .spawn(move || run_writer(&shared, inbox, panic_guard))
             .map_err(Error::Thread)?;
         Ok(Self {
             store,
             queue,
+            previews,
             closing,
             large: Arc::new(Semaphore::new(LARGE_WAITING_BYTES_MAX)),
             health,
@@ -117,6 +146,10 @@ impl LocalProposer {
             concurrency: Concurrency::default(),
             thread: Mutex::new(Some(thread)),
         })
+    }
+
+    pub(crate) fn previews(&self) -> Option<Previews> {
+        self.previews.clone()
     }
 
     /// Queues all commands before it waits for their results, so that they can share a commit.
@@ -140,7 +173,7 @@ impl LocalProposer {
             .await?;
             waiting.push((result, snapshot));
         }
-        let stopped = |_| self.writer_stopped_error();
+        let stopped = |_| self.health.stopped_error();
         let mut results = Vec::with_capacity(waiting.len());
         for (result, snapshot) in waiting {
             let result = result.await.map_err(stopped)??;
@@ -163,17 +196,7 @@ impl LocalProposer {
         self.queue
             .send(Some(proposal))
             .await
-            .map_err(|_| self.writer_stopped_error())
-    }
-
-    /// Returns the error that explains why the writer thread is no longer responding.
-    fn writer_stopped_error(&self) -> Error {
-        self.health
-            .check()
-            .err()
-            .unwrap_or(Error::StorageUnavailable {
-                reason: "the writer thread has stopped".to_owned(),
-            })
+            .map_err(|_| self.health.stopped_error())
     }
 
     #[inline]
@@ -208,7 +231,7 @@ impl LocalProposer {
         }
         reply_receiver
             .await
-            .map_err(|_| self.writer_stopped_error())?
+            .map_err(|_| self.health.stopped_error())?
     }
 }
 
@@ -294,17 +317,22 @@ struct Writer {
     /// Whether the marker for unsynced STREAM rows has been written since startup.
     streams_at_risk: bool,
     large_writes: LargeWrites,
+    last_previews: LastPreviews,
 }
 
 /// Runs the writer thread until the queue is closed and empty.
-fn run_writer(
-    shared: &Mutex<Option<Writer>>,
-    mut proposals: mpsc::Receiver<Option<Proposal>>,
-    _panic_guard: PanicGuard,
-) {
+fn run_writer(shared: &Mutex<Option<Writer>>, mut inbox: Inbox, _panic_guard: PanicGuard) {
     let mut waiting = Vec::with_capacity(COMMIT_COMMANDS_MAX);
     let mut replies = Vec::with_capacity(COMMIT_COMMANDS_MAX);
-    while proposals.blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX) > 0 {
+    loop {
+        waiting.extend(inbox.deferred.take().map(Some));
+        // The last batch may have consumed the message that announced a request.
+        if waiting.is_empty()
+            && !(inbox.proposals.is_empty() && inbox.has_requests())
+            && (inbox.proposals).blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX) == 0
+        {
+            break;
+        }
         let mut slot = shared.lock();
         // The writer is taken out, so that a panic drops it and nothing builds on its state.
         let Some(mut writer) = slot.take() else {
@@ -312,13 +340,21 @@ fn run_writer(
         };
         writer.queue_large_writes(&mut waiting);
         let mut waiting = waiting.drain(..).flatten().peekable();
+        if waiting.peek().is_some() || inbox.has_requests() {
+            writer.commit_some(
+                &mut waiting,
+                &mut replies,
+                Routing::Queued,
+                Some(&mut inbox),
+            );
+        }
         while waiting.peek().is_some() {
-            writer.commit_some(&mut waiting, &mut replies, Routing::Queued);
+            writer.commit_some(&mut waiting, &mut replies, Routing::Queued, None);
         }
         writer.advance_large_writes();
         if writer.closing.load(Ordering::Acquire) {
             // Callers that wait for space in the queue are rejected. Commands that are already queued are still applied.
-            proposals.close();
+            inbox.proposals.close();
         }
         *slot = Some(writer);
     }
@@ -345,7 +381,10 @@ impl Writer {
     /// its memtables to new files and abandoned the log. The memtables have every acknowledged commit, and no commit that
     /// failed. The applier does have the failed commit, so it is reloaded.
     fn resume_if_possible(&mut self) {
-        if self.health.is_out_of_space() && !self.closing.load(Ordering::Acquire) {
+        if self.health.is_out_of_space()
+            && !self.closing.load(Ordering::Acquire)
+            && !self.last_previews.are_in_use()
+        {
             let outcome = self.reload();
             self.health.resume(outcome);
         }
@@ -372,36 +411,40 @@ impl Writer {
     fn commit_some(
         &mut self,
         waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
-        replies: &mut Vec<(ReplySender, Result<ApplyResult, Error>)>,
+        replies: &mut Vec<Reply>,
         routing: Routing,
+        inbox: Option<&mut Inbox>,
     ) {
         self.resume_if_possible();
         let live = Arc::clone(&self.live);
         let _collecting = live.begin_commit(&mut self.applier);
-        let mut batch = self.store.batch();
-        let mut bytes = 0;
-        let mut pins = Vec::new();
-        while bytes < COMMIT_BYTES_MAX
-            && let Some(proposal) = waiting.next_if(|next| pins.is_empty() || next.pin.is_some())
+        let mut commit = OpenCommit {
+            batch: self.store.batch(),
+            bytes: 0,
+            has_only_small_writes: true,
+            pins: Vec::new(),
+            replies,
+        };
+        while !commit.is_full()
+            && let Some(next) = waiting.next_if(|next| commit.pins.is_empty() || next.pin.is_some())
         {
-            pins.extend(proposal.pin);
-            bytes += proposal.bytes;
-            let applied = self
-                .health
-                .check_failure()
-                .and_then(|()| self.apply(&mut batch, *proposal.command));
-            replies.push((proposal.reply, applied));
+            self.add(&mut commit, next);
         }
-        if let Err(error) = self.commit(batch, routing) {
+        let inbox = inbox.filter(|_| waiting.peek().is_none());
+        let is_durable = inbox.and_then(|inbox| self.serve_previews(&mut commit, inbox));
+        if let Err(error) = self.commit(commit.batch, routing) {
             self.health.fail(&error);
         }
-        for pin in pins {
+        for pin in commit.pins {
             let _ = pin.send(self.store.snapshot());
         }
         // If the commit failed, its commands were applied in memory only. They all fail, including rejections that may
         // depend on that state.
         let failed = self.health.check_failure().is_err();
-        for (reply, applied) in replies.drain(..) {
+        if let Some(mut is_durable) = is_durable {
+            *is_durable = !failed;
+        }
+        for (reply, applied) in commit.replies.drain(..) {
             let applied = if failed {
                 self.health.check_failure().and(applied)
             } else {
@@ -410,6 +453,15 @@ impl Writer {
             // The caller may have gone away. The command remains applied.
             let _ = reply.send(applied);
         }
+    }
+
+    fn add(&mut self, commit: &mut OpenCommit<'_>, proposal: Proposal) {
+        commit.has_only_small_writes &= proposal.is_small_write();
+        commit.pins.extend(proposal.pin);
+        commit.bytes += proposal.bytes;
+        let applied = self.health.check_failure();
+        let applied = applied.and_then(|()| self.apply(&mut commit.batch, *proposal.command));
+        commit.replies.push((proposal.reply, applied));
     }
 
     fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, Error> {

@@ -391,10 +391,7 @@ impl Applier {
     /// Completes a batch of one or more commands and returns its effects. The caller must then commit the batch, or
     /// reload the applier from the database.
     pub fn finish(&mut self, batch: &mut Batch) -> Effects {
-        if self.last_seq != self.last_seq_stored {
-            store_meta::LAST_SEQ.put(batch, &self.group.data(), &self.last_seq);
-            self.last_seq_stored = self.last_seq;
-        }
+        self.store_last_seq(batch);
         let mut effects = std::mem::take(&mut self.effects);
         debug_assert!(
             effects.changes.is_sorted_by(|one, next| one.seq < next.seq)
@@ -409,6 +406,14 @@ impl Applier {
             effects.catalog = Some(Arc::clone(&self.catalog));
         }
         effects
+    }
+
+    /// Adds the newest sequence number to the batch. Call it only between commands.
+    pub fn store_last_seq(&mut self, batch: &mut Batch) {
+        if self.last_seq != self.last_seq_stored {
+            store_meta::LAST_SEQ.put(batch, &self.group.data(), &self.last_seq);
+            self.last_seq_stored = self.last_seq;
+        }
     }
 
     /// Stores the schema against which the data group validates writes to the table.

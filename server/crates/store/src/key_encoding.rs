@@ -82,6 +82,17 @@ impl Slice {
         Self::new(directory.table, &directory.scope)
     }
 
+    /// Returns the slice of a key in `keys`. For an index entry, it has the index's number instead of the table's.
+    pub(crate) fn of_key(key: &[u8]) -> Option<Self> {
+        let (slot, table) = slot_and_table(key).ok()?;
+        let prefix = key[..scoped_prefix_bytes(key)?].to_vec();
+        Some(Self {
+            slot,
+            table,
+            prefix,
+        })
+    }
+
     #[must_use]
     pub const fn slot(&self) -> Slot {
         self.slot

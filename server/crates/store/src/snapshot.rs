@@ -31,6 +31,8 @@ pub struct Snapshot {
     pinned: Arc<Pinned>,
     /// The uncommitted writes of a [batch over the snapshot](crate::Batch::over).
     pending: Option<Arc<PendingWrites>>,
+    /// The part of `pending` that counts as committed, in a [preview](crate::Batch::preview).
+    previewed: Option<Arc<PendingWrites>>,
     read_log: Option<ReadLog>,
     /// The user groups that are read from other nodes.
     remote: Option<Arc<RemoteView>>,
@@ -88,6 +90,7 @@ impl Snapshot {
                 inner,
             }),
             pending: None,
+            previewed: None,
             read_log: None,
             remote: None,
         }
@@ -115,9 +118,28 @@ impl Snapshot {
     pub fn committed(&self) -> Self {
         Self {
             pinned: Arc::clone(&self.pinned),
-            pending: None,
+            pending: self.previewed.clone(),
+            previewed: self.previewed.clone(),
             read_log: None,
             remote: self.remote.clone(),
+        }
+    }
+
+    /// Returns this snapshot as a preview, in which its uncommitted writes count as committed.
+    pub(crate) fn as_committed(&self) -> Self {
+        Self {
+            previewed: self.pending.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Adds a write of a preview. Its slice then has uncommitted writes, which keeps the slice's rows out of all caches.
+    pub(crate) fn set_previewed(&mut self, family: Family, key: &[u8], value: Option<&[u8]>) {
+        let pending = self.pending_mut();
+        pending.set(family, key, value);
+        let slice = (family == Family::Keys).then(|| Slice::of_key(key));
+        if let Some(slice) = slice.flatten().filter(|own| !pending.slices.contains(own)) {
+            pending.slices.insert_mut(slice);
         }
     }
 

@@ -4,6 +4,7 @@
 //! of the commands before it.
 
 mod conflicts;
+mod preview;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
@@ -64,6 +65,8 @@ pub struct Batch {
     encoded: Option<EncodedWrites>,
     /// The snapshot that serves all reads and takes all writes, if the batch is [over](Self::over) one.
     over: Option<Snapshot>,
+    /// The last [preview](Self::preview), which also takes all later writes.
+    preview: Option<Snapshot>,
     may_change_cached_records: bool,
 }
 
@@ -117,6 +120,7 @@ impl Batch {
             reads: None,
             encoded: None,
             over: None,
+            preview: None,
             may_change_cached_records: false,
         }
     }
@@ -157,6 +161,7 @@ impl Batch {
 
     /// Undoes every write since the savepoint, and keeps the savepoint. Without a savepoint, undoes all writes.
     pub fn rollback_to_savepoint(&mut self) {
+        self.preview = None;
         let Some(undo) = &mut self.undo else {
             self.overlays = Default::default();
             return;
@@ -512,6 +517,9 @@ impl Batch {
     fn set(&mut self, family: Family, key: Vec<u8>, entry: Option<Vec<u8>>) {
         if let Some(snapshot) = &mut self.over {
             return snapshot.set_pending(family, &key, entry.as_deref());
+        }
+        if let Some(preview) = &mut self.preview {
+            preview.set_previewed(family, &key, entry.as_deref());
         }
         self.may_change_cached_records |= RecordCache::is_cached(family, &key);
         let entries = &mut self.overlays[family as usize].entries;

@@ -3,6 +3,9 @@
 //!
 //! A write of many rows would hold many stripes, and so block the writers of every other slice. It locks its whole
 //! slice instead, as in lock escalation. Every other write holds its slice's lock in shared mode.
+//!
+//! A write can release its key locks as soon as its command is queued. The next owner then either waits for that
+//! command's result, or reads the row from a [`Preview`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -11,6 +14,8 @@ use std::sync::Arc;
 use kalam_model::RowKey;
 use kalam_store::Slice;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+
+use crate::local_proposer::{BatchHold, Preview, Previews};
 
 /// The number of key locks: a power of two, and many times the number of keys in concurrent commits. A shared lock makes a
 /// write wait for another write's fsync.
@@ -24,14 +29,71 @@ const ESCALATION_KEYS: usize = 1_024;
 #[must_use]
 #[derive(Default)]
 pub struct KeyGuard {
-    keys: Vec<OwnedMutexGuard<()>>,
+    keys: Vec<OwnedMutexGuard<Option<Arc<QueuedWrite>>>>,
     shared_slices: Vec<OwnedRwLockReadGuard<()>>,
     whole_slices: Vec<OwnedRwLockWriteGuard<()>>,
+    /// The lock that marks this guard's write as queued, after its key locks were released.
+    queued: Option<OwnedMutexGuard<()>>,
+}
+
+/// The write of a key lock's previous owner, who has released the lock before the commit.
+struct QueuedWrite {
+    /// Locked until the write has its result.
+    result: Arc<Mutex<()>>,
+    /// Keeps the write's batch open until a waiting owner has asked for a preview.
+    hold: parking_lot::Mutex<Option<BatchHold>>,
+}
+
+impl KeyGuard {
+    /// Releases the key locks once the command is queued. Keep the guard until the command has its result. `preview` is
+    /// the one that the command was evaluated on.
+    pub fn release_keys(&mut self, preview: Option<&mut Preview>) {
+        // One reference is that of `KeyLocks`, and one is the guard's.
+        let has_waiters = |key| Arc::strong_count(OwnedMutexGuard::mutex(key)) > 2;
+        let hold = preview.and_then(|preview| preview.hold.take());
+        let write = Arc::new(QueuedWrite {
+            result: Arc::default(),
+            hold: hold.filter(|_| self.keys.iter().any(has_waiters)).into(),
+        });
+        self.queued = Arc::clone(&write.result).try_lock_owned().ok();
+        for mut key in self.keys.drain(..) {
+            *key = Some(Arc::clone(&write));
+        }
+    }
+
+    /// Returns a preview with the queued writes of previous owners, or `None` if there are none or no preview has them.
+    pub(super) async fn preview(&self, previews: &Previews) -> Option<Preview> {
+        let is_queued = |write: &QueuedWrite| write.result.try_lock().is_err();
+        let preview = (self.previous_writes().any(is_queued)).then(|| previews.request());
+        self.release_holds();
+        preview?.await.ok()
+    }
+
+    /// Waits until the writes of previous owners have their results.
+    pub async fn wait_for_previous_writes(&mut self) {
+        self.release_holds();
+        for key in &mut self.keys {
+            if let Some(write) = &**key {
+                drop(write.result.lock().await);
+            }
+            **key = None;
+        }
+    }
+
+    fn previous_writes(&self) -> impl Iterator<Item = &QueuedWrite> {
+        self.keys.iter().filter_map(|key| key.as_deref())
+    }
+
+    fn release_holds(&self) {
+        for write in self.previous_writes() {
+            *write.hold.lock() = None;
+        }
+    }
 }
 
 /// A fixed set of locks, to which keys and slices are mapped by hash.
 pub(crate) struct KeyLocks {
-    keys: Vec<Arc<Mutex<()>>>,
+    keys: Vec<Arc<Mutex<Option<Arc<QueuedWrite>>>>>,
     slices: Vec<Arc<RwLock<()>>>,
 }
 
@@ -66,8 +128,16 @@ impl KeyLocks {
             }
         }
         for stripe in wanted {
-            let lock = Arc::clone(&self.keys[stripe]);
-            guard.keys.push(lock.lock_owned().await);
+            let lock = &self.keys[stripe];
+            let key = match Arc::clone(lock).try_lock_owned() {
+                Ok(key) => key,
+                Err(_) => {
+                    // The current owner may wait for a preview, which a hold would delay.
+                    guard.release_holds();
+                    Arc::clone(lock).lock_owned().await
+                }
+            };
+            guard.keys.push(key);
         }
         guard
     }

@@ -50,6 +50,13 @@ impl Health {
         }
     }
 
+    /// Returns the error that explains why the writer thread has not completed a commit.
+    pub(super) fn stopped_error(&self) -> Error {
+        self.check().err().unwrap_or(Error::StorageUnavailable {
+            reason: "the writer thread has stopped".to_owned(),
+        })
+    }
+
     /// Records a storage failure. Only the first failure is kept.
     pub(super) fn fail(&self, error: &kalam_store::Error) {
         let mut state = self.state.write();

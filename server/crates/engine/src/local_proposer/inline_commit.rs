@@ -81,7 +81,7 @@ impl Writer {
     fn commit_inline(&mut self, proposal: Proposal) {
         let _panic_guard = PanicGuard(self.health.clone());
         let mut waiting = std::iter::once(proposal).peekable();
-        self.commit_some(&mut waiting, &mut Vec::new(), Routing::InlineIfCheap);
+        self.commit_some(&mut waiting, &mut Vec::new(), Routing::InlineIfCheap, None);
     }
 }
 

@@ -169,6 +169,7 @@ impl Writer {
             &mut std::iter::once(proposal).peekable(),
             &mut Vec::new(),
             Routing::Queued,
+            None,
         );
     }
 

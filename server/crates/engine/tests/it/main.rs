@@ -16,6 +16,7 @@ mod live_simulation;
 mod log_generator;
 mod members;
 mod presence;
+mod previews;
 mod replicas;
 mod support;
 mod users;

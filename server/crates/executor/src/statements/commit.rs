@@ -8,7 +8,8 @@
 //! 4. Propose the command to the engine.
 //!
 //! A concurrent change causes a retry, which keeps the locks. Writers of a frequently updated key therefore take turns,
-//! and do not fail with a conflict.
+//! and do not fail with a conflict. On a single node, a turn ends before the fsync: the next writer evaluates its statement
+//! on a preview of the open batch, and joins that batch.
 //!
 //! The locks belong to one node. In a cluster, a follower forwards a write that keeps losing to the leader, where all
 //! contenders share one set of locks.
@@ -68,7 +69,22 @@ pub(crate) async fn run(
     env: &StatementEnv<'_>,
     unit: CommitUnit<'_>,
     key: Option<&RequestKey>,
+    first: Option<Box<Attempt>>,
+) -> Result<Vec<StatementResult>, Error> {
+    let mut retries = Retries::new(env, unit);
+    let outcome = run_attempts(env, unit, key, first, &mut retries).await;
+    // An error, or a result without a write, can also depend on a preview.
+    retries.locks.finish().await?;
+    outcome
+}
+
+#[inline]
+async fn run_attempts(
+    env: &StatementEnv<'_>,
+    unit: CommitUnit<'_>,
+    key: Option<&RequestKey>,
     mut first: Option<Box<Attempt>>,
+    retries: &mut Retries,
 ) -> Result<Vec<StatementResult>, Error> {
     let engine = &env.state.engine;
     let socket_key = request_keys::key_for_socket(unit.steps(), key);
@@ -87,7 +103,6 @@ pub(crate) async fn run(
     };
     let mut turn = locks::wait_for_turn(env, unit.steps()).await?;
     let mut row_locks = None;
-    let mut retries = Retries::new(env);
     for number in 0..attempts_max {
         if retries.should_forward(env, unit) {
             drop((turn.take(), std::mem::take(&mut retries.locks)));
@@ -149,7 +164,14 @@ pub(crate) async fn run(
             ..WriteCommand::default()
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
-        match propose(env, command, writes_presence).await? {
+        let has_preview = retries.locks.preview(env).is_some();
+        let proposed = propose(env, command, writes_presence);
+        let applied = match retries.locks.hand_over(proposed).await {
+            // The quota check cannot subtract a replaced row that is not committed yet.
+            Err(error) if has_preview && error.code() == ErrorCode::QuotaExceeded => continue,
+            applied => applied?,
+        };
+        match applied {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed { outcome, answer } => {
                 return Ok(finish(WriteResult::decode_all(&answer)?, outcome.first_seq));
@@ -218,9 +240,9 @@ struct Retries {
 }
 
 impl Retries {
-    fn new(env: &StatementEnv<'_>) -> Self {
+    fn new(env: &StatementEnv<'_>, unit: CommitUnit<'_>) -> Self {
         Self {
-            locks: Locks::default(),
+            locks: Locks::new(env.state.engine.has_previews() && unit.can_read_previews()),
             old_rows: OldRows::Cold,
             rejections: 0,
             violations: 0,
@@ -254,13 +276,14 @@ impl Retries {
             env.state.transactions.count_replay();
         }
         if self.locks.can_release() {
-            let limited = Box::pin(tokio::time::timeout(LOCKED_TIME_MAX, unit.evaluate(env)));
+            let evaluation = unit.evaluate(env, self.locks.preview(env));
+            let limited = Box::pin(tokio::time::timeout(LOCKED_TIME_MAX, evaluation));
             if let Ok(evaluated) = limited.await {
                 return evaluated;
             }
             self.locks.release();
         }
-        unit.evaluate(env).await
+        unit.evaluate(env, self.locks.preview(env)).await
     }
 
     /// Completes the attempt's write set and locks its keys. Returns whether the attempt depends on any key, or `None`
@@ -278,7 +301,8 @@ impl Retries {
         let dependencies = write_set.key_dependencies();
         if !dependencies.is_empty() && !self.locks.cover(&dependencies) {
             self.locks.extend(env, &dependencies).await?;
-            if !write_set.is_still_live(&env.state.engine.snapshot())? {
+            let preview = self.locks.preview(env).map(|view| view.snapshot);
+            if !write_set.is_still_live(&preview.unwrap_or_else(|| env.state.engine.snapshot()))? {
                 return Ok(None);
             }
         }

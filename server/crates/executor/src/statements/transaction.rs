@@ -12,7 +12,7 @@ pub(crate) mod schema_changes;
 use std::time::Instant;
 
 use kalam_engine::cluster::BoxFuture;
-use kalam_engine::{Catalog, ConstraintChecks, Overlay};
+use kalam_engine::{Catalog, ConstraintChecks, Overlay, ReadView};
 use kalam_link_core::{Role, SeqId};
 use kalam_model::{OnDelete, Policy, TableWrite};
 use kalam_planner::error::transaction::TransactionError;
@@ -133,6 +133,12 @@ impl Transaction {
             is_autocommit: true,
             ..Self::new(TransactionModes::default(), ConstraintChecks::Immediate)
         }
+    }
+
+    /// Makes a new transaction read a preview, if there is one, instead of taking a snapshot.
+    pub fn on(mut self, preview: Option<ReadView>) -> Self {
+        self.view = preview.map(|view| KeptView::new(view, Instant::now()));
+        self
     }
 
     pub const fn is_autocommit(&self) -> bool {

@@ -39,6 +39,7 @@ impl WriteSet {
             let entries = writes.entries.iter().filter(|entry| entry.conditional);
             let keys = entries.clone().filter_map(|entry| entry.key.as_ref());
             if let Some(stored) = writes.stored.as_ref().filter(|_| !self.is_folded)
+                && !snapshot.has_pending_writes(&writes.slice)
                 && let Some((first, last)) = keys.clone().min().zip(keys.max())
                 && stored.reader().has_latest_keys(first, last)
             {

@@ -8,7 +8,7 @@ use super::validation::{read_of_slice, ready_index};
 use super::{LoggedRange, ReadLog};
 use crate::db::{Family, Reader as _};
 use crate::error::Error;
-use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::hot_tier::{Direction, KeyRange, KeyScan, split_seq};
 use crate::key_encoding::Slice;
 use crate::snapshot::Snapshot;
 use crate::system_records::TRUNCATIONS;
@@ -93,7 +93,8 @@ fn is_written(snapshot: &Snapshot, slice: &Slice, range: &LoggedRange) -> Result
     if range.index.is_none() {
         let (key, _) = range.keys.under(&prefix);
         return Ok(match pending.get(&key) {
-            Some(Some(_)) => true,
+            // In a preview, the write can be that of another transaction.
+            Some(Some(value)) => is_provisional(split_seq(value)?.0),
             // A row that was inserted and deleted again has no mutation.
             Some(None) => snapshot.committed().get(Family::Keys, &key)?.is_some(),
             None => false,

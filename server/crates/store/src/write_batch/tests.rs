@@ -138,6 +138,9 @@ proptest! {
                 }
             }
             check(&batch, &model, &from, &to);
+            if let Some(preview) = batch.preview() {
+                check(&preview.committed(), &model, &from, &to);
+            }
             check(&store.snapshot(), &committed, &from, &to);
         }
         batch.commit(Sync::No).unwrap();

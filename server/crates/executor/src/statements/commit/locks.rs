@@ -1,8 +1,10 @@
 //! The locks with which the writers of one node take turns. They only avoid retries: `apply` decides every conflict.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 
-use kalam_engine::KeyGuard;
+use futures::future::poll_immediate;
+use kalam_engine::{KeyGuard, Preview, ReadView};
 use kalam_model::RowKey;
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
@@ -18,9 +20,56 @@ pub(super) struct Locks {
     keys: BTreeMap<Slice, Vec<RowKey>>,
     /// Whether the locks were already released once because an attempt took too long.
     were_released: bool,
+    /// Whether the locks are released before the commit, and previews are read. A retry after either does neither, so
+    /// that no later writer can overtake it.
+    shares_commits: bool,
+    /// The preview that an attempt may have read.
+    preview: Option<Preview>,
 }
 
 impl Locks {
+    pub fn new(shares_commits: bool) -> Self {
+        Self {
+            shares_commits,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the view with the uncommitted writes of the locks' previous owners, if there are any.
+    pub fn preview(&self, env: &StatementEnv<'_>) -> Option<ReadView> {
+        let preview = self.held.as_ref().and(self.preview.as_ref())?;
+        Some(ReadView {
+            snapshot: preview.snapshot.clone(),
+            catalog: env.state.engine.catalog(),
+        })
+    }
+
+    /// Releases the locks, and waits until the writes that an attempt has read from a preview are durable (I12).
+    #[inline]
+    pub async fn finish(&mut self) -> Result<(), Error> {
+        self.held = None;
+        if let Some(preview) = self.preview.take() {
+            self.shares_commits = false;
+            preview.wait_until_durable().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a proposed command. If commits are shared, the next writer gets the locks once the command is queued.
+    #[inline]
+    pub async fn hand_over<T>(&mut self, proposed: impl Future<Output = T>) -> T {
+        let mut proposed = pin!(proposed);
+        let Some(mut guard) = self.held.take_if(|_| self.shares_commits) else {
+            return proposed.await;
+        };
+        self.shares_commits = false;
+        if let Some(outcome) = poll_immediate(&mut proposed).await {
+            return outcome;
+        }
+        guard.release_keys(self.preview.as_mut());
+        proposed.await
+    }
+
     /// Returns whether locks are held that may still be released because an attempt takes too long.
     pub fn can_release(&self) -> bool {
         self.held.is_some() && !self.were_released
@@ -47,7 +96,7 @@ impl Locks {
         env: &StatementEnv<'_>,
         dependencies: &[KeyDependency],
     ) -> Result<(), Error> {
-        self.held = None;
+        self.finish().await?;
         for dependency in dependencies {
             self.keys
                 .entry(dependency.slice.clone())
@@ -65,7 +114,19 @@ impl Locks {
                 all.push((slice, key));
             }
         }
-        self.held = Some(env.with_deadline(env.state.engine.lock_keys(all)).await?);
+        let (engine, shares_commits) = (&env.state.engine, self.shares_commits);
+        let locking = async {
+            let mut guard = engine.lock_keys(all).await;
+            let preview = match shares_commits {
+                true => engine.preview_for(&guard).await,
+                false => None,
+            };
+            if preview.is_none() {
+                guard.wait_for_previous_writes().await;
+            }
+            Ok::<_, Error>((Some(guard), preview))
+        };
+        (self.held, self.preview) = env.read_with_deadline(locking).await?;
         Ok(())
     }
 }

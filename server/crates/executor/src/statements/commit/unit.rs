@@ -92,6 +92,10 @@ impl<'a> CommitUnit<'a> {
         )
     }
 
+    pub(super) const fn can_read_previews(self) -> bool {
+        matches!(self, Self::Statement(_) | Self::Request { .. })
+    }
+
     /// Returns the cluster level from which the unit may be forwarded. A leader below level 3 cannot replay a journal,
     /// and would ignore the isolation level.
     pub(super) fn forwarding_level(self) -> u32 {
@@ -138,25 +142,26 @@ impl<'a> CommitUnit<'a> {
         }
     }
 
-    /// Evaluates the statements on the current state of the database.
+    /// Evaluates the statements on a preview, or else on the current state of the database.
     #[inline]
-    pub(super) async fn evaluate(self, env: &StatementEnv<'_>) -> Result<Attempt, Error> {
+    pub(super) async fn evaluate(
+        self,
+        env: &StatementEnv<'_>,
+        preview: Option<ReadView>,
+    ) -> Result<Attempt, Error> {
         match self {
             Self::Statement(step)
             | Self::ForAllUsers { step, .. }
-            | Self::Schedule { step, .. } => evaluate_statement(step).await,
+            | Self::Schedule { step, .. } => evaluate_statement(step, preview).await,
             Self::Request { steps, modes } => {
                 let (transaction, results) =
-                    Box::pin(one_request::evaluate(env, steps, modes)).await?;
+                    Box::pin(one_request::evaluate(env, steps, modes, preview)).await?;
                 transaction.into_attempt(env, results)
             }
             Self::Source { steps, .. } => {
-                let (transaction, results) = Box::pin(one_request::evaluate(
-                    env,
-                    steps,
-                    TransactionModes::default(),
-                ))
-                .await?;
+                let modes = TransactionModes::default();
+                let (transaction, results) =
+                    Box::pin(one_request::evaluate(env, steps, modes, preview)).await?;
                 transaction.into_attempt(env, results)
             }
             Self::Merged(steps) => {
@@ -236,13 +241,13 @@ impl<'a> CommitUnit<'a> {
 /// Evaluates an autocommit statement. A plain INSERT needs no read view, because the engine checks for duplicate keys
 /// when it applies the command.
 #[inline]
-async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
+async fn evaluate_statement(step: &Step<'_>, preview: Option<ReadView>) -> Result<Attempt, Error> {
     if let Statement::Call(_) = step.statement {
-        return Box::pin(evaluate_with_routines(step)).await;
+        return Box::pin(evaluate_with_routines(step, preview)).await;
     }
     let state = step.env.state;
     let is_plain = matches!(step.statement, Statement::Insert(insert) if insert.conflict.is_none());
-    let read_view = (!is_plain).then(|| ReadView::now(&state.engine));
+    let read_view = (preview.clone()).or_else(|| (!is_plain).then(|| ReadView::now(&state.engine)));
     let budget = WriteBudget::new(state.limits.command_bytes_max);
     let mut write_set = WriteSet::new(read_view.clone(), budget);
     let env = StatementEnv {
@@ -252,7 +257,7 @@ async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
     let result = dml::evaluate_step(&Step { env, ..*step }, &mut write_set).await;
     let notices = match write_set.triggers.take() {
         Some(fired) if fired.needs_transaction => {
-            return Box::pin(evaluate_with_routines(step)).await;
+            return Box::pin(evaluate_with_routines(step, preview)).await;
         }
         fired => fired.map(|fired| fired.notices).unwrap_or_default(),
     };
@@ -267,8 +272,11 @@ async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
     })
 }
 
-async fn evaluate_with_routines(step: &Step<'_>) -> Result<Attempt, Error> {
-    let (mut transaction, env) = (Transaction::autocommit(), step.env.clone());
+async fn evaluate_with_routines(
+    step: &Step<'_>,
+    preview: Option<ReadView>,
+) -> Result<Attempt, Error> {
+    let (mut transaction, env) = (Transaction::autocommit().on(preview), step.env.clone());
     let StepResult::Pending(result) = transaction.run(Step { env, ..*step }).await? else {
         return Err(Error::internal("expected a write statement"));
     };

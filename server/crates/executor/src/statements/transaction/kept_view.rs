@@ -23,7 +23,10 @@ pub(super) struct KeptView {
 impl KeptView {
     pub fn now(engine: &Engine) -> Self {
         let taken_at = Instant::now();
-        let ReadView { snapshot, catalog } = ReadView::now(engine);
+        Self::new(ReadView::now(engine), taken_at)
+    }
+
+    pub fn new(ReadView { snapshot, catalog }: ReadView, taken_at: Instant) -> Self {
         let log = ReadLog::new(ReadTracking::Memberships);
         Self {
             catalog,

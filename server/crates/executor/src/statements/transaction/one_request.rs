@@ -1,7 +1,7 @@
 //! Runs BEGIN … COMMIT within one request. The client receives no result before the commit, so the transaction is
 //! simply evaluated again after a conflict.
 
-use kalam_engine::ConstraintChecks;
+use kalam_engine::{ConstraintChecks, ReadView};
 use kalam_link_core::SeqId;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
@@ -101,6 +101,7 @@ pub(crate) async fn evaluate(
     env: &StatementEnv<'_>,
     steps: &[Step<'_>],
     modes: TransactionModes,
+    preview: Option<ReadView>,
 ) -> Result<(Transaction, Vec<PendingResult>), Error> {
     // A routine must not see rows that violate a constraint, and can handle its own violations.
     let has_routines = steps
@@ -111,7 +112,7 @@ pub(crate) async fn evaluate(
     } else {
         ConstraintChecks::Deferred
     };
-    let mut transaction = Transaction::new(modes, checks);
+    let mut transaction = Transaction::new(modes, checks).on(preview);
     let (mut results, mut result_budget) = (Vec::with_capacity(steps.len()), env.result_budget);
     for (index, step) in steps.iter().enumerate() {
         let env = StatementEnv {
@@ -135,7 +136,7 @@ async fn dry_run(
     steps: &[Step<'_>],
     modes: TransactionModes,
 ) -> Result<Vec<StatementResult>, Error> {
-    let (_, results) = Box::pin(evaluate(env, steps, modes)).await?;
+    let (_, results) = Box::pin(evaluate(env, steps, modes, None)).await?;
     let unit = CommitUnit::Request { steps, modes };
     let results = unit.write_results(results, &SealedWrites::default())?;
     Ok(commit::finish(results, SeqId::ZERO))

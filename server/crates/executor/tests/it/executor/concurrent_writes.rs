@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use kalam_link_core::ErrorCode;
+use kalam_link_core::{ErrorCode, Role};
 use kalam_model::ServerError;
 use tokio::task::JoinSet;
 
-use crate::support::database::Db;
+use crate::support::database::{Db, caller};
 use crate::support::requests::root;
 
 async fn counter() -> Arc<Db> {
@@ -103,6 +103,69 @@ async fn i10_concurrent_transfers_preserve_the_total() {
     }
     let n = db.rows(&root(), "SELECT sum(n), max(n) FROM t").await;
     assert_eq!(n, r#"[["0","25"]]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn i12_a_result_without_a_write_waits_for_the_writes_that_it_has_read() {
+    for sql in [
+        "UPDATE t SET n = n + 1 WHERE id = 1 AND n < 5",
+        "UPDATE t SET n = n + 1 + 0 / (5 - n) WHERE id = 1",
+    ] {
+        let db = counter().await;
+        for _ in 0..10 {
+            let mut tasks = JoinSet::new();
+            for _ in 0..12 {
+                let db = Arc::clone(&db);
+                tasks.spawn(async move {
+                    let reply = db.try_run(&root(), sql, &[]).await;
+                    let has_written = reply.is_ok_and(|reply| reply.row_count == 1);
+                    let n = db.rows(&root(), "SELECT n FROM t WHERE id = 1").await;
+                    assert!(has_written || n == r#"[["5"]]"#, "{sql}: {n}");
+                    u64::from(has_written)
+                });
+            }
+            assert_eq!(tasks.join_all().await.iter().sum::<u64>(), 5, "{sql}");
+            db.run(&root(), "UPDATE t SET n = 0").await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn i10_concurrent_calls_keep_indexes_and_read_each_other_on_cold_rows() {
+    let db = Arc::new(Db::on_disk());
+    let setup = "CREATE SHARED TABLE t (id INT PRIMARY KEY, n BIGINT UNIQUE);
+        CREATE SHARED TABLE log (n BIGINT PRIMARY KEY, other BIGINT);
+        CREATE FUNCTION next(own INT) RETURNS BIGINT LANGUAGE plpgsql AS $$
+        DECLARE new_n BIGINT; BEGIN
+          UPDATE t SET n = (SELECT max(n) + 1 FROM t) WHERE id = own RETURNING n INTO new_n;
+          INSERT INTO log SELECT new_n, n FROM t WHERE id = 3 - own;
+          RETURN new_n;
+        END $$;
+        INSERT INTO t VALUES (1, -1), (2, 0); STORAGE FLUSH TABLE t";
+    db.run(&root(), setup).await;
+    let calls = (0..40).map(|index| format!("SELECT next({})", 1 + index % 4 / 3));
+    for result in race(&db, calls).await {
+        result.unwrap();
+    }
+    let log = "SELECT count(*), max(n), count(*) FILTER (WHERE other >= n) FROM log";
+    assert_eq!(db.rows(&root(), log).await, r#"[["40","40","0"]]"#);
+    assert_eq!(db.rows(&root(), "CHECK DATABASE").await, "[]");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_updates_that_keep_their_size_succeed_at_a_full_quota() {
+    let (db, ann) = (Arc::new(Db::open()), caller("ann", Role::User));
+    let setup = "CREATE USER ann WITH INTERNAL ROLE user; CREATE USER TABLE own (id INT PRIMARY KEY, n INT)";
+    db.run(&root(), setup).await;
+    db.run(&ann, "INSERT INTO own VALUES (1, 1)").await;
+    db.run(&root(), "ALTER USER ann SET QUOTA 1").await;
+    let mut tasks = JoinSet::new();
+    for _ in 0..50 {
+        let (db, ann) = (Arc::clone(&db), ann.clone());
+        tasks.spawn(async move { db.run(&ann, "UPDATE own SET n = n + 1 WHERE id = 1").await });
+    }
+    tasks.join_all().await;
+    assert_eq!(db.rows(&ann, "SELECT n FROM own").await, "[[51]]");
 }
 
 #[tokio::test(flavor = "multi_thread")]
