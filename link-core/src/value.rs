@@ -171,6 +171,7 @@ pub enum Value {
 
 impl Value {
     #[must_use]
+    #[inline]
     pub const fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
@@ -207,6 +208,7 @@ impl Value {
 
     /// Returns the size of the value's heap data in bytes, for enforcing memory limits.
     #[must_use]
+    #[inline]
     pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Text(text) | Self::Json(text) => text.len(),

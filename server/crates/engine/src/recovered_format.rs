@@ -8,11 +8,11 @@ pub fn raise_recovered_format(store: &Store) -> Result<(), kalam_store::Error> {
     let versions = system_records::TABLE_HISTORY.all(&store.snapshot())?;
     let mut batch = store.batch();
     if versions.iter().any(kalam_sql::table_needs_revised_rules) {
-        batch.use_format_14()?;
+        batch.use_format(14)?;
     } else if versions.iter().any(kalam_sql::table_calls_text_search) {
-        batch.use_format_10()?;
+        batch.use_format(10)?;
     } else if versions.iter().any(kalam_sql::table_is_extended) {
-        batch.use_format_8()?;
+        batch.use_format(8)?;
     } else {
         return Ok(());
     }

@@ -76,7 +76,10 @@ pub fn replace_unpaired_surrogates(json: &str) -> Cow<'_, str> {
     let unit =
         |at: usize| u16::from_str_radix(json.get(at..at + LENGTH)?.strip_prefix("\\u")?, 16).ok();
     let (mut replaced, mut at) = (Cow::Borrowed(json), 0);
-    while let Some(skipped) = json.get(at..).and_then(|rest| rest.find('\\')) {
+    while let Some(skipped) = json
+        .get(at..)
+        .and_then(|rest| memchr::memchr(b'\\', rest.as_bytes()))
+    {
         at += skipped;
         at += match unit(at) {
             Some(0xd800..=0xdbff) if matches!(unit(at + LENGTH), Some(0xdc00..=0xdfff)) => {

@@ -66,8 +66,11 @@ impl ScanBudget {
 
     #[inline]
     pub fn spend(&self, bytes: usize) -> Result<(), Error> {
-        let left = self.bytes.get().checked_sub(bytes);
-        self.bytes.set(left.ok_or(Error::TooMuchText)?);
+        // `ok_or` would construct and drop an error for every value.
+        let Some(left) = self.bytes.get().checked_sub(bytes) else {
+            return Err(Error::TooMuchText);
+        };
+        self.bytes.set(left);
         Ok(())
     }
 

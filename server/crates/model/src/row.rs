@@ -13,6 +13,7 @@ pub struct Row(pub Vec<Value>);
 impl Row {
     /// Returns the memory used by the row, for enforcing limits.
     #[must_use]
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.0
             .iter()

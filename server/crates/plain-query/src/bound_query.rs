@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{BytesEncoding, DataType, SeqId, Value};
 use kalam_model::Row;
-use kalam_sql::expr_tree::{Binder, Context, Node, Ty, TypedNode, read_column};
+use kalam_sql::expr_tree::{Binder, Context, Node, Ty, TypedNode};
 use kalam_sql::{Error, EvalContext, Limit, RowValues};
 use serde_json::Value as Json;
 
@@ -196,32 +196,45 @@ impl<'a> BoundQuery<'a> {
     }
 
     /// Evaluates one output for a row that [`sort_and_limit`](Self::sort_and_limit) returned.
-    #[inline]
     pub fn cell<'r>(
         &'r self,
         output: usize,
         seq: SeqId,
         row: &'r Row,
     ) -> Result<Cow<'r, Value>, Error> {
-        let output = self.block.outputs[output];
-        // Most outputs are columns, for which calling the evaluator would be most of the cost.
-        if let Node::Column(index) = self.exprs[output.0].node {
-            return read_column(&row.0, index, &self.budget);
+        self.eval(&self.exprs[self.block.outputs[output].0], seq, row)
+    }
+
+    /// Returns the result of [`cell`](Self::cell) if the output is a column that can be read. Most outputs are, and calling
+    /// the evaluator would be most of their cost.
+    #[inline]
+    #[must_use]
+    pub fn column_cell<'r>(&self, output: usize, row: &'r Row) -> Option<&'r Value> {
+        let Node::Column(index) = self.exprs[self.block.outputs[output].0].node else {
+            return None;
+        };
+        match row.0.get(index)? {
+            Value::Embedding(_) => None,
+            value => self.budget.charge_for(value).is_ok().then_some(value),
         }
-        self.eval(&self.exprs[output.0], seq, row)
     }
 
     fn row_values<'r>(&'r self, seq: SeqId, row: &'r Row) -> RowValues<'r> {
         RowValues::new(&row.0, seq).with_outer(&self.outer)
     }
 
+    #[inline(always)]
     fn eval<'r>(
         &'r self,
         expr: &'r TypedNode,
         seq: SeqId,
         row: &'r Row,
     ) -> Result<Cow<'r, Value>, Error> {
-        expr.eval(&self.row_values(seq, row), self.context()?)
+        let values = self.row_values(seq, row);
+        match expr.fixed_size_value(&values) {
+            Some(value) => Ok(Cow::Borrowed(value)),
+            None => expr.eval(&values, self.context()?),
+        }
     }
 
     fn context(&self) -> Result<Context<'_>, Error> {
@@ -240,16 +253,23 @@ impl<'a> BoundQuery<'a> {
     }
 
     /// Charges the budget for a value that is kept. Evaluating a constant or an embedding is free.
+    #[inline]
     fn copy(&self, value: Cow<'_, Value>) -> Result<Value, Error> {
         self.budget.spend(value.heap_bytes())?;
         Ok(value.into_owned())
     }
 
     /// Returns whether all conditions are true. Like AND, it stops only at one that is false.
+    #[inline]
     fn holds(&self, conditions: &[ExprId], seq: SeqId, row: &Row) -> Result<bool, Error> {
         let (values, mut holds) = (self.row_values(seq, row), true);
         for id in conditions {
-            match self.exprs[id.0].truth(&values, self.context()?)? {
+            let condition = &self.exprs[id.0];
+            let truth = match condition.simple_comparison(&values) {
+                None => condition.truth(&values, self.context()?)?,
+                truth => truth,
+            };
+            match truth {
                 Some(false) => return Ok(false),
                 truth => holds &= truth.is_some(),
             }

@@ -102,7 +102,7 @@ impl Run {
     }
 
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn entry(&self, position: usize) -> Entry<'_> {
         let slot = &self.slots[position];
         let row = |bytes, shared| CachedRow {

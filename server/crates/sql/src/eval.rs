@@ -58,6 +58,43 @@ impl<'c> Context<'c> {
 }
 
 impl TypedNode {
+    /// Returns the value of a column or a constant if its type has a fixed size. Such a value costs no budget, so a
+    /// loop over many rows can skip [`eval`](Self::eval).
+    #[inline(always)]
+    #[must_use]
+    pub fn fixed_size_value<'a>(&'a self, rows: &RowValues<'a>) -> Option<&'a Value> {
+        let value = match &self.node {
+            Node::Constant(value) => value,
+            Node::Column(index) => rows.current.get(*index)?,
+            Node::Outer(index) => rows.outer.get(*index)?,
+            _ => return None,
+        };
+        let has_contents = matches!(
+            value,
+            Value::Text(_) | Value::Json(_) | Value::Bytes(_) | Value::Embedding(_)
+        );
+        (!has_contents).then_some(value)
+    }
+
+    /// Returns the result of [`truth`](Self::truth) if the expression compares two keys or times of the same type.
+    #[inline]
+    #[must_use]
+    pub fn simple_comparison(&self, rows: &RowValues<'_>) -> Option<bool> {
+        let Node::Compare { operator, operands } = &self.node else {
+            return None;
+        };
+        let [left, right] = &**operands;
+        let order = match (left.fixed_size_value(rows)?, right.fixed_size_value(rows)?) {
+            (Value::BigInt(a), Value::BigInt(b)) | (Value::Timestamp(a), Value::Timestamp(b)) => {
+                a.cmp(b)
+            }
+            (Value::Int(a), Value::Int(b)) => a.cmp(b),
+            (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
+            _ => return None,
+        };
+        Some(operator.holds(order))
+    }
+
     pub fn eval<'a>(
         &'a self,
         rows: &RowValues<'a>,
@@ -165,7 +202,7 @@ impl TypedNode {
 }
 
 #[inline]
-pub fn read_column<'a>(
+fn read_column<'a>(
     row: &'a [Value],
     index: usize,
     budget: &ScanBudget,

@@ -96,6 +96,7 @@ impl<'a> RowValues<'a> {
     };
 
     #[must_use]
+    #[inline]
     pub const fn new(current: &'a [Value], seq: SeqId) -> Self {
         Self {
             current,
@@ -105,6 +106,7 @@ impl<'a> RowValues<'a> {
     }
 
     #[must_use]
+    #[inline]
     pub const fn with_outer(self, outer: &'a [Value]) -> Self {
         Self { outer, ..self }
     }

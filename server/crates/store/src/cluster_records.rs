@@ -33,19 +33,19 @@ pub fn level(reader: &impl Reader) -> Result<u32, Error> {
 /// needs this, because it has not applied the commands that raise the format.
 pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
     match level(batch)? {
-        ..=1 => batch.use_format_6(),
-        2 => batch.use_format_7(),
-        3 => batch.use_format_8(),
-        4 => batch.use_format_9(),
-        5 => batch.use_format_10(),
-        6 => batch.use_format_11(),
-        7 => batch.use_format_12(),
-        8 => batch.use_format_13(),
-        9 => batch.use_format_14(),
-        10..=12 => batch.use_format_15(),
-        13 => batch.use_format_16(),
-        14 => batch.use_format_17(),
-        15.. => batch.use_format_18(),
+        ..=1 => batch.use_format(6),
+        2 => batch.use_format(7),
+        3 => batch.use_format(8),
+        4 => batch.use_format(9),
+        5 => batch.use_format(10),
+        6 => batch.use_format(11),
+        7 => batch.use_format(12),
+        8 => batch.use_format(13),
+        9 => batch.use_format(14),
+        10..=12 => batch.use_format(15),
+        13 => batch.use_format(16),
+        14 => batch.use_format(17),
+        15.. => batch.use_format(18),
     }
 }
 
@@ -82,7 +82,7 @@ impl Identity {
 
     /// Stores the identity, which turns the database into a member's.
     pub fn write(&self, batch: &mut Batch) -> Result<(), Error> {
-        batch.use_format_6()?;
+        batch.use_format(6)?;
         IDENTITY.put(batch, &EmptyKey, self);
         AT_RISK.put(batch, &EmptyKey, &AtRisk::Applied);
         Ok(())

@@ -38,7 +38,7 @@ pub fn put_source_position(
     position: &SourcePosition,
 ) -> Result<(), Error> {
     if position.topic_id.is_some() || position.leader_epoch.is_some() {
-        batch.use_format_14()?;
+        batch.use_format(14)?;
     }
     SOURCE_POSITIONS.put(batch, &(source, position.partition), position);
     Ok(())

@@ -47,55 +47,6 @@ pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
 pub(crate) const FORMAT_VERSION: u32 = 18;
 
-/// A directory with a declared type or a hidden key has this version until it stores a record of version 18.
-pub(crate) const FORMAT_WITH_DECLARED_TYPES: u32 = 17;
-
-/// A directory with a routine has this version until it stores a record of version 17.
-pub(crate) const FORMAT_WITH_ROUTINES: u32 = 16;
-
-/// A directory with a record of version 15 has this version until its first routine or policy with `security_invoker`.
-pub(crate) const FORMAT_WITHOUT_ROUTINES: u32 = 15;
-
-/// A directory with a record of version 14 has this version until its first pack of STREAM rows or covering index.
-pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 14;
-
-/// A directory with a connector has this version until it stores a record of version 14.
-pub(crate) const FORMAT_WITH_CONNECTORS: u32 = 13;
-
-/// A directory of a split cluster has this version until its first connector.
-pub(crate) const FORMAT_WITH_GROUPS: u32 = 12;
-
-/// A directory with a FILE column has this version until its cluster is split.
-pub(crate) const FORMAT_WITH_FILES: u32 = 11;
-
-/// A directory with a search index or a text search function has this version until it gets its first FILE column.
-pub(crate) const FORMAT_WITH_SEARCH: u32 = 10;
-
-/// A directory with a policy on any column, a column privilege or a job for all users has this version until it stores a
-/// record of version 10.
-pub(crate) const FORMAT_WITH_PRIVILEGES: u32 = 9;
-
-/// A directory with a constraint or a serial column has this version until it stores a record of version 9.
-pub(crate) const FORMAT_WITH_CONSTRAINTS: u32 = 8;
-
-/// A directory with a truncation or a quota has this version until it stores a record of version 8.
-pub(crate) const FORMAT_WITH_QUOTAS: u32 = 7;
-
-/// The directory of a cluster member has this version until it stores a record of version 7.
-pub(crate) const FORMAT_WITH_CLUSTER: u32 = 6;
-
-/// A directory with records of version 5 has this version until it becomes part of a cluster.
-pub(crate) const FORMAT_WITHOUT_CLUSTER: u32 = 5;
-
-/// A directory with policies, topics, API keys or OIDC accounts has this version until it stores a record of version 5.
-pub(crate) const FORMAT_WITH_POLICIES: u32 = 4;
-
-/// A directory with indexes has this version until it gets its first policy, topic, API key or OIDC account.
-pub(crate) const FORMAT_WITH_INDEXES: u32 = 3;
-
-/// A directory with segments or storages has this version until it gets its first index.
-pub(crate) const FORMAT_WITHOUT_INDEXES: u32 = 2;
-
 /// A new directory has this version, which older servers can open, until it gets its first segment, storage or index.
 const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 

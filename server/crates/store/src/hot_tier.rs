@@ -138,7 +138,7 @@ pub fn insert_new(
         log.add_key(slice, key);
     }
     let index_key = slice.index_key(key);
-    let is_free = batch.get(Family::Keys, &index_key)?.is_none();
+    let is_free = batch.is_unused(slice, &index_key)?;
     if is_free {
         put(batch, slice, seq, index_key, row);
     }

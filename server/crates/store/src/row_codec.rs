@@ -108,39 +108,30 @@ pub(crate) fn encoded_bytes(layouts: &Layouts, row: &Row) -> usize {
 
 /// Decodes a row of any version into the current columns.
 pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
-    let stored = StoredRow::parse(layouts, bytes)?;
-    let width = layouts.current().columns.len();
-    let mut row = Vec::with_capacity(width);
-    for column in 0..width {
-        row.push(stored.value(layouts, column)?);
-    }
-    Ok(Row(row))
+    decode_at(layouts, bytes, 0..layouts.current().columns.len())
 }
 
-/// Decodes only `columns`, which must be in ascending order, and leaves the other values NULL.
+/// Decodes only `columns`, which must be distinct, and leaves the other values NULL.
 pub(crate) fn decode_partly(
     layouts: &Layouts,
     bytes: &[u8],
     columns: &[usize],
 ) -> Result<Row, Error> {
-    let (stored, width) = (
-        StoredRow::parse(layouts, bytes)?,
-        layouts.current().columns.len(),
-    );
-    let mut row = Vec::with_capacity(width);
-    for &column in columns {
-        fill_with_nulls(&mut row, column);
-        row.push(stored.value(layouts, column)?);
-    }
-    fill_with_nulls(&mut row, width);
-    Ok(Row(row))
+    decode_at(layouts, bytes, columns.iter().copied())
 }
 
 #[inline]
-fn fill_with_nulls(row: &mut Vec<Value>, width: usize) {
-    while row.len() < width {
-        row.push(Value::Null);
+fn decode_at(
+    layouts: &Layouts,
+    bytes: &[u8],
+    columns: impl Iterator<Item = usize>,
+) -> Result<Row, Error> {
+    let stored = StoredRow::parse(layouts, bytes)?;
+    let mut row = Vec::from_iter(layouts.current().columns.iter().map(|_| Value::Null));
+    for column in columns {
+        stored.read(layouts, column, &mut row[column])?;
     }
+    Ok(Row(row))
 }
 
 /// Decodes the current columns at the positions in `projection`.
@@ -239,7 +230,7 @@ impl<'a> StoredRow<'a> {
     }
 
     /// Returns the end offset of the first `count` values in the variable area.
-    #[inline]
+    #[inline(always)]
     fn end(&self, count: usize) -> usize {
         let Some(index) = count.checked_sub(1) else {
             return 0;
@@ -254,7 +245,7 @@ impl<'a> StoredRow<'a> {
     }
 
     /// Returns the bytes of a value, or `None` if it is NULL.
-    #[inline]
+    #[inline(always)]
     fn bytes(&self, column_layout: &ColumnLayout) -> Result<Option<&'a [u8]>, Error> {
         if bit(self.bitmap, column_layout.null_bit) {
             return Ok(None);
@@ -273,53 +264,62 @@ impl<'a> StoredRow<'a> {
     }
 
     /// Decodes the value of a column of the current version.
-    #[inline(always)]
+    #[inline]
     fn value(&self, layouts: &Layouts, column: usize) -> Result<Value, Error> {
+        let mut value = Value::Null;
+        self.read(layouts, column, &mut value).map(|()| value)
+    }
+
+    /// Works like [`value`](Self::value), but replaces a NULL. Moving a value out of a `Result` costs more than decoding it.
+    #[inline(always)]
+    fn read(&self, layouts: &Layouts, column: usize, target: &mut Value) -> Result<(), Error> {
         let Some(column_layout) = &self.layout.sources[column] else {
-            return Ok(layouts.initial(column).clone());
+            target.clone_from(layouts.initial(column));
+            return Ok(());
         };
-        match self.bytes(column_layout)? {
-            None => Ok(Value::Null),
-            Some(bytes) => {
-                let value = read_value(column_layout.data_type, bytes)?;
-                let data_type = layouts.current().columns[column].data_type;
-                if column_layout.data_type == data_type {
-                    Ok(value)
-                } else {
-                    widen_stored(value, data_type)
-                }
-            }
+        let Some(bytes) = self.bytes(column_layout)? else {
+            return Ok(());
+        };
+        read_value(column_layout.data_type, bytes, target)?;
+        let data_type = || layouts.current().columns[column].data_type;
+        if !std::ptr::eq(self.layout, layouts.newest()) && column_layout.data_type != data_type() {
+            *target = widen_stored(std::mem::replace(target, Value::Null), data_type())?;
         }
+        Ok(())
     }
 }
 
+#[inline(never)]
 fn widen_stored(value: Value, data_type: DataType) -> Result<Value, Error> {
     widen(value, data_type).ok_or(corrupt("a value does not match its column type"))
 }
 
+/// Decodes a value into `target`, which must be NULL.
 #[inline(always)]
-fn read_value(data_type: DataType, bytes: &[u8]) -> Result<Value, Error> {
-    Ok(match data_type {
-        DataType::Boolean => Value::Boolean(read_boolean(bytes)?),
-        DataType::SmallInt => Value::SmallInt(i16::from_le_bytes(array(bytes)?)),
-        DataType::Int => Value::Int(i32::from_le_bytes(array(bytes)?)),
-        DataType::BigInt => Value::BigInt(i64::from_le_bytes(array(bytes)?)),
-        DataType::Float => Value::Float(f32::from_le_bytes(array(bytes)?)),
-        DataType::Double => Value::Double(f64::from_le_bytes(array(bytes)?)),
-        DataType::Decimal { scale, .. } => {
-            let decimal = Decimal::new(read_unscaled(bytes)?, scale);
-            Value::Decimal(decimal.ok_or(corrupt("decimal has more than 38 digits"))?)
-        }
-        DataType::Text => Value::Text(read_text(bytes)?.to_owned()),
-        DataType::Timestamp => Value::Timestamp(i64::from_le_bytes(array(bytes)?)),
-        DataType::DateTime => Value::DateTime(i64::from_le_bytes(array(bytes)?)),
-        DataType::Date => Value::Date(i32::from_le_bytes(array(bytes)?)),
-        DataType::Time => Value::Time(i64::from_le_bytes(array(bytes)?)),
-        DataType::Json | DataType::File => Value::Json(read_text(bytes)?.to_owned()),
-        DataType::Bytes => Value::Bytes(bytes.to_vec()),
-        DataType::Uuid => Value::Uuid(array(bytes)?),
-        DataType::Embedding(length) => Value::Embedding(read_floats(bytes, length)?.collect()),
-    })
+fn read_value(data_type: DataType, bytes: &[u8], target: &mut Value) -> Result<(), Error> {
+    let mut set = |value| std::mem::forget(std::mem::replace(target, value));
+    match data_type {
+        DataType::Boolean => set(Value::Boolean(read_boolean(bytes)?)),
+        DataType::SmallInt => set(Value::SmallInt(i16::from_le_bytes(array(bytes)?))),
+        DataType::Int => set(Value::Int(i32::from_le_bytes(array(bytes)?))),
+        DataType::BigInt => set(Value::BigInt(i64::from_le_bytes(array(bytes)?))),
+        DataType::Float => set(Value::Float(f32::from_le_bytes(array(bytes)?))),
+        DataType::Double => set(Value::Double(f64::from_le_bytes(array(bytes)?))),
+        DataType::Decimal { scale, .. } => match Decimal::new(read_unscaled(bytes)?, scale) {
+            Some(decimal) => set(Value::Decimal(decimal)),
+            None => return Err(corrupt("decimal has more than 38 digits")),
+        },
+        DataType::Text => set(Value::Text(read_text(bytes)?.to_owned())),
+        DataType::Timestamp => set(Value::Timestamp(i64::from_le_bytes(array(bytes)?))),
+        DataType::DateTime => set(Value::DateTime(i64::from_le_bytes(array(bytes)?))),
+        DataType::Date => set(Value::Date(i32::from_le_bytes(array(bytes)?))),
+        DataType::Time => set(Value::Time(i64::from_le_bytes(array(bytes)?))),
+        DataType::Json | DataType::File => set(Value::Json(read_text(bytes)?.to_owned())),
+        DataType::Bytes => set(Value::Bytes(bytes.to_vec())),
+        DataType::Uuid => set(Value::Uuid(array(bytes)?)),
+        DataType::Embedding(length) => set(Value::Embedding(read_floats(bytes, length)?.collect())),
+    }
+    Ok(())
 }
 
 fn read_boolean(bytes: &[u8]) -> Result<bool, Error> {
@@ -337,7 +337,12 @@ fn read_unscaled(bytes: &[u8]) -> Result<i128, Error> {
     Ok(i128::from_le_bytes(array(bytes)?))
 }
 
+#[inline]
 fn read_text(bytes: &[u8]) -> Result<&str, Error> {
+    if bytes.is_ascii() {
+        // SAFETY: ASCII is valid UTF-8. Checking for it takes a fraction of the time.
+        return Ok(unsafe { std::str::from_utf8_unchecked(bytes) });
+    }
     std::str::from_utf8(bytes).map_err(|_| NOT_UTF8)
 }
 

@@ -5,6 +5,7 @@
 
 mod conflicts;
 mod preview;
+mod unused_keys;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
@@ -18,13 +19,7 @@ pub use conflicts::{ReadSet, WrittenKeys};
 use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
-use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONNECTORS, FORMAT_WITH_CONSTRAINTS,
-    FORMAT_WITH_DECLARED_TYPES, FORMAT_WITH_FILES, FORMAT_WITH_GROUPS, FORMAT_WITH_INDEXES,
-    FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_ROUTINES,
-    FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, FORMAT_WITHOUT_PACKS,
-    FORMAT_WITHOUT_ROUTINES, Family, Reader, StoreState, Visit,
-};
+use crate::db::{FORMAT_VERSION, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::hot_tier::Direction;
 use crate::key_encoding::Slice;
@@ -67,6 +62,7 @@ pub struct Batch {
     over: Option<Snapshot>,
     /// The last [preview](Self::preview), which also takes all later writes.
     preview: Option<Snapshot>,
+    unused: unused_keys::UnusedKeys,
     may_change_cached_records: bool,
 }
 
@@ -121,6 +117,7 @@ impl Batch {
             encoded: None,
             over: None,
             preview: None,
+            unused: Default::default(),
             may_change_cached_records: false,
         }
     }
@@ -264,101 +261,10 @@ impl Batch {
         Ok(())
     }
 
-    /// Raises the storage format to 2 with this commit, so that servers without a cold tier reject the directory (I11).
-    pub fn use_cold_tier(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITHOUT_INDEXES)
-    }
-
-    /// Raises the storage format to 3. Servers without index support must reject the directory, because their writes
-    /// would not update the indexes.
-    pub fn use_indexes(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_INDEXES)
-    }
-
-    /// Raises the storage format to 4. Servers without policies, topics, API keys and OIDC accounts must reject the
-    /// directory, because they would return rows that a policy hides and omit changes from topics.
-    pub fn use_format_4(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_POLICIES)
-    }
-
-    /// Raises the storage format to 5, so that servers that know only formats 1 to 4 reject the directory. Call it
-    /// before storing a record that they would misread.
-    pub fn use_format_5(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITHOUT_CLUSTER)
-    }
-
-    /// Raises the storage format to 6, so that servers without cluster support reject the directory. A cluster member
-    /// has this format from the start, so that `apply` never depends on the format of its own node (I2).
-    pub fn use_format_6(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_CLUSTER)
-    }
-
-    /// Raises the storage format to 7, so that servers that know only formats 1 to 6 reject the directory. Call it
-    /// before storing a record that they would misread.
-    pub fn use_format_7(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_QUOTAS)
-    }
-
-    /// Raises the storage format to 8, so that servers that know only formats 1 to 7 reject the directory. Call it
-    /// before storing a record that they would misread.
-    pub fn use_format_8(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_CONSTRAINTS)
-    }
-
-    /// Raises the storage format to 9, so that servers that know only formats 1 to 8 reject the directory. Call it
-    /// before storing a record that they would misread.
-    pub fn use_format_9(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_PRIVILEGES)
-    }
-
-    /// Raises the storage format to 10, so that servers that know only formats 1 to 9 reject the directory. Call it
-    /// before storing a record that they would misread.
-    pub fn use_format_10(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_SEARCH)
-    }
-
-    /// Raises the storage format to 11, so that servers without FILE columns reject the directory.
-    pub fn use_format_11(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_FILES)
-    }
-
-    /// Raises the storage format to 12, so that servers with only one Raft group reject the directory.
-    pub fn use_format_12(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_GROUPS)
-    }
-
-    /// Raises the storage format to 13, so that servers without connectors reject the directory.
-    pub fn use_format_13(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_CONNECTORS)
-    }
-
-    /// Raises the storage format to 14, so that servers below cluster level 9 reject the directory.
-    pub fn use_format_14(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITHOUT_PACKS)
-    }
-
-    /// Raises the storage format to 15, so that servers without packs of STREAM rows and covering indexes reject the
-    /// directory.
-    pub fn use_format_15(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITHOUT_ROUTINES)
-    }
-
-    /// Raises the storage format to 16, so that servers without routines and triggers reject the directory.
-    pub fn use_format_16(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_ROUTINES)
-    }
-
-    /// Raises the storage format to 17, so that servers without declared types and hidden keys reject the directory.
-    pub fn use_format_17(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_WITH_DECLARED_TYPES)
-    }
-
-    /// Raises the storage format to 18, so that servers below cluster level 15 reject the directory.
-    pub fn use_format_18(&mut self) -> Result<(), Error> {
-        self.raise_format(FORMAT_VERSION)
-    }
-
-    fn raise_format(&mut self, version: u32) -> Result<(), Error> {
+    /// Raises the storage format with this commit, so that servers that know only earlier formats reject the directory (I11).
+    /// Call it before storing a record that they would misread. `docs/internals/storage.md` lists the formats.
+    pub fn use_format(&mut self, version: u32) -> Result<(), Error> {
+        debug_assert!(version <= FORMAT_VERSION);
         if self.over.is_some() {
             return Ok(());
         }

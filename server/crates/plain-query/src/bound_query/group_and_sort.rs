@@ -145,9 +145,19 @@ impl BoundQuery<'_> {
         keys: &[ExprId],
         rows: Rows,
     ) -> Result<(Vec<GroupedRow>, usize), Error> {
-        let (mut grouped, mut groups) = (Vec::with_capacity(rows.len()), BTreeMap::new());
+        let (mut grouped, mut groups) = (
+            Vec::<GroupedRow>::with_capacity(rows.len()),
+            BTreeMap::new(),
+        );
         let mut key = GroupKey(Vec::new());
         for (seq, row) in rows {
+            // The rows of a join come in runs of one group.
+            if let Some(&(group, last_seq, ref last_row)) = grouped.last()
+                && self.has_equal_keys(keys, (seq, &row), (last_seq, last_row))
+            {
+                grouped.push((group, seq, row));
+                continue;
+            }
             key.0.clear();
             for id in keys {
                 key.0
@@ -160,6 +170,15 @@ impl BoundQuery<'_> {
             grouped.push((group, seq, row));
         }
         Ok((grouped, groups.len()))
+    }
+
+    /// Returns true if two rows have equal keys, and that is quick to see.
+    fn has_equal_keys(&self, keys: &[ExprId], a: (SeqId, &Row), b: (SeqId, &Row)) -> bool {
+        let (a, b) = (self.row_values(a.0, a.1), self.row_values(b.0, b.1));
+        keys.iter().map(|id| &self.exprs[id.0]).all(|key| {
+            let own = key.fixed_size_value(&a);
+            own.is_some() && own == key.fixed_size_value(&b)
+        })
     }
 
     /// Computes an aggregate for each of `count` groups.

@@ -122,6 +122,8 @@ impl BoundQuery<'_> {
             joined.push((seq, row));
             Ok(())
         };
+        row.0
+            .reserve_exact(source.columns.end.saturating_sub(row.0.len()));
         let (mut candidates, mut has_match) = (candidates.peekable(), false);
         while let Some(candidate) = candidates.next() {
             self.budget.spend(candidate.memory_bytes())?;

@@ -112,7 +112,8 @@ fn written_bytes(array: &ArrayRef) -> usize {
 pub fn append_value(field: &Field, value: &Value, encoding: BytesEncoding, out: &mut Vec<u8>) {
     match value {
         Value::Json(array) if field.is_array() => out.extend_from_slice(array.as_bytes()),
-        _ => append_cell(&encoding.apply(value), out),
+        Value::Bytes(_) => append_cell(&encoding.apply(value), out),
+        _ => append_cell(value, out),
     }
 }
 

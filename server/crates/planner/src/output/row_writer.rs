@@ -86,6 +86,11 @@ impl<'a> RowWriter<'a> {
         }
     }
 
+    /// Makes room for rows of about this size.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.out.reserve_exact(bytes);
+    }
+
     #[inline]
     pub fn begin_row(&mut self) -> Result<(), Error> {
         self.row_count += 1;
@@ -101,7 +106,7 @@ impl<'a> RowWriter<'a> {
         self.budget.check(self.row_count, self.len())
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn value(&mut self, index: usize, value: &Value) -> Result<(), Error> {
         let field = &self.fields[index];
         match self.format {

@@ -147,7 +147,7 @@ fn has_own_syntax(field: &Field) -> bool {
     )
 }
 
-#[inline]
+#[inline(always)]
 fn put(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);
@@ -170,12 +170,14 @@ fn with_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Option<()>
 #[inline]
 fn text_value(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> Option<()> {
     use DataType as T;
-    let integer = |number: i64, out: &mut Vec<u8>| serde_json::to_writer(out, &number).ok();
+    let integer = |number: i64, out: &mut Vec<u8>| {
+        out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes())
+    };
     match (data_type, value) {
         (T::Boolean, Value::Boolean(flag)) => out.push(if *flag { b't' } else { b'f' }),
-        (T::SmallInt, Value::SmallInt(number)) => integer((*number).into(), out)?,
-        (T::Int, Value::Int(number)) => integer((*number).into(), out)?,
-        (T::BigInt, Value::BigInt(number)) => integer(*number, out)?,
+        (T::SmallInt, Value::SmallInt(number)) => integer((*number).into(), out),
+        (T::Int, Value::Int(number)) => integer((*number).into(), out),
+        (T::BigInt, Value::BigInt(number)) => integer(*number, out),
         (T::Timestamp | T::DateTime, Value::Timestamp(micros) | Value::DateTime(micros))
         | (T::Time, Value::Time(micros)) => time::append(*micros, &types::pg_type(data_type), out)?,
         (T::Date, Value::Date(days)) => {

@@ -90,6 +90,8 @@ pub struct Prepared {
     direct: RwLock<Option<Arc<DirectPlan>>>,
     /// The sources of a query, and the catalog in which they were resolved.
     sources: RwLock<(Weak<Catalog>, Option<Arc<QuerySources>>)>,
+    /// Whether the statement uses a per-user table, and the version of the catalog in which it does.
+    uses_private_rows: RwLock<Option<(u64, bool)>>,
     /// The parts of a statement with writes inside WITH.
     cte_parts: OnceLock<Vec<Prepared>>,
     /// The program of a call, for one version of the catalog.
@@ -104,6 +106,7 @@ impl Prepared {
             plan: RwLock::new(None),
             direct: RwLock::new(None),
             sources: RwLock::default(),
+            uses_private_rows: RwLock::new(None),
             cte_parts: OnceLock::new(),
             call: RwLock::new(None),
         }
@@ -226,6 +229,19 @@ impl Prepared {
             query_sources::resolve_for_any_caller(catalog, namespace, query).map(Arc::new);
         *self.sources.write() = (Arc::downgrade(catalog), sources.clone());
         sources
+    }
+
+    /// Returns whether the statement uses a per-user table. `resolve` finds that out once for each version of the catalog.
+    pub fn uses_private_rows(&self, catalog: &Catalog, resolve: impl FnOnce() -> bool) -> bool {
+        let known = *self.uses_private_rows.read();
+        match known {
+            Some((version, is_used)) if version == catalog.version() => is_used,
+            _ => {
+                let is_used = resolve();
+                *self.uses_private_rows.write() = Some((catalog.version(), is_used));
+                is_used
+            }
+        }
     }
 
     /// Fails unless the request supplies exactly the parameters that the statement uses.

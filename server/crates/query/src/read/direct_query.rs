@@ -35,6 +35,9 @@ pub(super) use long_run::{LongRead, RowLimit};
 /// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
 const NODES_MAX: usize = 500_000;
 
+/// The average memory of a row from which the size of a result is computed in advance.
+const LARGE_ROW_BYTES: usize = 512;
+
 /// The outcome of a direct read that has not failed.
 pub(crate) type Attempt<T> = Result<T, Fallback>;
 
@@ -45,6 +48,8 @@ pub(crate) struct DirectRows<'a> {
     rows: Rows,
     accesses: Vec<Access>,
     rows_read: usize,
+    /// Whether the result's buffer would have to grow several times.
+    has_large_rows: bool,
 }
 
 /// A direct read that is ready to fetch its rows.
@@ -220,6 +225,7 @@ fn into_attempt<T>(outcome: Result<T, FetchError>) -> Result<Attempt<T>, Error> 
 
 /// Falls back if a column with the flag NOT NULL is NULL. The planner may have derived the flag from the parameters of the
 /// execution that it described.
+#[inline]
 fn check_not_null(field: &Field, value: &Value) -> Result<(), Fallback> {
     if value.is_null() && field.flags.contains(&FieldFlag::NotNull) {
         return Err(Fallback::OtherTypes);
@@ -244,6 +250,8 @@ impl<'a> BoundRead<'a> {
             rows,
             accesses: runner.accesses,
             rows_read: runner.budget.rows_read(),
+            has_large_rows: runner.budget.working_bytes()
+                > runner.budget.rows_read() * LARGE_ROW_BYTES,
         })
     }
 }
@@ -253,12 +261,22 @@ impl DirectRows<'_> {
         env.result_budget.check(self.rows.len() as u64, 0)?;
         let columns = self.plan.columns();
         let mut out = env.row_writer(&columns, self.rows.len());
+        if self.has_large_rows {
+            out.reserve(block_runner::memory_bytes(&self.rows));
+        }
         for (seq, row) in &self.rows {
             out.begin_row()?;
             for (index, field) in columns.iter().enumerate() {
-                let cell = self.query.cell(index, *seq, row)?;
-                check_not_null(field, &cell)?;
-                out.value(index, &cell)?;
+                let computed;
+                let cell = match self.query.column_cell(index, row) {
+                    Some(value) => value,
+                    None => {
+                        computed = self.query.cell(index, *seq, row)?;
+                        &*computed
+                    }
+                };
+                check_not_null(field, cell)?;
+                out.value(index, cell)?;
             }
             out.end_row();
         }

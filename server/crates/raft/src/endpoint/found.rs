@@ -17,7 +17,7 @@ impl<E: Environment> Endpoint<E> {
     /// node's.
     pub(super) async fn begin_founding(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_format_6()?;
+        batch.use_format(6)?;
         CLUSTER.put(&mut batch, &EmptyKey, &self.new_cluster()?);
         Ok(self.environment.commit_synced(batch).await?)
     }

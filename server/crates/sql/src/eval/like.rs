@@ -20,6 +20,16 @@ pub(crate) fn matches(
     sensitivity: CaseSensitivity,
     budget: &ScanBudget,
 ) -> Result<bool, Error> {
+    let is_plain = |part: &&str| {
+        (part.chars()).all(|character| !matches!(character, '%' | '_') && character != escape)
+    };
+    if matches!(sensitivity, CaseSensitivity::Sensitive)
+        && escape != '%'
+        && let Some(rest) = pattern.strip_prefix('%')
+        && let Some(literal) = rest.strip_suffix('%').filter(is_plain)
+    {
+        return Ok(text.contains(literal));
+    }
     let text = match sensitivity {
         CaseSensitivity::Sensitive => Cow::Borrowed(text),
         CaseSensitivity::Insensitive if text.is_ascii() => Cow::Owned(text.to_ascii_lowercase()),

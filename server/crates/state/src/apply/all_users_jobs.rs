@@ -127,7 +127,7 @@ fn start(batch: &mut Batch, mut job: AllUsersJob, statement: Vec<u8>) -> Result<
     }
     job.number = jobs.last().map_or(0, |newest| newest.number + 1);
     job.progress = JobProgress::default();
-    batch.use_format_9()?;
+    batch.use_format(9)?;
     JOBS.put(batch, &job.id, &job);
     STATEMENTS.put(batch, &job.id, &statement);
     Ok(())

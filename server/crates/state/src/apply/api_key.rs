@@ -22,7 +22,7 @@ pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<ApplyResult, App
     if keys.len() >= ApiKey::COUNT_MAX {
         return Err(Rejection::ListFull.into());
     }
-    batch.use_format_4()?;
+    batch.use_format(4)?;
     system_records::API_KEYS.put(batch, &key.id, key);
     Ok(ApplyResult::Done)
 }

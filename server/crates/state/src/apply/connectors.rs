@@ -151,9 +151,9 @@ impl Applier {
                 .table_by_number(table)
                 .ok_or(Rejection::Stale)?;
         }
-        batch.use_format_13()?;
+        batch.use_format(13)?;
         if def.schedule().is_some() {
-            batch.use_format_16()?;
+            batch.use_format(16)?;
         }
         CONNECTORS.put(batch, &def.id, def);
         self.topic_of(def)?

@@ -169,7 +169,7 @@ impl Applier {
             add_primary_key::take_index(batch, stored, table)?;
         }
         if table.policies.is_some() {
-            batch.use_format_4()?;
+            batch.use_format(4)?;
         }
         store_table(batch, table)
     }
@@ -216,7 +216,7 @@ impl Applier {
             .into());
         }
         if !view.bindings.is_empty() {
-            batch.use_format_5()?;
+            batch.use_format(5)?;
         }
         system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
@@ -286,31 +286,31 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
         || !table.constraints.is_empty()
         || kalam_sql::table_is_extended(table)
     {
-        batch.use_format_8()?;
+        batch.use_format(8)?;
     }
     if kalam_sql::table_needs_revised_rules(table) {
-        batch.use_format_14()?;
+        batch.use_format(14)?;
     }
     if kalam_sql::table_calls_text_search(table) {
-        batch.use_format_10()?;
+        batch.use_format(10)?;
     }
     if table.has_file_column() {
-        batch.use_format_11()?;
+        batch.use_format(11)?;
     }
     if table.needs_format_9() {
-        batch.use_format_9()?;
+        batch.use_format(9)?;
     }
     if table.has_auto_policy() {
-        batch.use_format_18()?;
+        batch.use_format(18)?;
     }
     if table.needs_format_16() {
-        batch.use_format_16()?;
+        batch.use_format(16)?;
     }
     if kalam_sql::table_needs_level_14(table) {
-        batch.use_format_17()?;
+        batch.use_format(17)?;
     }
     if table.has_char_column() {
-        batch.use_format_18()?;
+        batch.use_format(18)?;
     }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);

@@ -25,7 +25,7 @@ impl Applier {
             ROUTINES.delete(batch, id);
         }
         for routine in &change.routines {
-            batch.use_format_16()?;
+            batch.use_format(16)?;
             ROUTINES.put(batch, &routine.id, routine);
         }
         let next = self.catalog.with_change(change);
@@ -35,11 +35,11 @@ impl Applier {
         }
         for one in &change.enums {
             let namespace = next.namespace(&one.id.namespace).ok_or(Rejection::Stale)?;
-            batch.use_format_17()?;
+            batch.use_format(17)?;
             NAMESPACES.put(batch, &namespace.name, namespace);
         }
         if !change.extensions.is_empty() {
-            batch.use_format_17()?;
+            batch.use_format(17)?;
             for namespace in next.namespaces() {
                 NAMESPACES.put(batch, &namespace.name, namespace);
             }

@@ -73,7 +73,7 @@ impl Applier {
             .filter(|def| def.method.analyzer().is_some() && def.analyzer_version != version)
             .ok_or(Rejection::Stale)?;
         def.analyzer_version = version;
-        batch.use_format_14()?;
+        batch.use_format(14)?;
         system_records::INDEXES.put(batch, &(table, index), &def.unbuilt());
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -92,7 +92,7 @@ impl Applier {
             state: IndexState::Rebuilding,
             ..ready.ok_or(Rejection::Stale)?
         };
-        batch.use_format_14()?;
+        batch.use_format(14)?;
         system_records::INDEXES.put(batch, &(table, index), &def);
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -134,24 +134,24 @@ pub(super) fn store_new_index(
 ) -> Result<IndexDef, ApplyError> {
     let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
     index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
-    batch.use_indexes()?;
+    batch.use_format(3)?;
     if !index.method.is_btree() {
-        batch.use_format_10()?;
+        batch.use_format(10)?;
     }
     if !index.analyzer_version.is_first() {
-        batch.use_format_14()?;
+        batch.use_format(14)?;
     }
     if !index.included.is_empty() {
-        batch.use_format_15()?;
+        batch.use_format(15)?;
     }
     if index.origin == IndexOrigin::OwnerColumn {
-        batch.use_format_16()?;
+        batch.use_format(16)?;
     }
     if index.declared.is_some() {
-        batch.use_format_17()?;
+        batch.use_format(17)?;
     }
     if !index.origin.is_statement() {
-        batch.use_format_8()?;
+        batch.use_format(8)?;
     }
     system_records::INDEXES.put(batch, &(index.table, index.number), &index);
     Ok(index)

@@ -37,7 +37,7 @@ impl Applier {
         }
         self.check_topics_fit(&table)?;
         policy_dependencies::check_rename(&self.catalog, old)?;
-        batch.use_format_8()?;
+        batch.use_format(8)?;
         system_records::TABLES.delete(batch, &old.id);
         store_table(batch, &table)?;
         let from = old.id.clone();

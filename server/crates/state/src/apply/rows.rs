@@ -74,7 +74,7 @@ impl<'a> SliceWriter<'a> {
     /// Packs the new rows if this is a STREAM table. Call [`flush`](Self::flush) after the last mutation.
     pub fn pack_rows(&mut self, batch: &mut Batch) -> Result<(), ApplyError> {
         if self.layouts.current().kind == TableKind::Stream {
-            batch.use_format_15()?;
+            batch.use_format(15)?;
             self.packs = Some((PackWriter::new(self.slice, self.ttl_seconds()), Vec::new()));
         }
         Ok(())

@@ -42,7 +42,7 @@ impl Applier {
         if is_taken || seqs.last > self.last_seq || !is_valid_segment_range(batch, &slice, seqs)? {
             return Err(Rejection::Stale.into());
         }
-        batch.use_cold_tier()?;
+        batch.use_format(2)?;
         self.abandon_segments(batch, |other| *other == slice)?;
         self.last_seq = self.unique_seq_from(SeqId(self.last_seq.0 + 1));
         let pending = PendingSegment {
@@ -281,7 +281,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_cold_tier()?;
+        batch.use_format(2)?;
         system_records::STORAGES.put(batch, &storage.id, storage);
         if let Some(buckets) = &mut self.cluster_buckets {
             buckets.remove(&storage.id);

@@ -48,7 +48,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_format_12()?;
+        batch.use_format(12)?;
         raft_groups::LAYOUT.put(batch, &EmptyKey, &layout);
         for group in layout.user_groups() {
             self.copy_state_to(batch, group.data())?;

@@ -50,19 +50,19 @@ impl Applier {
         partition_of(&def, 0)?;
         self.check_sources(&def)?;
         self.check_upsert_sinks(batch, &def)?;
-        batch.use_format_4()?;
+        batch.use_format(4)?;
         if def.sources.iter().any(|source| self.is_extended(source)) {
-            batch.use_format_8()?;
+            batch.use_format(8)?;
         }
         for condition in def.sources.iter().flat_map(|source| &source.condition) {
             if kalam_sql::needs_level_14(condition) {
-                batch.use_format_17()?;
+                batch.use_format(17)?;
             } else if kalam_sql::calls_text_search(condition) {
-                batch.use_format_10()?;
+                batch.use_format(10)?;
             }
         }
         if def.sources.iter().any(|source| !source.rules.is_original()) {
-            batch.use_format_14()?;
+            batch.use_format(14)?;
         }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))

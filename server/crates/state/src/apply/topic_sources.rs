@@ -179,7 +179,7 @@ impl MessageWriter {
             };
             if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
                 // An older server would deliver an administrator's rows to every service.
-                batch.use_format_5()?;
+                batch.use_format(5)?;
             }
             self.bytes += message.bytes();
             if message.payload.len() > TopicDef::MESSAGE_BYTES_MAX

@@ -39,7 +39,7 @@ pub(super) fn truncate(
 ) -> Result<(), ApplyError> {
     clear_slice(batch, slice, indexes)?;
     // An older server would ignore the floor, and let subscribers resume with rows that no longer exist.
-    batch.use_format_7()?;
+    batch.use_format(7)?;
     TRUNCATIONS.put(batch, &(slice.table(), slice.clone()), &seq);
     Ok(())
 }

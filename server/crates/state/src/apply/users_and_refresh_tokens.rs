@@ -47,7 +47,7 @@ fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError>
             let name = other.to_string();
             return Err(Rejection::Exists { name }.into());
         }
-        batch.use_format_4()?;
+        batch.use_format(4)?;
         system_records::SUBJECTS.put(batch, &key, &user.id);
     }
     Ok(())
@@ -147,17 +147,17 @@ impl Applier {
         index_subject(batch, user)?;
         index_email(batch, user)?;
         if user.is_email_verified || user.is_self_registered {
-            batch.use_format_16()?;
+            batch.use_format(16)?;
         }
         if user.denies_impersonation() {
             // An older server would ignore the setting.
-            batch.use_format_5()?;
+            batch.use_format(5)?;
         }
         if user.default_table_type.is_some() {
-            batch.use_format_17()?;
+            batch.use_format(17)?;
         }
         if user.quota.is_some() {
-            batch.use_format_7()?;
+            batch.use_format(7)?;
         }
         system_records::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());

@@ -88,7 +88,7 @@ impl Applier {
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
             if request.expiring.is_some() {
-                batch.use_format_14()?;
+                batch.use_format(14)?;
             }
             idempotent_requests::put(batch, request, command.time, outcome);
         }

@@ -302,29 +302,29 @@ impl Recovery<'_> {
 
     fn put_tables(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_cold_tier()?;
+        batch.use_format(2)?;
         let enums = self.newest_enums();
         for def in self.tables.values().flat_map(|found| &found.versions) {
             if def.policies.is_some() {
-                batch.use_format_4()?;
+                batch.use_format(4)?;
             }
             if def.has_file_column() {
-                batch.use_format_11()?;
+                batch.use_format(11)?;
             }
             if def.has_char_column() {
-                batch.use_format_18()?;
+                batch.use_format(18)?;
             }
             if def.needs_format_17() {
-                batch.use_format_17()?;
+                batch.use_format(17)?;
             }
             if def.needs_format_16() {
-                batch.use_format_16()?;
+                batch.use_format(16)?;
             }
             if def.has_auto_policy() {
-                batch.use_format_18()?;
+                batch.use_format(18)?;
             }
             if def.needs_format_9() {
-                batch.use_format_9()?;
+                batch.use_format(9)?;
             }
             let types = def
                 .columns
@@ -355,7 +355,7 @@ impl Recovery<'_> {
                 def.has_serial_column() || !def.constraints.is_empty() || def.id != current.id
             };
             if found.versions.iter().any(needs_format_8) {
-                batch.use_format_8()?;
+                batch.use_format(8)?;
             }
             // The rebuilt entries have the current key, so the data group must not replay its addition.
             if (found.versions.iter()).any(|old| current.replaces_hidden_key_of(old)) {

@@ -85,7 +85,7 @@ impl Sample {
         let built = builder.finish(Timestamp(0)).unwrap().unwrap();
         let segment = block_on(built.store(&self.store.files().unwrap().local())).unwrap();
         commit(&self.store, |batch| {
-            batch.use_cold_tier().unwrap();
+            batch.use_format(2).unwrap();
             replace(batch, &self.slice, seqs, Some(&segment)).unwrap();
         });
         segment

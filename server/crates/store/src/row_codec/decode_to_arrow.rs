@@ -98,7 +98,8 @@ impl ColumnBuilders {
                         builder.append_bytes(bytes)?
                     }
                     Some(bytes) => {
-                        let value = read_value(column_layout.data_type, bytes)?;
+                        let mut value = Value::Null;
+                        read_value(column_layout.data_type, bytes, &mut value)?;
                         builder.append_value(&widen_stored(value, data_type)?)?;
                     }
                 },

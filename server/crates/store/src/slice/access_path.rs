@@ -265,7 +265,10 @@ impl<'a> AccessPath<'a> {
         if let Some(part) = self.parts.get(self.fixed) {
             for bound in part.bounds(self.restrictions) {
                 part.narrow(&mut range, prefix, bound);
-                part.narrow(&mut range, prefix, &AllowedValues::NotNull);
+                // A primary key column has no NULL.
+                if part.indexed.is_some() {
+                    part.narrow(&mut range, prefix, &AllowedValues::NotNull);
+                }
             }
         }
         range

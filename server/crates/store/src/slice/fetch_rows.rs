@@ -285,7 +285,7 @@ impl<'a> Fetch<'a> {
     }
 
     /// Decodes a row, unless it is hidden or exceeds the size limit.
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, position: usize, row: &[u8]) -> Result<(), Error> {
         if !self.reader.hides_fetched(row)? {
             self.bytes += row.len();

@@ -396,6 +396,19 @@ impl<'a> IndexSelector<'a> {
         paths: &[&AccessPath<'_>],
         rows_max: usize,
     ) -> Result<Option<CandidateRows>, Error> {
+        if let [only] = paths
+            && !only.is_point_lookup()
+        {
+            let mut found = Vec::new();
+            for prefix in only.prefixes() {
+                let mut scan = self.scan(only, &only.range(&prefix), Direction::Forward);
+                scan.append_rows(&mut found, rows_max)?;
+                if found.len() > rows_max {
+                    return Ok(None);
+                }
+            }
+            return Ok(Some(self.listed(only, found)));
+        }
         let mut runs: Vec<_> = (paths.iter())
             .map(|path| (*path, self.rows(path), Vec::new()))
             .collect();
@@ -405,16 +418,21 @@ impl<'a> IndexSelector<'a> {
         {
             for (path, rows, found) in &mut runs {
                 let Some(row) = rows.next() else {
-                    self.record_read(path);
-                    return Ok(Some(CandidateRows {
-                        constant_columns: path.constant_columns(self.reader.layouts.current()),
-                        ..CandidateRows::of(self.reader, via(path), std::mem::take(found))
-                    }));
+                    return Ok(Some(self.listed(path, std::mem::take(found))));
                 };
                 found.push(row?);
             }
         }
         Ok(None)
+    }
+
+    /// Returns the candidates of a path that was read to its end.
+    fn listed(self, path: &AccessPath<'_>, found: Vec<RowRef>) -> CandidateRows {
+        self.record_read(path);
+        CandidateRows {
+            constant_columns: path.constant_columns(self.reader.layouts.current()),
+            ..CandidateRows::of(self.reader, via(path), found)
+        }
     }
 
     /// Records that a path was read to its end. A lookup of complete keys records itself.

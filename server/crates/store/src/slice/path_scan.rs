@@ -49,7 +49,7 @@ impl From<SeqId> for RowRef {
 }
 
 impl RowRef {
-    #[inline]
+    #[inline(always)]
     pub(super) fn entry(&self) -> Option<Entry<'_>> {
         Some(self.run.as_ref()?.entry(self.position.into()))
     }
@@ -116,6 +116,17 @@ impl PathScan {
         Ok(rows)
     }
 
+    /// Appends the remaining entries, and stops once `rows` has more than `rows_max`.
+    pub fn append_rows(&mut self, rows: &mut Vec<RowRef>, rows_max: usize) -> Result<(), Error> {
+        while rows.len() <= rows_max
+            && let Some(row) = self.next_row(READ_ENTRIES)?
+        {
+            rows.reserve(1 + self.positions.len());
+            rows.push(row);
+        }
+        Ok(())
+    }
+
     /// Returns the part of `range`, which the scan was created for, from its start up to the last entry that it
     /// returned. At the end of the scan, that is the whole range.
     pub fn scanned_part(&self, mut range: KeyRange) -> KeyRange {
@@ -130,7 +141,7 @@ impl PathScan {
     }
 
     /// Returns the next entry. The caller expects to need `wanted` entries.
-    #[inline]
+    #[inline(always)]
     fn next_row(&mut self, wanted: usize) -> Result<Option<RowRef>, Error> {
         loop {
             let position = match self.direction {

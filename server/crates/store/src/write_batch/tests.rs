@@ -162,6 +162,25 @@ fn i3_a_command_sees_earlier_commands_in_the_same_batch() {
 }
 
 #[test]
+fn i5_a_bulk_insert_finds_stored_keys_and_its_own() {
+    use kalam_model::{RowKey, Scope, SeqId, TableNumber};
+    let store = Store::open_in_memory().unwrap();
+    let slice = Slice::new(TableNumber(1), &Scope::Shared);
+    let insert = |batch: &mut Batch, n: u64| {
+        let key = RowKey(n.to_be_bytes().to_vec());
+        crate::hot_tier::insert_new(batch, &slice, SeqId(n), &key, Vec::new()).unwrap()
+    };
+    let (mut batch, stored) = (store.batch(), [255, 600, 601, 1_500]);
+    assert!(stored.iter().all(|n| insert(&mut batch, *n)));
+    batch.commit(Sync::No).unwrap();
+    let mut batch = store.batch();
+    for n in 0..2_000 {
+        assert_eq!(insert(&mut batch, n), !stored.contains(&n), "{n}");
+    }
+    assert!((0..2_000).rev().all(|n| !insert(&mut batch, n)));
+}
+
+#[test]
 fn an_empty_batch_is_empty() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();

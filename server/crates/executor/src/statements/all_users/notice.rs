@@ -47,13 +47,23 @@ pub(crate) fn of_statement(
     prepared: &Prepared,
     row_count: u64,
 ) -> Option<String> {
-    if let Statement::Select(query) = &prepared.parsed.statement
+    let statement = &prepared.parsed.statement;
+    if matches!(statement, Statement::Select(_)) && row_count > 1 {
+        return None;
+    }
+    let catalog = env.state.engine.catalog();
+    // A statement without rows has the most tables that can need a notice.
+    let has_private_tables = || AccessedTables::of(env, statement, 0).has_private_tables();
+    if !prepared.uses_private_rows(&catalog, has_private_tables) {
+        return None;
+    }
+    if let Statement::Select(query) = statement
         && (!may_be_empty(query, row_count) || plan_rules_out_notice(env, prepared, row_count))
     {
         return None;
     }
     // The statement may have committed, so it must not fail.
-    notice(env, &prepared.parsed.statement, row_count)
+    notice(env, statement, row_count)
         .inspect_err(|error| tracing::warn!(%error, "could not look for the rows of other users"))
         .ok()?
 }
@@ -136,6 +146,12 @@ impl<'a> AccessedTables<'a> {
         };
         tables.add(statement);
         tables
+    }
+
+    fn has_private_tables(&self) -> bool {
+        let mut tables =
+            (self.changed.iter().chain(&self.read)).filter_map(|id| self.catalog.table(id));
+        tables.any(|table| !table.def.has_one_scope())
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]

@@ -7,6 +7,9 @@ use crate::json_operators::needs_escapes;
 use crate::library::format::output_text;
 use crate::library::{Call, Datum};
 
+/// The initial room for each value of an array or object.
+const VALUE_BYTES: usize = 32;
+
 /// Appends a value as PostgreSQL's `to_json` writes it.
 pub fn append_json(datum: &Datum<'_>, json: &mut String) -> Result<(), Error> {
     let Some(text) = output_text(datum)? else {
@@ -35,7 +38,10 @@ pub fn append_json_string(text: &str, json: &mut String) {
     if needs_escapes(text) {
         json.push_str(&serde_json::to_string(text).expect("a string can be serialized"));
     } else {
-        json.extend(["\"", text, "\""]);
+        json.reserve(text.len() + 2);
+        json.push('"');
+        json.push_str(text);
+        json.push('"');
     }
 }
 
@@ -47,7 +53,7 @@ pub(super) fn value(call: &Call<'_>) -> Result<String, Error> {
 }
 
 pub(super) fn array(call: &Call<'_>) -> Result<String, Error> {
-    let mut json = String::from("[");
+    let mut json = String::with_capacity(call.arguments.len() * VALUE_BYTES) + "[";
     for (index, item) in call.arguments.iter().enumerate() {
         json.push_str(if index > 0 { ", " } else { "" });
         append_json(item, &mut json)?;
@@ -58,7 +64,7 @@ pub(super) fn array(call: &Call<'_>) -> Result<String, Error> {
 
 /// Builds an object from alternating keys and values, with the given text after each key and between members.
 pub(super) fn object(call: &Call<'_>, [colon, comma]: [&str; 2]) -> Result<String, Error> {
-    let mut json = String::from("{");
+    let mut json = String::with_capacity(call.arguments.len() * VALUE_BYTES) + "{";
     for (index, [key, value]) in call.arguments.as_chunks::<2>().0.iter().enumerate() {
         json.push_str(if index > 0 { comma } else { "" });
         append_key(key, &mut json)?;

@@ -117,7 +117,7 @@ impl<'j> Document<'j> {
                 Level::Array(items.collect::<Result<_, _>>()?)
             }
             Some(b'{') => {
-                let mut members = Vec::new();
+                let mut members = Vec::with_capacity(4);
                 while let (Some(key), Some(value)) = (next(), next()) {
                     call.spend(ITEM_COST)?;
                     members.push((unquote(key)?, value));
@@ -131,7 +131,8 @@ impl<'j> Document<'j> {
 
     /// Takes the next key or value from the rest of a container.
     fn next_item(&self, rest: &mut &'j str) -> Option<&'j str> {
-        let text = rest.trim_start_matches([',', ':', ' ', '\n', '\r', '\t']);
+        let is_separator = |byte| matches!(byte, b',' | b':' | b' ' | b'\n' | b'\r' | b'\t');
+        let text = &rest[rest.bytes().position(|byte| !is_separator(byte))?..];
         let length = match text.as_bytes().first()? {
             b']' | b'}' => return None,
             b'[' | b'{' if self.containers.is_empty() => container_length(text),
@@ -141,7 +142,7 @@ impl<'j> Document<'j> {
                 (self.containers.get(index)?.1 - start) as usize
             }
             b'"' => string_length(text),
-            _ => text.find([',', ']', '}'])?,
+            _ => (text.bytes()).position(|byte| matches!(byte, b',' | b']' | b'}'))?,
         };
         let (item, after) = text.split_at_checked(length)?;
         *rest = after;
@@ -166,11 +167,15 @@ fn container_length(json: &str) -> usize {
 
 /// Returns the length of the string at the start of `json`, including its quotes.
 fn string_length(json: &str) -> usize {
-    let mut at = 1;
-    while let Some(byte) = json.as_bytes().get(at).filter(|byte| **byte != b'"') {
-        at += 1 + usize::from(*byte == b'\\');
+    let (bytes, mut at) = (json.as_bytes(), 1);
+    while let Some(next) = (bytes.get(at..)).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += next + 1;
+        if bytes[at - 1] == b'"' {
+            return at;
+        }
+        at += 1;
     }
-    at + 1
+    json.len() + 1
 }
 
 /// A step of [`walk`].

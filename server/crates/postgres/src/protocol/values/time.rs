@@ -47,8 +47,8 @@ fn append_date(year: u32, date: NaiveDate, out: &mut Vec<u8>) {
     if year > 9_999 {
         out.extend_from_slice((year / 10_000).to_string().as_bytes());
     }
-    let [[y0, y1], [y2, y3], [m0, m1], [d0, d1]] =
-        [year / 100, year, date.month(), date.day()].map(last_two_digits);
+    let ([y0, y1], [y2, y3]) = (last_two_digits(year / 100), last_two_digits(year));
+    let ([m0, m1], [d0, d1]) = (last_two_digits(date.month()), last_two_digits(date.day()));
     out.extend_from_slice(&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1]);
 }
 

@@ -298,7 +298,8 @@ fn seeks(restrictions: &[Restriction]) -> usize {
 
 /// Returns whether a key or an index serves one of the selector's restrictions.
 pub(super) fn has_path(selector: IndexSelector<'_>) -> bool {
-    (selector.restrictions.iter()).any(|one| matches!(selector.serving(one.column), Ok(Some(_))))
+    let is_served = |one: &Restriction| matches!(selector.serving(one.column), Ok(Some(_)));
+    matches!(selector.is_known_to_narrow(), Ok(true)) || selector.restrictions.iter().any(is_served)
 }
 
 /// Returns the reason why a selector has listed no rows.

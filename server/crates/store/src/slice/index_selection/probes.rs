@@ -53,23 +53,35 @@ impl<'a> IndexSelector<'a> {
         let Some(probe) = probes.find(|probe| probe.order.as_deref() == request.order) else {
             return Ok(None);
         };
-        let path = probe.layout.with(self.restrictions);
+        let path = || (probe.layout.with(self.restrictions), probe.sorted.clone());
+        Ok(self.is_readable(probe)?.then(path))
+    }
+
+    fn is_readable(self, probe: &Probe) -> Result<bool, Error> {
         // In a split cluster, each slice can have other definitions.
         let snapshot = &self.reader.snapshot;
         let generation = snapshot.generation().filter(|_| !snapshot.may_be_split());
-        if generation.is_none_or(|own| own.0 != probe.readable_in.load(Ordering::Relaxed)) {
-            let is_readable = match path.index {
-                Some(index) => self.reader.can_read(index)?,
-                None => self.reader.has_current_keys()?,
-            };
-            if !is_readable {
-                return Ok(None);
-            }
-            if let Some(own) = generation {
-                probe.readable_in.store(own.0, Ordering::Relaxed);
+        if generation.is_some_and(|own| own.0 == probe.readable_in.load(Ordering::Relaxed)) {
+            return Ok(true);
+        }
+        let is_readable = match probe.layout.with(self.restrictions).index {
+            Some(index) => self.reader.can_read(index)?,
+            None => self.reader.has_current_keys()?,
+        };
+        if let Some(own) = generation.filter(|_| is_readable) {
+            probe.readable_in.store(own.0, Ordering::Relaxed);
+        }
+        Ok(is_readable)
+    }
+
+    /// Returns whether a probe shows that the restrictions narrow a path that the snapshot can read.
+    pub fn is_known_to_narrow(self) -> Result<bool, Error> {
+        for probe in self.probes(None) {
+            if probe.layout.with(self.restrictions).narrows() && self.is_readable(probe)? {
+                return Ok(true);
             }
         }
-        Ok(Some((path, probe.sorted.clone())))
+        Ok(false)
     }
 
     /// Returns whether a probe shows that the rule confines all paths.
