@@ -31,7 +31,11 @@ const ARRAY_COMPARISON_DEPTH_MAX: usize = 3;
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
 /// original SQL.
 pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
-    walk::visit_mut(query, &mut OperatorRewriter::default())
+    let mut rewriter = OperatorRewriter {
+        rows: RowComparisons::new(query),
+        array_comparisons: 0,
+    };
+    walk::visit_mut(query, &mut rewriter)
         .break_value()
         .map_or(Ok(()), Err)?;
     mark_array_expressions(query);
@@ -40,7 +44,6 @@ pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
 }
 
 /// The visitor that performs the rewrites.
-#[derive(Default)]
 struct OperatorRewriter {
     rows: RowComparisons,
     /// The number of comparisons with an array that enclose the current expression.

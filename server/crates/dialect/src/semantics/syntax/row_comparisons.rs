@@ -2,26 +2,54 @@
 //!
 //! DataFusion treats a row as a struct, in which NULL compares like an ordinary value.
 
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
+    Visit,
 };
-use kalam_sql::{balanced, parse_query};
+use kalam_sql::{balanced, parse_query, walk};
 
 use super::expression_builders::{binary, call_parts, take};
 use crate::error::Error;
-use crate::limits::plan_size::CopyBudget;
+use crate::limits::plan_size::{CopyBudget, check_growth};
 
 /// The maximum number of values in an ordering comparison. Each value makes the expression two levels deeper.
 const ORDERED_VALUES_MAX: usize = 32;
 
 /// The expansion of one query.
-#[derive(Default)]
 pub(super) struct RowComparisons {
     /// Nested rows double their copies at each level.
     copies: CopyBudget,
+    written_nodes: usize,
+    copied_nodes: Cell<usize>,
+}
+
+fn nodes_of(tree: &impl Visit) -> usize {
+    let mut nodes = 0;
+    let _ = walk::expressions(tree, |_| {
+        nodes += 1;
+        ControlFlow::<()>::Continue(())
+    });
+    nodes
 }
 
 impl RowComparisons {
+    pub fn new(query: &Query) -> Self {
+        Self {
+            copies: CopyBudget::default(),
+            written_nodes: nodes_of(query),
+            copied_nodes: Cell::new(0),
+        }
+    }
+
+    fn copy<T: Clone + ToString + Visit>(&self, part: &T) -> Result<T, Error> {
+        self.copied_nodes.update(|nodes| nodes + nodes_of(part));
+        check_growth(self.written_nodes, self.copied_nodes.get())?;
+        self.copies.copy(part)
+    }
+
     /// Expands `expr` if it is a row comparison, and leaves any other expression unchanged.
     pub fn expand(&self, expr: &mut Expr) -> Result<(), Error> {
         let (plain, negated) = match expr {
@@ -41,7 +69,7 @@ impl RowComparisons {
                 low,
                 high,
             } if is_row(row) => {
-                let copy = self.copies.copy(&**row)?;
+                let copy = self.copy(&**row)?;
                 let above = self.compare(copy, &Op::GtEq, take(low))?;
                 (
                     binary(
@@ -117,7 +145,7 @@ impl RowComparisons {
 
     /// Builds the condition that `test` holds for the comparison of `row` with some row of a subquery.
     fn exists(&self, row: &Expr, rows: &Query, test: fn(Box<Expr>) -> Expr) -> Result<Expr, Error> {
-        let row = values(self.copies.copy(row)?);
+        let row = values(self.copy(row)?);
         let names = Vec::from_iter((1..=row.len()).map(|at| format!("_value_{at}")));
         let mut query = parse_query(&format!(
             "SELECT 1 FROM (SELECT 1) AS _rows ({})",
@@ -130,7 +158,7 @@ impl RowComparisons {
         if let SetExpr::Select(select) = &mut *query.body
             && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
         {
-            **subquery = self.copies.copy(rows)?;
+            **subquery = self.copy(rows)?;
             select.selection = Some(test(Box::new(equal)));
         }
         Ok(Expr::Exists {
@@ -159,11 +187,7 @@ impl RowComparisons {
         }
         let last = plain(pairs.next_back().expect("a row has at least one value"));
         pairs.try_rfold(last, |rest, (left, right)| {
-            let decides = binary(
-                self.copies.copy(&left)?,
-                strict.clone(),
-                self.copies.copy(&right)?,
-            );
+            let decides = binary(self.copy(&left)?, strict.clone(), self.copy(&right)?);
             Ok(binary(
                 decides,
                 Op::Or,
@@ -174,8 +198,7 @@ impl RowComparisons {
 
     fn one_of(&self, row: &Expr, list: Vec<Expr>) -> Result<Expr, Error> {
         let equals = |item| {
-            self.copies
-                .copy(row)
+            self.copy(row)
                 .and_then(|row| self.compare(row, &Op::Eq, item))
         };
         Ok(balanced(
