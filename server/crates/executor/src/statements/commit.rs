@@ -325,6 +325,10 @@ impl Retries {
             return Ok(true);
         }
         let stale = first_stale_read(&env.state.engine.snapshot(), |scope| as_of.of(scope), reads)?;
+        // Another attempt on the same preview would be stale again.
+        if stale.is_some() && self.locks.preview(env).is_some() {
+            self.locks.finish().await?;
+        }
         if let Some(Read::Rows(read)) = stale {
             let slice = Slice::new(read.table, &read.scope);
             if read.ranges.is_empty() && read.scope == Scope::Shared {

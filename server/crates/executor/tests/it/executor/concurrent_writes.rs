@@ -135,15 +135,14 @@ async fn i10_concurrent_calls_keep_indexes_and_read_each_other_on_cold_rows() {
     let db = Arc::new(Db::on_disk());
     let setup = "CREATE SHARED TABLE t (id INT PRIMARY KEY, n BIGINT UNIQUE);
         CREATE SHARED TABLE log (n BIGINT PRIMARY KEY, other BIGINT);
-        CREATE FUNCTION next(own INT) RETURNS BIGINT LANGUAGE plpgsql AS $$
+        CREATE PROCEDURE advance(own INT) LANGUAGE plpgsql AS $$
         DECLARE new_n BIGINT; BEGIN
           UPDATE t SET n = (SELECT max(n) + 1 FROM t) WHERE id = own RETURNING n INTO new_n;
           INSERT INTO log SELECT new_n, n FROM t WHERE id = 3 - own;
-          RETURN new_n;
         END $$;
         INSERT INTO t VALUES (1, -1), (2, 0); STORAGE FLUSH TABLE t";
     db.run(&root(), setup).await;
-    let calls = (0..40).map(|index| format!("SELECT next({})", 1 + index % 4 / 3));
+    let calls = (0..40).map(|index| format!("CALL advance({})", 1 + index % 4 / 3));
     for result in race(&db, calls).await {
         result.unwrap();
     }
