@@ -693,6 +693,15 @@ impl Driver {
     /// Disconnects gracefully and fails everything that is pending.
     async fn stop(mut self) {
         self.commands.close();
+        // Closing overtakes queued commands. The callers of these two have returned, and rely on them to be stored.
+        while let Ok(command) = self.commands.try_recv() {
+            if let Command::Outbox(own @ (OutboxCommand::Cancel(_) | OutboxCommand::Dismiss(_))) =
+                command
+                && let Some(offline) = &mut self.parts.offline
+            {
+                offline.command(own, self.clock.now());
+            }
+        }
         self.connects.clear();
         self.inputs.push_back(Input::Disconnect);
         self.run_session();
