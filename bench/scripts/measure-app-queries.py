@@ -82,6 +82,7 @@ class Comparison:
     def count(self, database: Database, counter: Counter) -> None:
         profiles = self.options.profiles
         plan = CountPlan(self.options.executions, self.part.is_cached, profiles / self.part_name if profiles else None)
+        database.wait_until_idle()
         for workload in self.workloads:
             for endpoint in endpoints_for(workload, self.endpoints):
                 if endpoint.database is database:
@@ -96,6 +97,7 @@ class Comparison:
         for database in self.databases:
             database.restart()
             fill_caches(database, self.schema.statements)
+            database.wait_until_idle()
         for workload in self.workloads:
             rates = measure_rates(workload, endpoints_for(workload, self.endpoints), self.options.rounds, self.options.seconds)
             for name, figures in rates.items():

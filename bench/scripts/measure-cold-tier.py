@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the measurements in docs/reference/benchmarks.md. It starts its own server and works only on Linux.
+"""Measures the cold tier. It starts its own server and works only on Linux.
 
     bench/scripts/measure-cold-tier.py SERVER rows     needs the duckdb module, and psql with PG* variables for a scratch database
     bench/scripts/measure-cold-tier.py SERVER users    a million users with 20 rows each

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Plots latency and memory against the number of rows and of users. It starts its own server and needs matplotlib.
 
-    bench/scripts/plot-scaling.py SERVER docs/images/scaling.png
+    bench/scripts/plot-scaling.py SERVER CHART.png
 """
 
 import random

@@ -20,6 +20,7 @@ from .wire import Connection
 SCHEMA = "app"
 NOBODY = 65_534
 START_TIMEOUT_S = 300
+IDLE_INTERVAL_S = 0.5
 
 
 class Database(ABC):
@@ -44,6 +45,13 @@ class Database(ABC):
     def run(self, *commands: str, user: str = ROOT) -> None:
         for command in commands:
             self.connection(user).query(command)
+
+    def wait_until_idle(self) -> None:
+        """Waits for background work, such as the compactions after a load or a restart."""
+        before, deadline = -1.0, time.monotonic() + START_TIMEOUT_S
+        while (now := self.cpu_seconds()) - before > IDLE_INTERVAL_S / 4 and time.monotonic() < deadline:
+            before = now
+            time.sleep(IDLE_INTERVAL_S)
 
     def disconnect(self) -> None:
         while self.connections:
