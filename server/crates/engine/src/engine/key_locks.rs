@@ -29,17 +29,17 @@ const ESCALATION_KEYS: usize = 1_024;
 #[must_use]
 #[derive(Default)]
 pub struct KeyGuard {
-    keys: Vec<OwnedMutexGuard<Option<Arc<QueuedWrite>>>>,
+    keys: Vec<OwnedMutexGuard<Option<Box<QueuedWrite>>>>,
     shared_slices: Vec<OwnedRwLockReadGuard<()>>,
     whole_slices: Vec<OwnedRwLockWriteGuard<()>>,
-    /// The lock that marks this guard's write as queued, after its key locks were released.
-    queued: Option<OwnedMutexGuard<()>>,
+    /// The locks that mark this guard's write as queued, after its key locks were released.
+    queued: Vec<OwnedRwLockReadGuard<()>>,
 }
 
 /// The write of a key lock's previous owner, who has released the lock before the commit.
 struct QueuedWrite {
-    /// Locked until the write has its result.
-    result: Arc<Mutex<()>>,
+    /// Locked for reading by this write and by earlier ones of the key, until each has its result.
+    result: Arc<RwLock<()>>,
     /// Keeps the write's batch open until a waiting owner has asked for a preview.
     hold: parking_lot::Mutex<Option<BatchHold>>,
 }
@@ -48,22 +48,21 @@ impl KeyGuard {
     /// Releases the key locks once the command is queued. Keep the guard until the command has its result. `preview` is
     /// the one that the command was evaluated on.
     pub fn release_keys(&mut self, preview: Option<&mut Preview>) {
-        // One reference is that of `KeyLocks`, and one is the guard's.
-        let has_waiters = |key| Arc::strong_count(OwnedMutexGuard::mutex(key)) > 2;
         let hold = preview.and_then(|preview| preview.hold.take());
-        let write = Arc::new(QueuedWrite {
-            result: Arc::default(),
-            hold: hold.filter(|_| self.keys.iter().any(has_waiters)).into(),
-        });
-        self.queued = Arc::clone(&write.result).try_lock_owned().ok();
         for mut key in self.keys.drain(..) {
-            *key = Some(Arc::clone(&write));
+            // One reference is that of `KeyLocks`, and one is the guard's.
+            let has_waiters = Arc::strong_count(OwnedMutexGuard::mutex(&key)) > 2;
+            let result = key.take().map_or_else(Arc::default, |own| own.result);
+            self.queued
+                .extend(Arc::clone(&result).try_read_owned().ok());
+            let hold = hold.clone().filter(|_| has_waiters).into();
+            *key = Some(Box::new(QueuedWrite { result, hold }));
         }
     }
 
     /// Returns a preview with the queued writes of previous owners, or `None` if there are none or no preview has them.
     pub(super) async fn preview(&self, previews: &Previews) -> Option<Preview> {
-        let is_queued = |write: &QueuedWrite| write.result.try_lock().is_err();
+        let is_queued = |write: &QueuedWrite| write.result.try_write().is_err();
         let preview = (self.previous_writes().any(is_queued)).then(|| previews.request());
         self.release_holds();
         preview?.await.ok()
@@ -74,7 +73,7 @@ impl KeyGuard {
         self.release_holds();
         for key in &mut self.keys {
             if let Some(write) = &**key {
-                drop(write.result.lock().await);
+                drop(write.result.write().await);
             }
             **key = None;
         }
@@ -93,7 +92,7 @@ impl KeyGuard {
 
 /// A fixed set of locks, to which keys and slices are mapped by hash.
 pub(crate) struct KeyLocks {
-    keys: Vec<Arc<Mutex<Option<Arc<QueuedWrite>>>>>,
+    keys: Vec<Arc<Mutex<Option<Box<QueuedWrite>>>>>,
     slices: Vec<Arc<RwLock<()>>>,
 }
 

@@ -22,6 +22,7 @@ mod stored_response;
 mod unit;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kalam_engine::first_stale_read;
@@ -164,11 +165,15 @@ async fn run_attempts(
             ..WriteCommand::default()
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
-        let has_preview = retries.locks.preview(env).is_some();
+        let is_shared = retries.locks.shares_commit();
         let proposed = propose(env, command, writes_presence);
         let applied = match retries.locks.hand_over(proposed).await {
-            // The quota check cannot subtract a replaced row that is not committed yet.
-            Err(error) if has_preview && error.code() == ErrorCode::QuotaExceeded => continue,
+            // The quota check cannot subtract a replaced row that is not committed yet, or that the next writer has replaced.
+            Err(error) if is_shared && error.code() == ErrorCode::QuotaExceeded => {
+                let rejected = &engine.rejected_writes().quota;
+                rejected.fetch_sub(1, Ordering::Relaxed);
+                continue;
+            }
             applied => applied?,
         };
         match applied {

@@ -35,6 +35,11 @@ impl Locks {
         }
     }
 
+    /// Returns whether the next command will release its locks before its commit.
+    pub const fn shares_commit(&self) -> bool {
+        self.shares_commits && self.held.is_some()
+    }
+
     /// Returns the view with the uncommitted writes of the locks' previous owners, if there are any.
     pub fn preview(&self, env: &StatementEnv<'_>) -> Option<ReadView> {
         let preview = self.held.as_ref().and(self.preview.as_ref())?;
