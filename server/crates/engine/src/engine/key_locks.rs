@@ -36,7 +36,7 @@ pub struct KeyGuard {
     queued: Vec<OwnedRwLockReadGuard<()>>,
 }
 
-/// The write of a key lock's previous owner, who has released the lock before the commit.
+/// The writes of a key lock's previous owners, who have released the lock before their commits.
 struct QueuedWrite {
     /// Locked for reading by this write and by earlier ones of the key, until each has its result.
     result: Arc<RwLock<()>>,

@@ -170,6 +170,7 @@ async fn run_attempts(
         let applied = match retries.locks.hand_over(proposed).await {
             // The quota check cannot subtract a replaced row that is not committed yet, or that the next writer has replaced.
             Err(error) if is_shared && error.code() == ErrorCode::QuotaExceeded => {
+                // Only the outcome of the retry counts as a rejection.
                 let rejected = &engine.rejected_writes().quota;
                 rejected.fetch_sub(1, Ordering::Relaxed);
                 continue;

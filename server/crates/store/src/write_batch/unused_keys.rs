@@ -12,7 +12,7 @@ use crate::key_encoding::{self, Slice};
 /// The number of lookups after which a batch seeks the next stored key. A seek costs several lookups.
 const LOOKUPS_PER_SEEK: usize = 256;
 
-/// What a batch knows about the keys that the database does not have.
+/// A key range without stored keys, and the number of lookups outside it.
 #[derive(Default)]
 pub(super) struct UnusedKeys {
     range: Range<Vec<u8>>,
