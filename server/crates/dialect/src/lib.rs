@@ -30,6 +30,7 @@ pub use common::wire_types::{declared_type, wire_type, wire_type_of};
 pub use error::Error;
 pub use limits::batch_bytes::limit_batch_bytes;
 pub use limits::nested_aliases::rename_nested_aliases;
+pub use limits::nested_conditions::hide_nested_conditions;
 pub use limits::nested_operands::check_operands;
 pub use limits::plan_size::{bound_plan, check_nodes, check_plan};
 pub use limits::reduce_batch_rows::reduced_batch_rows;

@@ -12,6 +12,7 @@ pub(crate) mod function_result_size;
 pub(crate) mod join_size;
 pub mod memory;
 pub(crate) mod nested_aliases;
+pub(crate) mod nested_conditions;
 pub(crate) mod nested_operands;
 pub(crate) mod nested_types;
 pub(crate) mod plan_size;

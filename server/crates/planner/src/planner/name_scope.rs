@@ -228,6 +228,7 @@ impl<'a> NameScope<'a> {
         self.nodes.set(self.nodes.get() + check_syntax(&query)?);
         check_nodes(self.nodes.get())?;
         check_operands(&query, &|_| 0)?;
+        kalam_dialect::hide_nested_conditions(&mut query);
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)
