@@ -20,6 +20,7 @@
 //! | `audit_scope` | Commits an audit record together with the audited change. |
 //! | `local_proposer` | The `Proposer` of a single node, with group commit. |
 //! | `cluster_sockets` | The in-memory state of the connections that hold topic leases or presence rows in a cluster. |
+//! | `integrity` | Compares the rows of a slice with its segments, keys, indexes and uploads, for CHECK DATABASE. |
 //! | `recovered_format` | Completes the format version of a database that was rebuilt from segments. |
 
 mod audit_scope;
@@ -28,6 +29,7 @@ pub mod connectors;
 mod disk_monitor;
 mod engine;
 mod id_generator;
+pub mod integrity;
 mod leader_calls;
 mod local_proposer;
 mod presence;

@@ -159,7 +159,7 @@ impl Error {
         }
     }
 
-    pub(crate) const fn corrupt(what: &'static str, detail: &'static str) -> Self {
+    pub const fn corrupt(what: &'static str, detail: &'static str) -> Self {
         Self::Corrupt { what, detail }
     }
 

@@ -375,7 +375,7 @@ impl Slots {
 }
 
 /// A lazy, ordered scan over a key range in one column family.
-pub(crate) struct RangeScan {
+pub struct RangeScan {
     cursor: Cursor,
     direction: Direction,
     position: ScanState,
@@ -412,6 +412,10 @@ impl RangeScan {
     }
 
     #[inline]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "the item borrows from the scan"
+    )]
     pub fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
         match (&self.position, self.direction) {
             (ScanState::Start(key), Direction::Forward) => self.cursor.seek(key),
@@ -520,7 +524,7 @@ fn decode_tombstone(key: &[u8], value: &[u8]) -> Result<Tombstone, Error> {
 }
 
 #[inline]
-pub(crate) fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
+pub fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
     match value {
         [VERSION, rest @ ..] if let Some((seq, rest)) = rest.split_first_chunk() => {
             Ok((SeqId(u64::from_be_bytes(*seq)), rest))

@@ -177,7 +177,7 @@ impl<'a> IndexEntries<'a> {
         Ok(page)
     }
 
-    pub(crate) fn stored_key(&self, values: &IndexValues, key: &RowKey) -> Vec<u8> {
+    pub fn stored_key(&self, values: &IndexValues, key: &RowKey) -> Vec<u8> {
         [&self.prefix[..], &values.bytes, &key.0].concat()
     }
 
@@ -208,14 +208,14 @@ pub(crate) fn entry_value(seq: SeqId, key: &[u8], payload: &[u8]) -> Vec<u8> {
 }
 
 /// The parts of a stored entry. A primary key entry has only the key.
-pub(crate) struct EntryParts<'a> {
+pub struct EntryParts<'a> {
     pub values: &'a [u8],
     pub key: &'a [u8],
     pub payload: &'a [u8],
 }
 
 /// Splits an entry. `entry` follows the prefix of the stored key, and `value` follows the sequence number.
-pub(crate) fn split_entry<'a>(entry: &'a [u8], value: &'a [u8]) -> Result<EntryParts<'a>, Error> {
+pub fn split_entry<'a>(entry: &'a [u8], value: &'a [u8]) -> Result<EntryParts<'a>, Error> {
     let (values_bytes, payload) = match value.split_first_chunk() {
         Some((key_bytes, payload)) => (
             entry

@@ -121,7 +121,7 @@ impl Slice {
     }
 
     /// Returns the prefix of the slice's entries in an index, or of its primary keys.
-    pub(crate) fn keys_prefix(&self, index: Option<IndexNumber>) -> Vec<u8> {
+    pub fn keys_prefix(&self, index: Option<IndexNumber>) -> Vec<u8> {
         index.map_or_else(|| self.prefix.clone(), |index| self.entries_prefix(index))
     }
 

@@ -18,7 +18,6 @@ pub mod foreign_key;
 pub mod hot_tier;
 pub mod idempotent_requests;
 pub mod index;
-pub mod integrity;
 pub mod key_encoding;
 pub mod list_slices;
 mod outbox;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
+use kalam_engine::integrity::{Report, Violation, ViolationKind};
 use kalam_engine::{Engine, ReadView, Table};
 use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::{DataType, Value};
@@ -22,7 +23,6 @@ use kalam_planner::system::optional_text;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::values::text_of;
 use kalam_sql::statement::TableRef;
-use kalam_store::integrity::{Report, Violation, ViolationKind};
 use kalam_store::key_encoding;
 use kalam_store::storage_usage::StorageUsage;
 use kalam_store::system_records::USERS;

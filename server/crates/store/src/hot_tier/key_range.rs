@@ -83,7 +83,7 @@ impl KeyRange {
     }
 
     /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
-    pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    pub fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let to = match &self.to {
             Some(to) => key_encoding::joined(prefix, to),
             None => key_encoding::prefix_end(prefix),

@@ -1,14 +1,14 @@
-//! Checks the rows of one table against its constraints and the accounts. `kalam_store::integrity` checks how they are stored.
+//! Checks the rows of one table against its constraints and the accounts. `kalam_engine::integrity` checks how they are stored.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use kalam_engine::integrity::{Report, SliceCheck, StoredScopes, ViolationKind};
 use kalam_engine::{ReadView, Table};
 use kalam_model::{
     ConstraintRule, ConstraintState, Row, RowKey, Scope, TableKind, TableNumber, Timestamp, UserId,
 };
 use kalam_planner::Error;
-use kalam_store::integrity::{Report, SliceCheck, StoredScopes, ViolationKind};
 use kalam_store::system_records::USERS;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot, owned_rows, purges};
 

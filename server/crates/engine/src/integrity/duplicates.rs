@@ -8,7 +8,7 @@ use kalam_model::{IndexDef, RowKey};
 use kalam_segment::block_on;
 
 use super::{Report, SliceCheck, ViolationKind};
-use crate::{Error, index};
+use kalam_store::{Error, index};
 
 /// The number of rows whose hashes are in memory together, which takes about 35 MB. More rows need several scans.
 const ROWS_PER_SCAN: u64 = 1 << 20;

@@ -18,9 +18,9 @@ use kalam_segment::block_on;
 pub use report::{Report, Violation, ViolationKind};
 pub use scopes::StoredScopes;
 
-use crate::index::{self, IndexEntries};
-use crate::system_records::{SWEEPS, Sweep};
-use crate::{
+use kalam_store::index::{self, IndexEntries};
+use kalam_store::system_records::{SWEEPS, Sweep};
+use kalam_store::{
     Direction, Error, Family, Layouts, Reader as _, RowScan, Slice, SliceReader, Snapshot,
     cold_tier, hot_tier, row_codec, uploads,
 };

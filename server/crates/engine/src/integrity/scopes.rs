@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_model::{IndexDef, Scope, TableNumber};
 
-use crate::list_slices::{SliceLister, SlicesWith};
-use crate::{Error, Slice, Snapshot};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::{Error, Slice, Snapshot};
 
 /// A merge of the listings of a USER table's keys, hot rows, segments and index entries.
 pub struct StoredScopes<'a> {

@@ -4,8 +4,8 @@ use kalam_model::{IndexDef, IndexEntry, IndexValues, Row, RowKey};
 use kalam_segment::block_on;
 
 use super::{Report, SliceCheck, ViolationKind};
-use crate::hot_tier::{self, RangeScan};
-use crate::{Direction, Error, Family, KeyRange, Lookup, index};
+use kalam_store::hot_tier::{self, RangeScan};
+use kalam_store::{Direction, Error, Family, KeyRange, Lookup, index};
 
 /// The number of entries whose cold rows are fetched together.
 const PAGE_ENTRIES: usize = 1_024;
