@@ -7,6 +7,7 @@ pub mod write_queue;
 
 pub use request::{
     HttpRequest, Method, ReplyError, health_reply, login_reply, logout_reply, me_reply, sql_reply,
+    user_token_reply,
 };
 
 use serde::{Deserialize, Serialize};

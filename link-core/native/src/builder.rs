@@ -194,12 +194,14 @@ impl ClientBuilder {
         let transport = HttpTransport::new(bases.collect(), self.timeouts, tls.clone())?;
         let http = Arc::new(Http::new(transport)?);
         let tokens = Tokens::new(self.auth.clone(), Arc::clone(&http));
-        let seed = getrandom::u64().map_err(Error::Random)?;
-        let options = self.session_options(&addresses);
-        let mut session = Session::new(options, seed);
-        session.request_deltas();
+        let settings = SocketSettings {
+            options: self.session_options(&addresses),
+            tls: Arc::new(tls),
+            buffer_rows: self.buffer_rows,
+        };
+        let mut parts = settings.parts(&tokens)?;
         let offline = self.offline.map(|(storage, options, keys)| {
-            let core = Offline::new(options, &http.new_request_id(), &mut session);
+            let core = Offline::new(options, &http.new_request_id(), &mut parts.session);
             let (sender, state) = watch::channel(OutboxState::default());
             let driver = OfflineDriver::new(
                 core,
@@ -217,18 +219,13 @@ impl ClientBuilder {
             )
         });
         let (offline, outbox) = offline.unzip();
-        let parts = Parts {
-            session,
-            offline,
-            tokens: Arc::clone(&tokens),
-            tls: Arc::new(tls),
-            addresses: addresses.len(),
-            buffer_rows: self.buffer_rows,
-            backoff: self.backoff,
-        };
-        let timeout = self.timeouts.request;
+        parts.offline = offline;
         Ok(Client::start(
-            http, tokens, parts, outbox, timeout, &runtime,
+            http,
+            parts,
+            outbox,
+            Arc::new(settings),
+            &runtime,
         ))
     }
 
@@ -256,5 +253,31 @@ impl ClientBuilder {
             open_timeout_ms: connect_timeout_ms,
             authenticate_timeout_ms: connect_timeout_ms,
         }
+    }
+}
+
+/// The settings of a client's WebSocket, which the clients of [`Client::connect_as`] inherit.
+#[derive(Debug)]
+pub(crate) struct SocketSettings {
+    options: SessionOptions,
+    tls: Arc<ClientConfig>,
+    buffer_rows: usize,
+}
+
+impl SocketSettings {
+    /// Returns the parts of a new driver without offline mode.
+    pub fn parts(&self, tokens: &Arc<Tokens>) -> Result<Parts, Error> {
+        let seed = getrandom::u64().map_err(Error::Random)?;
+        let mut session = Session::new(self.options.clone(), seed);
+        session.request_deltas();
+        Ok(Parts {
+            session,
+            offline: None,
+            tokens: Arc::clone(tokens),
+            tls: Arc::clone(&self.tls),
+            addresses: self.options.urls.len(),
+            buffer_rows: self.buffer_rows,
+            backoff: self.options.backoff,
+        })
     }
 }

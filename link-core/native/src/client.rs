@@ -8,7 +8,9 @@ use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
 use kalam_link_core::message::{Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
-use kalam_link_core::session::{Delivery, NetworkHint, QueryId, SocketQuery, Subscribe};
+use kalam_link_core::session::{
+    CredentialsFailure, Delivery, NetworkHint, QueryId, SocketQuery, Subscribe,
+};
 use kalam_link_core::time::Millis;
 use serde_json::Value as Json;
 use tokio::runtime::Handle;
@@ -16,8 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::accounts::Accounts;
-use crate::auth::Tokens;
-use crate::builder::ClientBuilder;
+use crate::auth::{Auth, ProviderError, Tokens};
+use crate::builder::{ClientBuilder, SocketSettings};
 use crate::diagnostics::Diagnostics;
 use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
 use crate::error::Error;
@@ -50,7 +52,7 @@ pub(crate) struct Shared {
     commands: mpsc::Sender<Command>,
     pub signals: Arc<Signals>,
     link: watch::Receiver<Link>,
-    request_timeout: Duration,
+    settings: Arc<SocketSettings>,
     /// The last id assigned to a query, subscription or transaction.
     last_id: AtomicU64,
     transaction_slots: Arc<Semaphore>,
@@ -96,18 +98,18 @@ impl Client {
     }
 
     /// Creates a client with default settings and opens its WebSocket.
-    pub async fn connect(url: impl Into<String>, auth: crate::Auth) -> Result<Self, Error> {
+    pub async fn connect(url: impl Into<String>, auth: Auth) -> Result<Self, Error> {
         Self::builder(url).auth(auth).connect().await
     }
 
     pub(crate) fn start(
         http: Arc<Http>,
-        tokens: Arc<Tokens>,
         parts: Parts,
         outbox: Option<OutboxView>,
-        request_timeout: Duration,
+        settings: Arc<SocketSettings>,
         runtime: &Handle,
     ) -> Self {
+        let tokens = Arc::clone(&parts.tokens);
         let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
         let (sender, link) = watch::channel(Link::Offline);
         let signals = Arc::new(Signals::default());
@@ -122,12 +124,46 @@ impl Client {
                 commands,
                 signals,
                 link,
-                request_timeout,
+                settings,
                 last_id: AtomicU64::new(0),
                 transaction_slots: Arc::new(Semaphore::new(TRANSACTIONS_MAX)),
                 runtime: runtime.clone(),
             }),
         }
+    }
+
+    /// Returns a client that is signed in as `user`, so that a service can subscribe to that user's rows.
+    ///
+    /// The account must have the role `user`. The new client requests user tokens with this client's credentials, and has
+    /// its own WebSocket, because a cluster serves a socket on a node that stores its user's rows.
+    pub fn connect_as(&self, user: impl Into<String>) -> Result<Self, Error> {
+        let Shared {
+            http,
+            tokens,
+            settings,
+            runtime,
+            ..
+        } = &*self.shared;
+        let source = Arc::new((Arc::clone(http), Arc::clone(tokens), user.into()));
+        let auth = Auth::provider(move |_| {
+            let source = Arc::clone(&source);
+            async move {
+                let (http, tokens, user) = &*source;
+                let token = http.user_token(user, tokens).await;
+                token.map_err(|error| match error.credentials_failure() {
+                    CredentialsFailure::Temporary => ProviderError::Temporary(error.to_string()),
+                    CredentialsFailure::Permanent => ProviderError::Permanent(error.to_string()),
+                })
+            }
+        });
+        let parts = settings.parts(&Tokens::new(auth, Arc::clone(http)))?;
+        Ok(Self::start(
+            Arc::clone(http),
+            parts,
+            None,
+            Arc::clone(settings),
+            runtime,
+        ))
     }
 
     /// Signs in if necessary and returns the current access token, or `None` if the client has no credentials.
@@ -348,7 +384,13 @@ impl Client {
             self.shared.send(command).await?;
             receiver.await.map_err(|_| Error::Closed)?
         };
-        let timeout = self.shared.request_timeout.saturating_add(wait);
+        let timeout = self
+            .shared
+            .http
+            .transport
+            .timeouts
+            .request
+            .saturating_add(wait);
         let response = tokio::time::timeout(timeout, response_future)
             .await
             .map_err(|_| Error::Timeout {

@@ -4,8 +4,12 @@ mod event;
 mod statements;
 mod worker;
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use futures::TryFutureExt as _;
+use serde_json::Value as Json;
 
 pub use event::Event;
 use statements::Group;
@@ -38,6 +42,34 @@ pub struct Consumer {
     namespace: Option<String>,
     start: Start,
     concurrency: NonZeroU16,
+    condition: Option<Condition>,
+}
+
+/// The argument of [`Consumer::run_while`], which returns a live query and its parameters.
+#[derive(Clone)]
+struct Condition(Arc<ConditionFn>);
+
+type ConditionFn = dyn Fn(&Event) -> (String, Vec<Json>) + Send + Sync;
+
+impl fmt::Debug for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Condition")
+    }
+}
+
+/// The error of a handler for [`Consumer::run_with`]. The `?` operator converts any error to a temporary one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HandlerError {
+    /// The message is redelivered, unless it has reached the group's attempt limit.
+    Temporary(String),
+    /// The message fails for good, and is listed in `system.failed_messages`.
+    Permanent(String),
+}
+
+impl<E: std::error::Error> From<E> for HandlerError {
+    fn from(error: E) -> Self {
+        Self::Temporary(error.to_string())
+    }
 }
 
 impl Client {
@@ -52,6 +84,7 @@ impl Client {
             namespace: None,
             start: Start::default(),
             concurrency: CONCURRENCY_DEFAULT,
+            condition: None,
         }
     }
 }
@@ -62,7 +95,7 @@ impl Consumer {
         Self { start, ..self }
     }
 
-    /// Sets the number of handlers that run concurrently, each for a different user. The default is 16.
+    /// Sets the number of handlers that run concurrently, each for a different user or ordering key. The default is 16.
     pub fn concurrency(self, concurrency: NonZeroU16) -> Self {
         Self {
             concurrency,
@@ -76,11 +109,24 @@ impl Consumer {
         Self { namespace, ..self }
     }
 
+    /// Runs each handler only while a live query has rows, which implements a Stop button.
+    ///
+    /// `query` returns the SQL and its parameters. The query runs [as the message's user](Client::connect_as). Once its
+    /// result is empty, the handler's future is dropped and the message is acknowledged. If the first result is empty, the
+    /// future is never polled.
+    pub fn run_while(
+        self,
+        query: impl Fn(&Event) -> (String, Vec<Json>) + Send + Sync + 'static,
+    ) -> Self {
+        let condition = Some(Condition(Arc::new(query)));
+        Self { condition, ..self }
+    }
+
     /// Calls `handler` for each message, at least once and in order per user, and reconnects as needed.
     ///
     /// Returning `Ok` acknowledges the message. An `Err` is logged, and the message is redelivered with exponential
-    /// backoff, which delays only that user's messages. A handler's future is dropped if its message is reassigned to
-    /// another consumer.
+    /// backoff, which delays only that user's messages. At the group's attempt limit, the message fails instead. A
+    /// handler's future is dropped if its message is reassigned to another consumer.
     ///
     /// This method returns only on an error that cannot be retried. If its future is dropped, the unacknowledged
     /// messages are redelivered when the client closes, or after a minute.
@@ -99,12 +145,23 @@ impl Consumer {
     pub async fn run_until<F, E>(
         self,
         stop: impl Future<Output = ()>,
-        handler: impl FnMut(Event) -> F,
+        mut handler: impl FnMut(Event) -> F,
     ) -> Result<(), Error>
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
+        let temporary = |error: E| HandlerError::Temporary(error.to_string());
+        self.run_with(stop, |event| handler(event).map_err(temporary))
+            .await
+    }
+
+    /// Like [`run_until`](Self::run_until), for a handler that can fail a message for good.
+    pub async fn run_with<F: Future<Output = Result<(), HandlerError>>>(
+        self,
+        stop: impl Future<Output = ()>,
+        handler: impl FnMut(Event) -> F,
+    ) -> Result<(), Error> {
         let concurrency = usize::from(self.concurrency.get());
         worker::run(&Group::new(self)?, concurrency, stop, handler).await
     }

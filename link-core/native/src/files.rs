@@ -68,7 +68,7 @@ impl Files {
     ) -> Result<FileInfo, Error> {
         // A server that rejects a request in the middle of its body may reset the connection, which hides the reason.
         // Asking first also renews the token and finds an available server.
-        let preflight = self.send(Method::Get, &[], None, None).await?;
+        let preflight = self.send(Method::Get, &[], &[], None).await?;
         let bytes_max = preflight.json::<UploadLimits>()?.bytes_max;
         check_size(size_hint.unwrap_or(0), bytes_max)?;
 
@@ -78,7 +78,7 @@ impl Files {
             recorded.get_or_init(|| error.clone());
         });
         let (base, token) = (&preflight.address, self.tokens.current_or_fetch().await?);
-        let url = self.url(base, &[], Some(("name", name)));
+        let url = self.url(base, &[], &[("name", name)]);
         let request = request(Method::Post, url, token.as_ref());
         let body = Body::wrap_stream(chunks);
         let reply = self.http.transport.upload(base, request, body).await;
@@ -91,7 +91,7 @@ impl Files {
     /// Starts to download the file with this id. The caller must be able to read the file's row.
     pub async fn download(&self, id: &str) -> Result<FileDownload, Error> {
         let (path, streaming) = ([FileInfo::SUB, id], Some(Streaming::File));
-        let mut reply = self.send(Method::Get, &path, None, streaming).await?;
+        let mut reply = self.send(Method::Get, &path, &[], streaming).await?;
         let Some(response) = reply.stream.take() else {
             return Err(reply.failure("the response is not a file"));
         };
@@ -113,18 +113,28 @@ impl Files {
         let seconds = expires_in.map(|lifetime| lifetime.as_secs().to_string());
         let query = seconds.as_deref().map(|seconds| ("expires_in", seconds));
         let path = [FileInfo::SUB, id, "link"];
-        let reply = self.send(Method::Post, &path, query, None).await?;
+        let reply = self
+            .send(Method::Post, &path, query.as_slice(), None)
+            .await?;
         let mut link: FileLink = reply.json()?;
         link.url = format!("{}/{}", reply.address, link.url.trim_start_matches('/'));
         Ok(link)
     }
 
     /// Sends a request that has no body and is safe to repeat.
+    /// Copies a file whose row the caller can read, and returns a value for a `FILE` column of the target table. The
+    /// contents stay on the server.
+    pub async fn copy_to(&self, id: &str, namespace: &str, table: &str) -> Result<FileInfo, Error> {
+        let query = [("to_namespace", namespace), ("to_table", table)];
+        let path = [FileInfo::SUB, id, "copy"];
+        self.send(Method::Post, &path, &query, None).await?.json()
+    }
+
     async fn send(
         &self,
         method: Method,
         path: &[&str],
-        query: Option<(&str, &str)>,
+        query: &[(&str, &str)],
         streaming: Option<Streaming>,
     ) -> Result<Reply, Error> {
         let send_with = move |token: Option<Token>| {
@@ -135,10 +145,10 @@ impl Files {
         send_with_token(&self.tokens, send_with).await
     }
 
-    fn url(&self, base: &str, path: &[&str], query: Option<(&str, &str)>) -> Url {
+    fn url(&self, base: &str, path: &[&str], query: &[(&str, &str)]) -> Url {
         let path = [&["v1", "files", &self.namespace, &self.table], path].concat();
         let user = self.user.as_deref().map(|user| ("user_id", user));
-        url(base, &path, query.into_iter().chain(user))
+        url(base, &path, query.iter().copied().chain(user))
     }
 }
 

@@ -9,7 +9,7 @@ use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::write_queue::WRITES_PATH;
 use kalam_link_core::http::{
     HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
-    Status, health_reply, login_reply, sql_reply,
+    Status, health_reply, login_reply, sql_reply, user_token_reply,
 };
 use kalam_link_core::message::Credentials;
 use reqwest::Url;
@@ -121,6 +121,17 @@ impl Http {
         self.send(|base| HttpRequest::idempotent_refresh(base, refresh.as_str(), key))
             .await?
             .session()
+    }
+
+    /// Requests an access token for a user.
+    pub async fn user_token(&self, user: &str, tokens: &Arc<Tokens>) -> Result<String, Error> {
+        let send_with = |token: Option<Token>| {
+            self.send(move |base| {
+                HttpRequest::user_token(base, token.as_ref().map(Token::as_str), user)
+            })
+        };
+        let reply = send_with_token(tokens, send_with).await?;
+        user_token_reply(reply.status, &reply.body).map_err(|error| reply.error(error))
     }
 
     /// Sends a request that is safe to repeat.

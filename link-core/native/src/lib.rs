@@ -12,6 +12,8 @@
 //! | keep a query's result up to date | [`Client::live`] |
 //! | receive individual changes | [`Client::subscribe`] |
 //! | consume a topic | [`Client::consume`] |
+//! | stream text into a column | [`Client::stream_into`] |
+//! | subscribe on behalf of a user | [`Client::connect_as`] |
 //! | upload and download files | [`Client::files`] |
 //! | sign up and manage an account | [`Client::accounts`] |
 //! | read and write without a network | [`ClientBuilder::offline`] |
@@ -56,6 +58,7 @@ mod outbox;
 mod query_stream;
 mod server_url;
 mod storage;
+mod stream_into;
 mod subscription;
 mod tls;
 mod transaction;
@@ -65,7 +68,7 @@ pub use accounts::Accounts;
 pub use auth::{Auth, ProviderError};
 pub use builder::ClientBuilder;
 pub use client::{Client, Link, Transport};
-pub use consumer::{Consumer, Event, Start};
+pub use consumer::{Consumer, Event, HandlerError, Start};
 pub use diagnostics::{Diagnostics, ResultDiagnostics};
 pub use error::{AddressProblem, Error};
 pub use files::{FileDownload, Files};
@@ -74,6 +77,7 @@ pub use live::{Live, LiveSnapshot};
 pub use outbox::{Outbox, OutboxState, OutboxWrite, StoredWrite};
 pub use query_stream::{QueryStream, StreamFormat};
 pub use storage::Storage;
+pub use stream_into::StreamInto;
 pub use subscription::Subscription;
 pub use transaction::{Isolation, Transaction, TransactionOptions};
 

@@ -98,6 +98,16 @@ impl HttpRequest {
         }
     }
 
+    /// Builds a request for an access token of `user`. `token` belongs to a service or an administrator.
+    #[must_use]
+    pub fn user_token(base: &str, token: Option<&str>, user: &str) -> Self {
+        let body = serde_json::json!({ "user": user });
+        Self {
+            authorization: token.map(|token| format!("Bearer {token}")),
+            ..Self::post(base, "/v1/api/auth/token", Some(&body))
+        }
+    }
+
     /// Builds a request that exchanges a single-use refresh token for new tokens.
     #[must_use]
     pub fn refresh(base: &str, refresh_token: &str) -> Self {
@@ -187,6 +197,15 @@ pub fn sql_reply(status: u16, body: &[u8]) -> Result<SqlResponse, ReplyError> {
 /// Parses the response to [`HttpRequest::login`], [`HttpRequest::exchange`] or [`HttpRequest::refresh`].
 pub fn login_reply(status: u16, body: &[u8]) -> Result<LoginResponse, ReplyError> {
     auth_reply(status, body)
+}
+
+/// Returns the access token in the response to [`HttpRequest::user_token`].
+pub fn user_token_reply(status: u16, body: &[u8]) -> Result<String, ReplyError> {
+    #[derive(serde::Deserialize)]
+    struct Response {
+        access_token: String,
+    }
+    auth_reply(status, body).map(|response: Response| response.access_token)
 }
 
 /// Parses the response to [`HttpRequest::me`].

@@ -30,6 +30,10 @@ pub struct Event {
     pub attempt: u32,
     /// Distinguishes the consumer group from dropped groups of the same name. `None` without a group, and from older servers.
     pub incarnation: Option<u64>,
+    /// A hash of the value in the source's ordering column. Messages of one user with the same key are handled in order.
+    pub ordering_key: Option<u64>,
+    /// The attempt limit of the consumer group.
+    pub max_attempts: Option<u32>,
 }
 
 impl Event {
@@ -39,6 +43,12 @@ impl Event {
         rows.map(|row| Self::of(&result.schema, row))
             .collect::<Option<_>>()
             .ok_or_else(|| QueryError::Unreadable("the rows are not topic messages".to_owned()))
+    }
+
+    /// Returns whether an error of the handler makes the message fail for good.
+    #[must_use]
+    pub fn is_last_attempt(&self) -> bool {
+        self.max_attempts.is_some_and(|max| self.attempt >= max)
     }
 
     fn of(schema: &[Field], row: &[Json]) -> Option<Self> {
@@ -56,6 +66,8 @@ impl Event {
             timestamp_ms: text("timestamp_ms")?.parse().ok()?,
             attempt: cell("attempt")?.as_u64()?.try_into().ok()?,
             incarnation: text("incarnation").and_then(|number| number.parse().ok()),
+            ordering_key: text("ordering_key").and_then(|number| number.parse().ok()),
+            max_attempts: cell("max_attempts").and_then(|max| max.as_u64()?.try_into().ok()),
         })
     }
 }

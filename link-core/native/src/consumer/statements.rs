@@ -3,23 +3,27 @@
 use std::fmt;
 use std::time::Duration;
 
-use kalam_link_core::ErrorCode;
 use kalam_link_core::http::{QueryResult, SqlRequest};
 use kalam_link_core::retry::PAUSE_MS;
 use kalam_link_core::session::QueryError;
-use kalam_link_core::statements::{Piece, pieces};
+use kalam_link_core::statements::{Piece, in_namespace, pieces};
+use kalam_link_core::{ErrorCode, quote};
 use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::{Consumer, Event, Start};
 use crate::client::Client;
 use crate::error::Error;
+use crate::live::Live;
 
 /// The long-poll duration of a CONSUME. An abandoned CONSUME stays on the server for this long.
 const WAIT: Duration = Duration::from_secs(20);
 
 /// The highest LIMIT that the server accepts for CONSUME.
 const LIMIT_MAX: usize = 10_000;
+
+/// The length at which the server truncates the error of a failed message.
+const ERROR_BYTES_MAX: usize = 1 << 10;
 
 /// The partition and offset that identify a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +87,7 @@ impl Group {
         &self.0.client
     }
 
-    /// Fetches the next messages, at most one per user. The result is empty if the long poll times out.
+    /// Fetches the next messages, at most one per user and ordering key. The result is empty if the long poll times out.
     ///
     /// A long poll cannot be cancelled on the server, so it runs in its own task, which nacks the messages if the
     /// receiver has been dropped. The task exits when the poll completes or the client closes.
@@ -93,8 +97,12 @@ impl Group {
         tokio::spawn(async move {
             if let Err(Ok(events)) = sender.send(group.consume(limit).await) {
                 for event in events {
+                    let MessageId { partition, offset } = MessageId::of(&event);
+                    // An older server does not know the clause, and has no attempt limits.
+                    let clause = event.max_attempts.map_or("", |_| "UNHANDLED");
+                    let rest = format!("{partition} OFFSETS ({offset}) {clause}");
                     // If the NACK fails, the lease expires after a minute anyway.
-                    let _ = group.nack(MessageId::of(&event), 0).await;
+                    let _ = group.send("NACK", &rest, None, Duration::ZERO).await;
                 }
             }
         });
@@ -109,7 +117,7 @@ impl Group {
         };
         let (limit, seconds) = (limit.min(LIMIT_MAX), WAIT.as_secs());
         let rest = format!("FROM {start} LIMIT {limit} ONE PER USER WAIT {seconds}");
-        match self.send("CONSUME FROM", &rest, WAIT).await? {
+        match self.send("CONSUME FROM", &rest, None, WAIT).await? {
             Some(result) => Ok(Event::all_of(&result)?),
             None => Ok(Vec::new()),
         }
@@ -123,14 +131,41 @@ impl Group {
     ) -> Result<bool, Error> {
         let offsets = Vec::from_iter(offsets.iter().map(u64::to_string)).join(",");
         let rest = format!("{partition} OFFSETS ({offsets})");
-        Ok(self.send("ACK", &rest, Duration::ZERO).await?.is_some())
+        Ok(self
+            .send("ACK", &rest, None, Duration::ZERO)
+            .await?
+            .is_some())
     }
 
     /// Nacks a message. A lost NACK is not retried, because the message is redelivered anyway.
     pub(super) async fn nack(&self, id: MessageId, delay_seconds: u32) -> Result<(), Error> {
         let MessageId { partition, offset } = id;
         let rest = format!("{partition} OFFSETS ({offset}) DELAY {delay_seconds}");
-        self.send("NACK", &rest, Duration::ZERO).await.map(drop)
+        self.send("NACK", &rest, None, Duration::ZERO)
+            .await
+            .map(drop)
+    }
+
+    /// Fails a message for good. If that is lost, the message is redelivered.
+    pub(super) async fn fail(&self, id: MessageId, error: String) -> Result<(), Error> {
+        let rest = format!("{} OFFSETS ({}) FAILED $2", id.partition, id.offset);
+        let error = Some(&error[..error.floor_char_boundary(ERROR_BYTES_MAX)]);
+        self.send("ACK", &rest, error, Duration::ZERO)
+            .await
+            .map(drop)
+    }
+
+    /// Starts the live query of [`Consumer::run_while`], if there is one.
+    pub(super) async fn watch(&self, event: &Event) -> Result<Option<Live>, Error> {
+        let Some(condition) = &self.0.condition else {
+            return Ok(None);
+        };
+        let (mut sql, params) = condition.0(event);
+        if let Some(namespace) = &self.0.namespace {
+            sql = in_namespace(&sql, &quote::identifier(namespace));
+        }
+        let client = self.client().connect_as(event.user.as_str())?;
+        client.live(sql, &params).await.map(Some)
     }
 
     /// Extends a message's lease. Returns false if the server reports that this consumer has lost it.
@@ -139,7 +174,7 @@ impl Group {
         MessageId { partition, offset }: MessageId,
     ) -> Result<bool, Error> {
         let rest = format!("{partition} OFFSETS ({offset})");
-        let kept = self.send("KEEP", &rest, Duration::ZERO).await?;
+        let kept = self.send("KEEP", &rest, None, Duration::ZERO).await?;
         Ok(kept.is_none_or(|result| result.row_count > 0))
     }
 
@@ -148,11 +183,18 @@ impl Group {
         &self,
         verb: &str,
         rest: &str,
+        error: Option<&str>,
         wait: Duration,
     ) -> Result<Option<QueryResult>, Error> {
         let request = SqlRequest {
             sql: format!("{verb} {} GROUP $1 {rest}", self.0.topic),
-            params: Some(vec![json!(self.0.group)]),
+            params: Some(
+                [&*self.0.group]
+                    .into_iter()
+                    .chain(error)
+                    .map(|text| json!(text))
+                    .collect(),
+            ),
             namespace_id: self.0.namespace.clone(),
             request_id: None,
         };

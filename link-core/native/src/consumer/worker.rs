@@ -2,7 +2,6 @@
 //! outcomes to the server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use kalam_link_core::UserId;
 
-use super::Event;
 use super::statements::{Group, MessageId, PendingFetch};
+use super::{Event, HandlerError};
 use crate::client::Link;
 use crate::error::Error;
 
@@ -28,24 +27,24 @@ const ACK_OFFSETS_MAX: usize = 10_000;
 /// The outcome of a handler.
 enum Outcome {
     Done(MessageId),
-    Failed {
+    Retry {
         id: MessageId,
         attempt: u32,
+    },
+    Failed {
+        id: MessageId,
+        error: String,
     },
     /// The message was reassigned to another consumer.
     Cancelled,
 }
 
-pub(super) async fn run<F, E>(
+pub(super) async fn run<F: Future<Output = Result<(), HandlerError>>>(
     group: &Group,
     concurrency: usize,
     stop: impl Future<Output = ()>,
     mut handler: impl FnMut(Event) -> F,
-) -> Result<(), Error>
-where
-    F: Future<Output = Result<(), E>>,
-    E: Display,
-{
+) -> Result<(), Error> {
     let mut stop = pin!(stop.fuse());
     let mut link = group.client().link();
     let mut fetching = Fuse::<PendingFetch>::terminated();
@@ -74,14 +73,13 @@ where
             reported = reports.next() => reported?,
             events = &mut fetching, if !fetching.is_terminated() => {
                 for event in events.map_err(|_| Error::Closed)?? {
-                    let user = event.user.clone();
-                    let (id, attempt) = (MessageId::of(&event), event.attempt);
+                    let queue = (event.user.clone(), event.ordering_key);
                     // This redelivery was caused by a lost ACK, which is already being retried.
-                    if reports.done.contains(&id) {
+                    if reports.done.contains(&MessageId::of(&event)) {
                         continue;
                     }
-                    let (handling, abort) = abortable(handle(group, id, attempt, handler(event)));
-                    let number = running.begin(user, abort);
+                    let (handling, abort) = abortable(handle(group, event.clone(), handler(event)));
+                    let number = running.begin(queue, abort);
                     handlers.push(handling.map(move |outcome| (number, outcome)));
                 }
             }
@@ -91,12 +89,12 @@ where
 }
 
 /// Runs a handler and keeps extending its message's lease.
-async fn handle<E: Display>(
+async fn handle(
     group: &Group,
-    id: MessageId,
-    attempt: u32,
-    handling: impl Future<Output = Result<(), E>>,
+    event: Event,
+    handling: impl Future<Output = Result<(), HandlerError>>,
 ) -> Result<Outcome, Error> {
+    let (id, attempt) = (MessageId::of(&event), event.attempt);
     let keeping = async {
         loop {
             tokio::time::sleep(KEEP_INTERVAL).await;
@@ -107,31 +105,60 @@ async fn handle<E: Display>(
     };
     tokio::select! {
         lease_lost = keeping => lease_lost,
-        outcome = handling => Ok(match outcome {
+        outcome = while_wanted(group, &event, handling) => Ok(match outcome {
             Ok(()) => Outcome::Done(id),
-            Err(error) => {
+            Err(HandlerError::Temporary(error)) if !event.is_last_attempt() => {
                 tracing::warn!(%error, offset = id.offset, attempt, "handler failed; the message will be redelivered");
-                Outcome::Failed { id, attempt }
+                Outcome::Retry { id, attempt }
+            }
+            Err(HandlerError::Temporary(error) | HandlerError::Permanent(error)) => {
+                tracing::warn!(%error, offset = id.offset, attempt, "handler failed for good");
+                Outcome::Failed { id, error }
             }
         }),
     }
 }
 
+/// Runs a handler for as long as the consumer's condition has rows.
+async fn while_wanted(
+    group: &Group,
+    event: &Event,
+    handling: impl Future<Output = Result<(), HandlerError>>,
+) -> Result<(), HandlerError> {
+    let Some(mut live) = group.watch(event).await? else {
+        return handling.await;
+    };
+    let (mut handling, mut has_loaded) = (pin!(handling), false);
+    loop {
+        tokio::select! {
+            biased;
+            result = live.next() => match result.unwrap_or(Err(Error::Closed))?.rows.is_empty() {
+                true => return Ok(()),
+                false => has_loaded = true,
+            },
+            outcome = &mut handling, if has_loaded => return outcome,
+        }
+    }
+}
+
+/// A user and an ordering key.
+type Queue = (UserId, Option<u64>);
+
 /// The running handlers, keyed by a counter.
 #[derive(Default)]
 struct RunningHandlers {
-    handlers: BTreeMap<u64, (UserId, AbortHandle)>,
+    handlers: BTreeMap<u64, (Queue, AbortHandle)>,
     last_number: u64,
 }
 
 impl RunningHandlers {
-    /// Registers a handler. An earlier handler for the same user has lost its lease, so it is cancelled.
-    fn begin(&mut self, user: UserId, abort: AbortHandle) -> u64 {
-        for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == user) {
+    /// Registers a handler. An earlier handler for the same queue has lost its lease, so it is cancelled.
+    fn begin(&mut self, queue: Queue, abort: AbortHandle) -> u64 {
+        for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == queue) {
             earlier.abort();
         }
         self.last_number += 1;
-        self.handlers.insert(self.last_number, (user, abort));
+        self.handlers.insert(self.last_number, (queue, abort));
         self.last_number
     }
 
@@ -144,7 +171,7 @@ impl RunningHandlers {
     }
 }
 
-/// The ACKs and NACKs that are still to be reported. They are bounded, because the server withholds a user's next
+/// The ACKs and NACKs that are still to be reported. They are bounded, because the server withholds a queue's next
 /// message until the previous one is reported.
 struct Reports<'a> {
     group: &'a Group,
@@ -170,7 +197,8 @@ impl<'a> Reports<'a> {
             Outcome::Done(id) => {
                 self.done.insert(id);
             }
-            Outcome::Failed { id, attempt } => {
+            Outcome::Failed { id, error } => self.nacks.push(self.group.fail(id, error).boxed()),
+            Outcome::Retry { id, attempt } => {
                 let delay = 2_u32.saturating_pow(attempt.saturating_sub(1));
                 let nack = self.group.nack(id, delay.min(DELAY_SECONDS_MAX));
                 self.nacks.push(nack.boxed());
