@@ -156,6 +156,13 @@ groups:
         annotations:
           summary: "Messages were removed before the consumer group {{ $labels.group }} of {{ $labels.topic }} acknowledged them."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/sql/topics.md#monitor-consumer-lag
+      - alert: KalamDBTopicMessagesFailed
+        expr: max by (job, topic, group) (kalamdb_topic_failed_messages) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The consumer group {{ $labels.group }} of {{ $labels.topic }} has {{ $value }} failed messages."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/sql/topics.md#failed-messages
 
   - name: kalamdb-cluster
     rules:

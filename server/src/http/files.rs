@@ -1,6 +1,7 @@
 //! The routes under `/v1/files`, and the parts of a request that they share.
 
 mod byte_range;
+mod copy;
 mod download;
 pub(super) mod upload;
 
@@ -29,6 +30,7 @@ pub(super) fn routes(state: &SqlState) -> OpenApiRouter {
         .routes(routes!(upload::upload, upload::limits))
         .routes(routes!(download::download))
         .routes(routes!(download::link))
+        .routes(routes!(copy::copy))
         // Some existing clients use this prefix.
         .route(
             "/api/v1/files/{namespace}/{table}/{sub}/{file}",
@@ -70,6 +72,8 @@ struct FileQuery {
     name: Option<String>,
     token: Option<String>,
     expires_in: Option<u64>,
+    to_namespace: Option<String>,
+    to_table: Option<String>,
 }
 
 /// A request to a file route, without its body.

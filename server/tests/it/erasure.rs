@@ -14,7 +14,7 @@ use crate::harness::{RESULT_CACHE, TestNode};
 
 /// One canary string for each place where user data is stored. They share no substrings, so compression and key prefix
 /// encoding cannot hide them.
-const CANARIES: [(&str, &str); 20] = [
+const CANARIES: [(&str, &str); 21] = [
     ("{email}", "q7zk1vb9xw"),
     ("{cold key}", "00m4hj2trd"),
     ("{cold value}", "01f8ny5cle"),
@@ -33,6 +33,7 @@ const CANARIES: [(&str, &str); 20] = [
     ("{file name}", "d7nl2qz8cx"),
     ("{file}", "r1hb5ow0yk"),
     ("{deleted file}", "u6gf9tm3ej"),
+    ("{failure}", "k2ad6vr1yn"),
     ("{shared canary}", "t4jx6ls0vi"),
     ("{other user}", "b8qe5am2ro"),
 ];
@@ -188,6 +189,8 @@ async fn a_purge_removes_every_canary_from_every_file() {
     ann.insert(2, planted("{deleted file}").as_bytes()).await;
     ann.upload(&planted("{file name}"), b"unattached").await;
     run(&node, "ann", "DELETE FROM docs WHERE id = 2").await;
+    let fail = "CONSUME FROM default.changes GROUP 'g' FROM EARLIEST; ACK default.changes GROUP 'g' OFFSETS (0) FAILED '{failure}'";
+    run(&node, "worker", fail).await;
     run(&node, "root", "DROP USER 'ann'").await;
 
     let node = node.restart_after(|data| {

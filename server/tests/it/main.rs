@@ -14,6 +14,7 @@ mod deletion_markers;
 mod disk_space;
 mod doc_examples;
 mod erasure;
+mod failed_statements;
 mod files;
 mod harness;
 mod hints;

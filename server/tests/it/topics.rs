@@ -5,6 +5,8 @@ mod access_control;
 mod backlog;
 mod chaos;
 mod consumer_groups;
+mod failed_messages;
+mod ordering_keys;
 mod retention;
 mod routes;
 mod rust_client;

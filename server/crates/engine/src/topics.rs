@@ -14,6 +14,7 @@
 mod access_control;
 mod acknowledge;
 mod consume;
+mod failed_messages;
 mod forward;
 mod schedule_reads;
 mod sink_consumer;
@@ -54,6 +55,7 @@ pub struct GroupStatus {
     pub oldest_at: Option<Timestamp>,
     pub missed: u64,
     pub skipped: u64,
+    pub failed: u64,
     /// The lowest unacknowledged offset in each partition that the group has joined.
     pub positions: BTreeMap<u16, u64>,
 }
@@ -169,6 +171,7 @@ impl Engine {
                 group.oldest_at = times.into_iter().flatten().min();
                 group.missed += position.missed;
                 group.skipped += position.skipped;
+                group.failed += position.failed;
                 group.positions.insert(partition.index, position.next);
             }
         }

@@ -21,7 +21,7 @@ use kalam_model::{
     Timestamp, UserId, UserRecord,
 };
 use kalam_sql::statement::AlterUser;
-use kalam_state::{Error, NodeState, Proposer, expect_done, unexpected};
+use kalam_state::{Error, FailedStatement, NodeState, Proposer, expect_done, unexpected};
 use kalam_store::{Store, system_records};
 
 pub use api_key::{NewApiKey, is_api_key};
@@ -104,6 +104,22 @@ impl Users {
     /// Returns the account, unless it does not exist or is deleted.
     pub fn active(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
         Ok(self.get(id)?.filter(|user| user.deleted_at.is_none()))
+    }
+
+    /// Adds a statement to this node's log of failed statements.
+    pub fn log_failure(&self, failure: FailedStatement) {
+        // An account that cannot be read may be purged.
+        let is_kept = |id: &UserId| {
+            (self.get(id)).is_ok_and(|account| account.is_none_or(|user| user.purged_at.is_none()))
+        };
+        self.state
+            .failed_statements
+            .push(failure, |id| !is_kept(id));
+    }
+
+    /// Returns that log, with the id of each statement.
+    pub fn failed_statements(&self) -> Vec<(u64, FailedStatement)> {
+        self.state.failed_statements.all()
     }
 
     /// Returns up to `limit` accounts after `after`, ordered by name and including deleted ones.

@@ -3,6 +3,7 @@
 pub(crate) mod describe;
 mod dispatch;
 pub(crate) mod file_access;
+mod log_failures;
 mod route_request;
 mod run_connectors;
 mod run_forwarded;
@@ -203,9 +204,10 @@ impl Executor {
             }),
             Err(error) => {
                 timer.fail(error.code());
-                Err(error
-                    .with_original_param_numbers(expanded.as_ref())
-                    .to_server_error())
+                let error = error.with_original_param_numbers(expanded.as_ref());
+                let (error, failed) = (error.to_server_error(), (&*request, timer.statements()));
+                self.log_failure((caller, meta.x_request_id), failed, &error);
+                Err(error)
             }
         }
     }

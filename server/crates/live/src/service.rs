@@ -137,6 +137,8 @@ impl Live {
     pub fn snapshot_installed(&self, layout: GroupLayout, group: RaftGroup) {
         self.state.users.clear();
         self.state.usage.clear();
+        // The snapshot may cover the purge of any user.
+        self.state.failed_statements.erase(|_| group.is_main());
         self.state.consumers.wake_all();
         self.state.wake_jobs();
         self.registry.derived.run_all();

@@ -1,5 +1,6 @@
 //! Topics: their definitions and sources, their messages, and the commands that act on them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use kalam_link_core::UserId;
@@ -8,7 +9,7 @@ use twox_hash::XxHash64;
 
 use crate::connector::ConnectorNumber;
 use crate::object_name::TableId;
-use crate::table::TableNumber;
+use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
 
 /// The number that identifies a topic in storage keys. It is never reused, even after DROP TOPIC.
@@ -29,9 +30,16 @@ pub struct TopicDef {
     /// Starts at 1 and increases with every change, so that concurrent changes cannot overwrite each other.
     pub revision: u32,
     pub created_at: Timestamp,
+    /// The attempt limits by consumer group. A group need not exist to have one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attempts_max: BTreeMap<GroupName, u32>,
 }
 
 impl TopicDef {
+    /// The cluster level of ordering keys, attempt limits and failed messages.
+    pub const WORKERS_LEVEL: u32 = 16;
+    /// The storage format of the same features.
+    pub const WORKERS_FORMAT: u32 = 19;
     pub const PARTITIONS_MAX: u16 = 256;
     /// One week.
     pub const RETENTION_HOURS_DEFAULT: u32 = 168;
@@ -97,6 +105,9 @@ pub struct TopicSource {
     pub payload: Payload,
     #[serde(default, skip_serializing_if = "ExpressionRules::is_original")]
     pub rules: ExpressionRules,
+    /// The column whose value is the ordering key of the messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordering_column: Option<ColumnId>,
 }
 
 /// The version of the rules by which an expression is parsed and evaluated. A source keeps the version that it was created
@@ -242,6 +253,11 @@ pub struct Message {
     /// 4.
     #[serde(default)]
     pub is_shared: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordering_key: Option<OrderingKey>,
+    /// The only consumer group that receives the message, if it is the copy of a failed message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retried_for: Option<GroupName>,
 }
 
 impl Message {
@@ -252,6 +268,27 @@ impl Message {
         let key = self.key.as_ref().map_or(0, String::len);
         FRAME_BYTES + self.user.as_str().len() + self.table.len() + key + self.payload.len()
     }
+}
+
+/// The hash of a value in an ordering column. It has 63 bits, so it fits into a BIGINT. A collision costs only
+/// concurrency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct OrderingKey(pub u64);
+
+impl OrderingKey {
+    /// Hashes the JSON encoding of a value. The function, XXH64 with seed 0, is part of the storage format.
+    #[must_use]
+    pub fn of(json: &[u8]) -> Self {
+        Self(XxHash64::oneshot(0, json) >> 1)
+    }
+}
+
+/// A queue of messages, which a consumer group receives in order: those of one user with the same ordering key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct QueueId {
+    pub user: UserId,
+    pub key: Option<OrderingKey>,
 }
 
 /// The user who made a run of mutations in a write. The run extends to the first mutation of the next author.
@@ -337,6 +374,32 @@ pub enum TopicCommand {
     DropGroup {
         group: GroupName,
     },
+    /// Acknowledges messages and records them as failed, unless they are acknowledged already. Idempotent.
+    Fail {
+        group: GroupName,
+        partition: u16,
+        incarnation: Incarnation,
+        /// Each offset with its number of deliveries.
+        attempts: Vec<(u64, u32)>,
+        error: String,
+        at: Timestamp,
+    },
+    /// Deletes the records of failed messages. Idempotent.
+    ResolveFailed {
+        group: GroupName,
+        partition: u16,
+        offsets: Vec<u64>,
+        resolution: Resolution,
+        at: Timestamp,
+    },
+}
+
+/// What an administrator does with a failed message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Resolution {
+    /// Appends a copy of the message for its consumer group.
+    Retry,
+    Drop,
 }
 
 /// The reason why a command violates a rule or limit of topics.
@@ -366,4 +429,6 @@ pub enum TopicRejection {
     MessagesTooLarge,
     #[error("sink '{sink}' has FORMAT = 'upsert', which {reason}")]
     UnfitForUpsert { sink: String, reason: String },
+    #[error("the column is the ordering key of a source of topic '{topic}': drop the source first")]
+    OrderingColumnDropped { topic: String },
 }

@@ -10,6 +10,8 @@ mod connectors;
 pub mod constraints;
 pub(crate) mod context;
 mod datatypes;
+mod failed_messages;
+mod failed_statements;
 pub mod indexes;
 mod information_schema;
 mod job_failures;
@@ -107,6 +109,8 @@ const TABLES: &[SystemTable] = &[
     connectors::TABLE,
     constraints::TABLE,
     datatypes::TABLE,
+    failed_messages::TABLE,
+    failed_statements::TABLE,
     indexes::TABLE,
     job_failures::TABLE,
     job_nodes::TABLE,

@@ -501,6 +501,7 @@ impl Applier {
         let is_owner = self.layout.group_of(&scope) == self.group;
         if self.group.is_main() {
             self.purge_messages_of(batch, &user)?;
+            self.effects.purged_users.insert(user.clone());
         } else if is_owner {
             self.outbox.purge_messages_of(batch, &user)?;
             user_group::exclude(batch, self.group, &user)?;

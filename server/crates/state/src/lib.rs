@@ -44,7 +44,8 @@ pub use error::Error;
 pub use fresh_ids::FreshIds;
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub use node_state::{
-    Activities, Activity, LAST_SEEN_RESOLUTION_MS, NodeState, SLICES_MAX, consumers, disk_reserve,
+    Activities, Activity, FailedStatement, LAST_SEEN_RESOLUTION_MS, NodeState, SLICES_MAX,
+    consumers, disk_reserve,
 };
 pub use options::{Durability, EngineOptions};
 pub use policies::{Permissions, PolicyCache, as_type};

@@ -3,11 +3,14 @@
 
 pub mod consumer_progress;
 pub mod dropped_group_fence;
+pub mod failed_messages;
 
 use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::UserId;
-use kalam_model::topic::{GroupName, Message, Partition, TopicDef, TopicNumber};
+use kalam_model::topic::{
+    GroupName, Message, OrderingKey, Partition, QueueId, TopicDef, TopicNumber,
+};
 use kalam_model::{GroupId, TableId, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,8 +27,8 @@ pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
 pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
 const EXTENTS: Space<Partition, PartitionExtent> = Space::new(32, "partition extent");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
-/// The offsets of each user's messages, used to read one user's backlog and to purge an account.
-const USER_OFFSETS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
+/// The offsets of each queue's messages, used to read its backlog and to purge an account.
+const USER_OFFSETS: Space<(TopicNumber, QueueId, u64), u64> = Space::new(34, "user message offset");
 
 /// The entry in [`system_records::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";
@@ -50,6 +53,20 @@ pub struct MessageHeader {
     pub table: String,
     #[serde(default)]
     pub is_shared: Option<bool>,
+    #[serde(default)]
+    pub ordering_key: Option<OrderingKey>,
+    #[serde(default)]
+    pub retried_for: Option<GroupName>,
+}
+
+impl MessageHeader {
+    #[must_use]
+    pub fn queue(&self) -> QueueId {
+        QueueId {
+            user: self.user.clone(),
+            key: self.ordering_key,
+        }
+    }
 }
 
 pub fn extent(reader: &impl Reader, partition: Partition) -> Result<PartitionExtent, Error> {
@@ -76,7 +93,11 @@ pub fn append_all(
         );
         message.offset = offset;
         MESSAGES.put(batch, &(partition, offset), &message);
-        USER_OFFSETS.put(batch, &(partition.topic, message.user, offset), &offset);
+        let queue = QueueId {
+            user: message.user,
+            key: message.ordering_key,
+        };
+        USER_OFFSETS.put(batch, &(partition.topic, queue, offset), &offset);
         extent.end += 1;
         extent.messages += 1;
     }
@@ -92,17 +113,17 @@ pub fn message(
     MESSAGES.get(reader, &(partition, offset))
 }
 
-/// Returns the offset of a user's first message in a range of offsets.
+/// Returns the offset of a queue's first message in a range of offsets.
 pub fn first_offset_of(
     reader: &impl Reader,
     topic: TopicNumber,
-    user: &UserId,
+    queue: &QueueId,
     offsets: Range<u64>,
 ) -> Result<Option<u64>, Error> {
     if offsets.is_empty() {
         return Ok(None);
     }
-    let key = |offset: u64| USER_OFFSETS.key(&(topic, user, offset));
+    let key = |offset: u64| USER_OFFSETS.key(&(topic, queue, offset));
     let (start, end) = (key(offsets.start), key(offsets.end));
     let mut first: Option<u64> = None;
     reader.scan(Family::Meta, &start..&end, &mut |_, record| {
@@ -196,7 +217,7 @@ pub fn expire(
     consumer_progress::advance_all(batch, partition, first)?;
     for header in expired {
         MESSAGES.delete(batch, &(partition, header.offset));
-        USER_OFFSETS.delete(batch, &(partition.topic, header.user, header.offset));
+        USER_OFFSETS.delete(batch, &(partition.topic, header.queue(), header.offset));
     }
     extent.first = first;
     extent.messages -= count as u64;
@@ -268,5 +289,15 @@ impl MetaKey for GroupName {
     }
 }
 
+/// An offset follows, whose highest bit is never set. Setting that bit in the key keeps both kinds of queues apart.
+impl MetaKey for QueueId {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.user.push_to(bytes);
+        if let Some(OrderingKey(hash)) = self.key {
+            (hash | 1 << 63).push_to(bytes);
+        }
+    }
+}
+
 impl PrefixOf<(GroupId, TopicNumber)> for GroupId {}
-impl PrefixOf<(TopicNumber, UserId, u64)> for (TopicNumber, &UserId) {}
+impl PrefixOf<(TopicNumber, QueueId, u64)> for (TopicNumber, &UserId) {}

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::file::{FileInfo, FileLink};
 use kalam_model::{Caller, ServerError, UploadId};
@@ -122,7 +122,10 @@ pub(super) async fn link(head: RequestHead) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &link))
 }
 
-async fn find(head: &RequestHead, caller: &Caller) -> Result<UploadedFile, RequestError> {
+pub(super) async fn find(
+    head: &RequestHead,
+    caller: &Caller,
+) -> Result<UploadedFile, RequestError> {
     let (request, id) = (head.admit(caller)?, id_of(&head.path)?);
     Ok(head
         .state
@@ -187,12 +190,19 @@ fn content_headers(
 /// Reads the first part, so that a lost file gets an error response. A later error closes the connection, which the
 /// client notices because the body is shorter than its stated length.
 async fn body_of(file: UploadedFile, range: Range<u64>) -> Result<Body, ServerError> {
-    let (parts, file) = (file.parts(range), Arc::new(file));
-    let mut parts = stream::iter(parts)
-        .map(move |part| read(Arc::clone(&file), part))
-        .buffered(PARTS_AHEAD);
+    let mut parts = parts_of(file, range);
     let first = parts.try_next().await?;
     Ok(Body::from_stream(stream::iter(first.map(Ok)).chain(parts)))
+}
+
+pub(super) fn parts_of(
+    file: UploadedFile,
+    range: Range<u64>,
+) -> impl Stream<Item = Result<Bytes, ServerError>> + Unpin {
+    let (parts, file) = (file.parts(range), Arc::new(file));
+    stream::iter(parts)
+        .map(move |part| read(Arc::clone(&file), part))
+        .buffered(PARTS_AHEAD)
 }
 
 async fn read(file: Arc<UploadedFile>, part: Range<u64>) -> Result<Bytes, ServerError> {

@@ -171,3 +171,42 @@ async fn a_link_is_revoked_with_the_service_that_requested_the_token() {
     assert_eq!(TestResponse::of(node.get(&link)).await.status, 401);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i16_a_readable_file_can_be_copied_to_another_table_and_outlives_its_source() {
+    let schema = format!(
+        "{USER_TABLE}; CREATE USER TABLE closed (id INT PRIMARY KEY, f FILE) WITH (WRITE_LEVEL = 'SERVICE');
+        CREATE SHARED TABLE posts (id INT PRIMARY KEY, f FILE); CREATE POLICY p ON posts USING (true)"
+    );
+    let (node, ann, bob) = start(&schema, &[]).await;
+    let file = ann.insert(1, b"one").await;
+    node.sql_ok("root", "STORAGE FLUSH ALL").await;
+    let copy = async |client: &FileClient, path: &str, query: &str| {
+        let path = format!("{path}/copy?{query}");
+        TestResponse::of(client.request(reqwest::Method::POST, &path)).await
+    };
+    let path = path_of(&file);
+    for (client, query, status) in [
+        (&bob, "to_table=posts", 404),
+        (&bob, "to_table=posts&user_id=ann", 403),
+        (&ann, "to_table=closed", 403),
+        (&ann, "to_table=nothing", 404),
+    ] {
+        assert_eq!(copy(client, &path, query).await.status, status, "{query}");
+    }
+
+    let shared = copy(&ann, &path, "to_table=posts").await.json();
+    assert_eq!(shared["sha256"], file["sha256"]);
+    ann.run("INSERT INTO posts VALUES (1, $1)", json!([shared]))
+        .await;
+    ann.sql("DELETE FROM docs").await;
+    let path = path_of(&shared).replace("/docs/", "/posts/");
+    assert_eq!(bob.get(&path).await.text(), "one");
+    let own = copy(&bob, &path, "to_table=docs&name=mine.txt")
+        .await
+        .json();
+    assert_eq!(own["name"], "mine.txt");
+    bob.run(INSERT, json!([1, own])).await;
+    assert_eq!(bob.contents().await, [b"one"]);
+    node.stop().await;
+}

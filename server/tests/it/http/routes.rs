@@ -41,6 +41,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/v1/files/{namespace}/{table}"),
     ("POST", "/v1/files/{namespace}/{table}"),
     ("GET", "/v1/files/{namespace}/{table}/{sub}/{file}"),
+    ("POST", "/v1/files/{namespace}/{table}/{sub}/{file}/copy"),
     ("POST", "/v1/files/{namespace}/{table}/{sub}/{file}/link"),
     ("GET", "/v1/ws"),
 ];

@@ -47,6 +47,9 @@ impl Engine {
         report: &Report,
     ) -> Result<ReportOutcome, Error> {
         partition_of(def, target.partition)?;
+        if matches!(report, Report::Fail { .. }) {
+            self.require_level(TopicDef::WORKERS_LEVEL, "ACK … FAILED")?;
+        }
         match self.cluster() {
             Some(cluster) => {
                 Box::pin(self.forward_report(cluster, (def, target, worker), report)).await
@@ -69,13 +72,23 @@ impl Engine {
         );
         let after = |seconds: &u32| Instant::now() + Duration::from_secs(u64::from(*seconds));
         Ok(match report {
-            Report::Ack(messages) => self.acknowledge(def, target, worker, messages).await?,
+            Report::Ack(messages) => {
+                (self.acknowledge(def, target, worker, messages, None)).await?
+            }
+            Report::Fail { offsets, error } => {
+                let messages = AckedOffsets::Offsets(offsets.clone());
+                (self.acknowledge(def, target, worker, &messages, Some(error))).await?
+            }
             Report::Nack {
                 offsets,
                 delay_seconds,
+                is_unhandled,
             } => {
                 let until = after(delay_seconds);
                 let leased = consumers.update_assignment(target, |assignment| {
+                    if *is_unhandled {
+                        assignment.refund_attempts(holder, offsets);
+                    }
                     assignment.nack(holder, offsets, until)
                 });
                 ReportOutcome::Nacked(leased.unwrap_or(0))
@@ -89,35 +102,52 @@ impl Engine {
         })
     }
 
+    /// Acknowledges messages, as failed ones if there is an `error`.
     async fn acknowledge(
         &self,
         def: &TopicDef,
         target: &ReportTarget,
         worker: Option<&Worker>,
         messages: &AckedOffsets,
+        error: Option<&str>,
     ) -> Result<ReportOutcome, Error> {
         let Some(ack) = self.current_part(def, target, worker, messages)? else {
             return Ok(ReportOutcome::Stale);
-        };
-        let command = TopicCommand::Acknowledge {
-            group: target.group.clone(),
-            partition: target.partition,
-            messages: ack.messages.clone(),
-            at: Timestamp::now(),
-            incarnation: ack.incarnation,
-        };
-        match self.topic_command(def, command).await {
-            Err(Error::Topic(TopicRejection::GroupDropped)) => return Ok(ReportOutcome::Stale),
-            other => other?,
-        }
-        let target = ReportTarget {
-            incarnation: ack.incarnation,
-            ..target.clone()
         };
         let (consumers, holder) = (
             self.state.consumers.topic(def.number),
             Worker::holder(worker),
         );
+        let target = ReportTarget {
+            incarnation: ack.incarnation,
+            ..target.clone()
+        };
+        let (group, partition, at) = (target.group.clone(), target.partition, Timestamp::now());
+        let command = match (error, &ack.messages, ack.incarnation) {
+            (Some(error), AckedOffsets::Offsets(offsets), Some(incarnation)) => {
+                TopicCommand::Fail {
+                    attempts: consumers.attempts(&target, offsets),
+                    error: error.to_owned(),
+                    group,
+                    partition,
+                    incarnation,
+                    at,
+                }
+            }
+            // A group that does not exist has received no message.
+            (Some(_), ..) => return Ok(ReportOutcome::Stale),
+            (None, ..) => TopicCommand::Acknowledge {
+                messages: ack.messages.clone(),
+                incarnation: ack.incarnation,
+                group,
+                partition,
+                at,
+            },
+        };
+        match self.topic_command(def, command).await {
+            Err(Error::Topic(TopicRejection::GroupDropped)) => return Ok(ReportOutcome::Stale),
+            other => other?,
+        }
         consumers.update_assignment(&target, |assignment| {
             assignment.acknowledged(holder, &ack.messages)
         });

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    GroupName, Incarnation, Message, Partition, StartPosition, TopicCommand, TopicDef,
+    GroupName, Incarnation, Message, Partition, QueueId, StartPosition, TopicCommand, TopicDef,
     TopicRejection,
 };
-use kalam_model::{Caller, Timestamp, UserId};
-use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
+use kalam_model::{Caller, Timestamp};
+use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, Report, ReportTarget};
 use kalam_state::consumers::{Assignment, Delivery, LeaseHolder, TopicConsumers, Worker};
 use kalam_state::{Error, partition_of};
 use kalam_store::Snapshot;
@@ -33,6 +33,12 @@ const PAGE_MESSAGES: usize = 256;
 /// The number of steps after which a poll yields to other tasks. A step is a page read, as many deferred
 /// messages as a page holds, or a message that no longer exists.
 const POLL_STEPS_MAX: usize = 16;
+
+/// The error of a message that has reached its group's attempt limit without a worker reporting why.
+const NO_ATTEMPTS_LEFT: &str = "no worker acknowledged the message within MAX_ATTEMPTS deliveries";
+
+/// How long a message at the attempt limit stays blocked, if its failure cannot be recorded.
+const FAILURE_RETRY: Duration = Duration::from_secs(5);
 
 /// The result of a CONSUME.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -73,6 +79,10 @@ struct PollAttempt<'a> {
     /// The partitions that the consumer group has not joined yet.
     unjoined: Vec<u16>,
     skips: Vec<SkippedMessages>,
+    /// The attempt limit of the consumer group.
+    attempts_max: Option<u32>,
+    /// The messages that have reached that limit.
+    exhausted: Vec<(ReportTarget, Vec<u64>)>,
 }
 
 impl Engine {
@@ -153,11 +163,17 @@ impl Engine {
             for skips in poll.skips {
                 self.store_skips(def, &consumers, skips).await?;
             }
+            let has_unblocked_queues = !poll.exhausted.is_empty();
+            for (target, offsets) in poll.exhausted {
+                let error = NO_ATTEMPTS_LEFT.to_owned();
+                let failure = Report::Fail { offsets, error };
+                self.report_here(def, &target, None, &failure).await?;
+            }
             if !consumed.deliveries.is_empty() {
                 return Ok(consumed);
             } else if let (Some(group), [_, ..]) = (&consume.group, &unjoined[..]) {
                 self.join(def, group, unjoined, consume.start).await?;
-            } else if steps >= POLL_STEPS_MAX {
+            } else if steps >= POLL_STEPS_MAX || has_unblocked_queues {
                 tokio::task::yield_now().await;
             } else if Instant::now() >= deadline || registry.is_shutting_down() || must_stop() {
                 return Ok(consumed);
@@ -193,6 +209,9 @@ impl Engine {
             due_at: None,
             unjoined: Vec::new(),
             skips: Vec::new(),
+            attempts_max: (consume.group.as_ref())
+                .and_then(|group| current.attempts_max.get(group).copied()),
+            exhausted: Vec::new(),
         })
     }
 
@@ -285,7 +304,7 @@ impl PollAttempt<'_> {
                 *cursor = page.last().map_or(extent.end, |last| last.offset + 1);
                 let before = self.consumed.deliveries.len();
                 for message in page {
-                    if message.at < self.retention_cutoff {
+                    if message.at < self.retention_cutoff || message.retried_for.is_some() {
                         continue;
                     }
                     if self.access.is_shared(message.is_shared, &message.table)
@@ -361,7 +380,7 @@ impl PollAttempt<'_> {
         let end = topic::extent(&self.snapshot, partition)?.end;
         let allowed_holder = (!self.consume.is_one_per_user).then_some(holder);
         let until = self.now + Duration::from_secs(u64::from(KEEP_SECONDS_DEFAULT));
-        let mut from = 0;
+        let (mut from, mut exhausted) = (0, Vec::new());
         loop {
             let next = assignment.next(from, allowed_holder);
             if next.is_none() && (assignment.unread >= end || assignment.remaining_capacity() == 0)
@@ -377,14 +396,14 @@ impl PollAttempt<'_> {
                 self.open_next_page(position, assignment, end)?;
                 continue;
             };
-            if let Some(user) = assignment.deferred_user(offset).cloned() {
-                // This holder must acknowledge some of the user's messages first. It gets no later message instead,
+            if let Some(queue) = assignment.deferred_queue(offset).cloned() {
+                // This holder must acknowledge some of the queue's messages first. It gets no later message instead,
                 // because `ACK … UPTO OFFSET` for that message would also acknowledge the deferred ones.
-                if !assignment.may_open_deferred(&user) {
+                if !assignment.may_open_deferred(&queue) {
                     break;
                 }
                 from = offset;
-                self.open_deferred(position, assignment, &user, offset)?;
+                self.open_deferred(position, assignment, &queue, offset)?;
                 continue;
             }
             from = offset + 1;
@@ -394,6 +413,14 @@ impl PollAttempt<'_> {
                 assignment.close(offset);
                 assignment.skipped.insert(offset);
                 self.consumed.skipped += 1;
+            } else if self
+                .attempts_max
+                .is_some_and(|max| assignment.attempts(offset) >= Some(max))
+            {
+                if assignment.give_up(offset, self.now + FAILURE_RETRY) {
+                    exhausted.push(offset);
+                    self.steps += usize::from(exhausted.len().is_multiple_of(PAGE_MESSAGES));
+                }
             } else if let Some(message) = self.open_message(position, offset)? {
                 let attempt = assignment.lease(offset, holder, until);
                 self.deliver(partition, message, attempt, Some(assignment.incarnation));
@@ -402,12 +429,20 @@ impl PollAttempt<'_> {
                 self.steps += 1;
             }
         }
+        if !exhausted.is_empty() {
+            let target = ReportTarget {
+                group: position.group.clone(),
+                partition: partition.index,
+                incarnation: Some(assignment.incarnation),
+            };
+            self.exhausted.push((target, exhausted));
+        }
         let last = self.consumed.deliveries.last();
         self.consumed.next_offset = last.map_or(assignment.unread, |last| last.message.offset + 1);
         Ok(())
     }
 
-    /// Reads the next page of message headers and adds those messages to their users' queues.
+    /// Reads the next page of message headers and adds those messages to their queues.
     fn open_next_page(
         &mut self,
         position: &GroupPosition,
@@ -420,9 +455,12 @@ impl PollAttempt<'_> {
             assignment.unread = end;
         }
         for header in page {
-            if !assignment.is_deferring(&header.user) && self.is_pending(position, &header)? {
+            let queue = header.queue();
+            if !is_for(&position.group, &header) {
+                assignment.skipped.insert(header.offset);
+            } else if !assignment.is_deferring(&queue) && self.is_pending(position, &header)? {
                 let is_shared = self.access.is_shared(header.is_shared, &header.table);
-                assignment.enqueue(header.offset, header.user, is_shared);
+                assignment.enqueue(header.offset, queue, is_shared);
             }
             assignment.unread = header.offset + 1;
         }
@@ -430,24 +468,25 @@ impl PollAttempt<'_> {
         Ok(())
     }
 
-    /// Opens the user's first deferred message if it is still pending, and finds the next deferred message.
+    /// Opens the queue's first deferred message if it is still pending, and finds the next deferred message.
     fn open_deferred(
         &mut self,
         position: &GroupPosition,
         assignment: &mut Assignment,
-        user: &UserId,
+        queue: &QueueId,
         offset: u64,
     ) -> Result<(), Error> {
         let partition = position.partition;
         let rest = position.next.max(offset + 1)..assignment.unread;
-        let next = topic::first_offset_of(&self.snapshot, partition.topic, user, rest)?;
+        let next = topic::first_offset_of(&self.snapshot, partition.topic, queue, rest)?;
         if let Some(header) = topic::header(&self.snapshot, partition, offset)?
+            && is_for(&position.group, &header)
             && self.is_pending(position, &header)?
         {
             let is_shared = self.access.is_shared(header.is_shared, &header.table);
-            assignment.open(offset, header.user, is_shared);
+            assignment.open(offset, queue.clone(), is_shared);
         }
-        assignment.defer_from(user, next);
+        assignment.defer_from(queue, next);
         self.deferred_reads += 1;
         self.steps += usize::from(self.deferred_reads.is_multiple_of(PAGE_MESSAGES));
         Ok(())
@@ -489,6 +528,12 @@ impl PollAttempt<'_> {
             message,
             attempt,
             incarnation,
+            attempts_max: self.attempts_max,
         });
     }
+}
+
+/// Returns false for the retry of another consumer group's failed message.
+fn is_for(group: &GroupName, header: &MessageHeader) -> bool {
+    header.retried_for.as_ref().is_none_or(|only| only == group)
 }

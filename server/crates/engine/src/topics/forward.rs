@@ -139,7 +139,9 @@ impl Engine {
         };
         let mut outcome = call_leader(cluster, &call, deadline).await;
         for _ in 1..ATTEMPTS_MAX {
-            if !may_retry(&outcome, deadline) || !matches!(report, Report::Ack(_)) {
+            if !may_retry(&outcome, deadline)
+                || !matches!(report, Report::Ack(_) | Report::Fail { .. })
+            {
                 break;
             }
             sleep(RETRY_PAUSE).await;

@@ -68,7 +68,9 @@ impl Engine {
             for message in page {
                 batch.next = message.offset + 1;
                 bytes += message.bytes();
-                if access.is_shared(message.is_shared, &message.table)
+                if message.retried_for.is_some() {
+                    continue;
+                } else if access.is_shared(message.is_shared, &message.table)
                     || access.may_read_rows_of(&message.user)?
                 {
                     batch.messages.push(message);

@@ -106,13 +106,14 @@ impl SinkConsumer {
             .map(drop)
     }
 
-    /// Delays a message, and with it the later messages of its user.
+    /// Delays a message, and with it the later messages of its queue.
     pub async fn retry_later(&self, delivery: &Delivery, delay_seconds: u32) -> Result<(), Error> {
         self.report(
             self.target(delivery),
             Report::Nack {
                 offsets: vec![delivery.message.offset],
                 delay_seconds,
+                is_unhandled: false,
             },
         )
         .await

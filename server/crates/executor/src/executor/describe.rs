@@ -45,7 +45,14 @@ impl Executor {
             let (script, env) = self.open(caller, &request, meta)?;
             let mut types = ParameterTypes(vec![None; env.params.len()]);
             if let Some(prepared) = script.statements.first().filter(|_| count > 0) {
-                describe::parameters(&env, &prepared.parsed.statement, &mut types).await?;
+                let described = describe::parameters(&env, &prepared.parsed.statement, &mut types);
+                described.await.inspect_err(|error| {
+                    self.log_failure(
+                        (caller, None),
+                        (&request, &script.statements),
+                        &error.to_server_error(),
+                    );
+                })?;
             }
             if let Some(expanded) = expanded {
                 for (number, element) in (count + 1..).zip(types.0.split_off(count)) {
@@ -84,7 +91,15 @@ impl Executor {
                     .schema
                     .to_vec());
             }
-            describe::columns(&env, statement).await
+            describe::columns(&env, statement)
+                .await
+                .inspect_err(|error| {
+                    self.log_failure(
+                        (caller, None),
+                        (&request, &script.statements),
+                        &error.to_server_error(),
+                    );
+                })
         })
     }
 

@@ -37,19 +37,20 @@ impl Executor {
             results: Vec::with_capacity(1),
             error: None,
         };
-        let ran = match self.normalize(request) {
-            Ok((request, expanded)) => {
-                let (log, note) = (&self.slow_queries, FallbackNote::default());
-                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
-                let ran = self
-                    .run_script(session, caller, &request, meta, &mut outcome, &mut timer)
-                    .await;
-                ran.inspect_err(|error| timer.fail(error.code()))
-                    .map_err(|error| error.with_original_param_numbers(expanded.as_ref()))
-            }
-            Err(error) => Err(error),
+        let (request, expanded) = match self.normalize(request) {
+            Ok(normalized) => normalized,
+            Err(error) => return Outcome::failure(&error),
         };
-        outcome.error = ran.err().map(|error| error.to_server_error());
+        let (log, note) = (&self.slow_queries, FallbackNote::default());
+        let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
+        let running = self.run_script(session, caller, &request, meta, &mut outcome, &mut timer);
+        if let Err(error) = running.await {
+            timer.fail(error.code());
+            let error = error.with_original_param_numbers(expanded.as_ref());
+            let (error, failed) = (error.to_server_error(), (&*request, timer.statements()));
+            self.log_failure((caller, meta.x_request_id), failed, &error);
+            outcome.error = Some(error);
+        }
         outcome
     }
 

@@ -150,17 +150,26 @@ impl<'a> StatementTimer<'a> {
         self.rows = 0;
     }
 
-    #[cold]
-    fn log(&self, ending: Ending) {
-        let statements: &[Prepared] = match &self.current {
+    /// Returns the current statement or transaction, which is empty during parsing.
+    pub fn statements(&self) -> &[Prepared] {
+        match &self.current {
             Some((script, index)) => first_unit(&script.statements[*index..]),
             None => &[],
-        };
+        }
+    }
+
+    #[cold]
+    fn log(&self, ending: Ending) {
+        let statements = self.statements();
         if matches!(statements, [only] if only.parsed.statement.properties().is_long_poll) {
             return;
         }
         let request = &self.request;
-        let sql = logged_text(&request.sql, statements, ending);
+        let names = match ending {
+            Ending::Failure(code) if !has_resolved_names(code) => Names::Hidden,
+            _ => Names::Shown,
+        };
+        let sql = logged_text(&request.sql, statements, names);
         request.log.logged.fetch_add(1, Ordering::Relaxed);
         let result = match ending {
             Ending::Success => "OK",
@@ -238,7 +247,15 @@ fn first_unit(statements: &[Prepared]) -> &[Prepared] {
     units.next().unwrap_or_default()
 }
 
-fn logged_text(sql: &str, statements: &[Prepared], ending: Ending) -> String {
+/// Whether a logged statement has its names, or only its first keyword.
+#[derive(Clone, Copy)]
+pub(super) enum Names {
+    Shown,
+    Hidden,
+}
+
+/// Returns the text of statements without their literals.
+pub(super) fn logged_text(sql: &str, statements: &[Prepared], names: Names) -> String {
     let mut text = String::new();
     for one in statements {
         if text.len() > SQL_BYTES_MAX {
@@ -248,7 +265,7 @@ fn logged_text(sql: &str, statements: &[Prepared], ending: Ending) -> String {
             text.push_str("; ");
         }
         let written = &sql[one.parsed.range.clone()];
-        let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, ending));
+        let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, names));
         text.push_str(redacted.as_deref().unwrap_or(NOT_PARSED));
     }
     if text.len() > SQL_BYTES_MAX {
@@ -262,11 +279,11 @@ fn logged_text(sql: &str, statements: &[Prepared], ending: Ending) -> String {
 }
 
 /// Returns how many tokens of a statement may be logged.
-fn tokens_shown(statement: &Statement, ending: Ending) -> usize {
-    match ending {
+fn tokens_shown(statement: &Statement, names: Names) -> usize {
+    match names {
         _ if statement.properties().has_secrets => 2,
-        Ending::Failure(code) if !has_resolved_names(code) => 1,
-        _ => usize::MAX,
+        Names::Hidden => 1,
+        Names::Shown => usize::MAX,
     }
 }
 

@@ -1,17 +1,20 @@
 //! The statements for topics. Administrators create and alter topics, and services consume them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_engine::topics::{Consume, Delivery, Report, ReportOutcome, ReportTarget};
 use kalam_link_core::{DataType, Value};
-use kalam_model::topic::{Incarnation, Operation, TopicDef, TopicNumber, TopicSource};
-use kalam_model::{Action, TableDef, TableKind};
+use kalam_model::topic::{
+    Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
+};
+use kalam_model::{Action, ColumnId, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::system::{topics, unsigned};
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::parse::topic::{AlterTopic, TopicStatement, bind_condition};
+use kalam_sql::parse::topic::{AlterTopic, ResolveFailed, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::ddl::tables;
@@ -37,6 +40,8 @@ pub(super) const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
     ("table_id", DataType::Text),
     ("attempt", DataType::Int),
     ("incarnation", DataType::BigInt),
+    ("ordering_key", DataType::BigInt),
+    ("max_attempts", DataType::Int),
 ];
 
 /// Runs a topic statement. Permissions are checked first, so that a permission error does not reveal which topics
@@ -66,8 +71,12 @@ pub(crate) async fn run(
                 sources: Vec::new(),
                 revision: 1,
                 created_at: env.now,
+                attempts_max: BTreeMap::new(),
             };
             create(env, def, *if_exists).await
+        }
+        S::ResolveFailed { topic, what } => {
+            resolve_failed(env, &*existing(env, topic)?, what).await
         }
         S::Alter { topic, change } => alter(env, topic, change).await,
         S::Clear { topic } => {
@@ -145,14 +154,17 @@ async fn try_to_alter(
             table,
             operation,
             condition,
-            payload,
+            options,
         } => {
             let table = &tables::target_table(env, table)?.def;
             let source = TopicSource {
                 table: table.number,
                 operation: *operation,
                 condition: condition.clone(),
-                payload: *payload,
+                payload: options.payload,
+                ordering_column: (options.ordering_key.as_deref())
+                    .map(|name| ordering_column(env, table, name))
+                    .transpose()?,
                 rules: condition
                     .as_ref()
                     .map(|sql| kalam_sql::rules_of_condition(sql, table))
@@ -189,6 +201,15 @@ async fn try_to_alter(
                 })?);
         }
         AlterTopic::SetRetention { hours } => next.retention_hours = *hours,
+        AlterTopic::SetAttemptsMax { group, attempts } => {
+            engine.require_level(TopicDef::WORKERS_LEVEL, "MAX_ATTEMPTS")?;
+            next.attempts_max.remove(group);
+            next.attempts_max
+                .extend(attempts.map(|max| (group.clone(), max)));
+            if next.attempts_max.len() > TopicDef::GROUPS_MAX {
+                return Err(kalam_engine::Error::from(TopicRejection::TooManyGroups).into());
+            }
+        }
         AlterTopic::DropGroup { group } => return Ok(engine.drop_group(def, group).await?),
     }
     let keeps_longer = next.retention_hours > def.retention_hours;
@@ -199,6 +220,36 @@ async fn try_to_alter(
         engine.expire_messages(def).await?;
     }
     Ok(())
+}
+
+fn ordering_column(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    name: &str,
+) -> Result<ColumnId, Error> {
+    (env.state.engine).require_level(TopicDef::WORKERS_LEVEL, "ORDERING_KEY")?;
+    let index = table.column_index(name).ok_or_else(|| {
+        Error::definition(&table.id, format!("ORDERING_KEY names no column: `{name}`"))
+    })?;
+    Ok(table.columns[index].id)
+}
+
+async fn resolve_failed(
+    env: &StatementEnv<'_>,
+    def: &TopicDef,
+    what: &ResolveFailed,
+) -> Result<StatementResult, Error> {
+    let (action, verb) = match what.resolution {
+        Resolution::Retry => ("RETRY_FAILED_MESSAGES", "Retried"),
+        Resolution::Drop => ("DROP_FAILED_MESSAGES", "Dropped"),
+    };
+    let resolving = async { Ok(env.state.engine.resolve_failed(def, what).await?) };
+    let count = env
+        .audited_ahead(action, &def.id.to_string(), resolving)
+        .await?;
+    let mut result = env.message(format!("{verb} {count} failed message(s)"));
+    result.row_count = count;
+    Ok(result)
 }
 
 fn check_new_source(def: &TopicDef, table: &TableDef, source: &TopicSource) -> Result<(), Error> {
@@ -294,6 +345,8 @@ fn row(topic: &str, delivery: Delivery) -> Vec<Value> {
         delivery
             .incarnation
             .map_or(Value::Null, |Incarnation(at)| Value::BigInt(at.0)),
+        (message.ordering_key).map_or(Value::Null, |key| unsigned(key.0)),
+        (delivery.attempts_max).map_or(Value::Null, |max| Value::Int(max.cast_signed())),
     ]
 }
 

@@ -24,6 +24,11 @@ const KEYS: &[(&str, &[&str])] = &[
         &["namespace_id", "table_name", "constraint_name"],
     ),
     ("datatypes", &["sql_name"]),
+    (
+        "failed_messages",
+        &["topic_id", "group_id", "partition_id", "offset"],
+    ),
+    ("failed_statements", &["node_id", "failure_id"]),
     ("indexes", &["index_id"]),
     ("job_failures", &["job_id", "user_id"]),
     ("job_nodes", &["job_id", "node_id"]),

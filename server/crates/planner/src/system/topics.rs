@@ -26,6 +26,8 @@ const COLUMNS: &[(&str, DataType)] = &[
     ("row_id", DataType::Text),
     ("skipped", DataType::BigInt),
     ("routes", DataType::Json),
+    ("failed", DataType::BigInt),
+    ("max_attempts", DataType::Json),
 ];
 
 /// The position of `row_id`.
@@ -61,6 +63,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         let status = context.engine.topic_status(def)?;
         let mut topic = topic_values(&context.catalog, def, status.messages);
         let routes = sources(&context.catalog, def);
+        let limits = Value::Json(json!(def.attempts_max).to_string());
         for (name, group) in &status.groups {
             let mut row = topic.clone();
             row.push(text(name.as_str()));
@@ -76,11 +79,13 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             row.extend(group_values(def, group, in_flight));
             row.push(text(format!("{}/{name}", def.id)));
             row.extend([unsigned(group.skipped), routes.clone()]);
+            row.extend([unsigned(group.failed), limits.clone()]);
             rows.push(row);
         }
         if status.groups.is_empty() {
             topic.resize(ROW_ID, Value::Null);
             topic.extend([text(def.id.to_string()), Value::Null, routes]);
+            topic.extend([Value::Null, limits]);
             rows.push(topic);
         }
     }
@@ -90,12 +95,18 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 fn sources(catalog: &Catalog, def: &TopicDef) -> Value {
     let source = |source: &TopicSource| {
         let table = catalog.table_by_number(source.table);
-        json!({
+        let mut object = json!({
             "table": table.map(|table| table.def.id.to_string()),
             "op": source.operation.as_str(),
             "where": source.condition,
             "payload": source.payload.as_str(),
-        })
+        });
+        if let Some(column) =
+            (table.zip(source.ordering_column)).and_then(|(table, id)| table.def.column(id))
+        {
+            object["ordering_key"] = json!(column.name);
+        }
+        object
     };
     Value::Json(Json::from_iter(def.sources.iter().map(source)).to_string())
 }

@@ -275,4 +275,9 @@ fn write_groups(groups: &[Group], text: &mut String) {
         "Messages that a consumer group skipped because its consumer may not read them",
         &|group: &Group| group.status.skipped,
     );
+    write(
+        "kalamdb_topic_failed_messages",
+        "Failed messages of a consumer group that have not been retried or dropped",
+        &|group: &Group| group.status.failed,
+    );
 }

@@ -11,6 +11,7 @@ use kalam_model::{AccessLevel, Analyzer, TableKind};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
+use crate::parse::topic::SourceOptions;
 use crate::statement::NewOptions;
 use crate::token_reader::TokenReader;
 
@@ -75,20 +76,21 @@ pub(crate) fn subscribe_options(input: &mut TokenReader<'_>) -> Result<Subscribe
 }
 
 /// Parses the options after WITH in ADD SOURCE.
-pub(crate) fn source_payload(input: &mut TokenReader<'_>) -> Result<Payload, Error> {
-    let mut payload = Payload::default();
+pub(crate) fn source_options(input: &mut TokenReader<'_>) -> Result<SourceOptions, Error> {
+    let mut options = SourceOptions::default();
     parse_options(input, "ADD SOURCE", |name, value| {
-        if name != "PAYLOAD" {
-            return Ok(false);
-        }
         let matches_value = |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
-        payload = Payload::ALL
-            .into_iter()
-            .find(matches_value)
-            .ok_or_else(|| invalid_value(name, "expected 'key', 'full' or 'diff'"))?;
+        match name {
+            "PAYLOAD" => {
+                options.payload = (Payload::ALL.into_iter().find(matches_value))
+                    .ok_or_else(|| invalid_value(name, "expected 'key', 'full' or 'diff'"))?;
+            }
+            "ORDERING_KEY" => options.ordering_key = Some(value.text(name)?),
+            _ => return Ok(false),
+        }
         Ok(true)
     })?;
-    Ok(payload)
+    Ok(options)
 }
 
 /// Parses the options after WITH in the definition of a full-text index.

@@ -35,23 +35,23 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
     if is(2, "TABLE") || !forms.into_iter().any(begins) {
         return Ok(());
     }
-    // In a consumer's statements, only the name of the group is a string.
+    // In a consumer's statements, only the name of the group and the error of a failed message are strings.
     let has_numbers = ["CONSUME", "ACK", "NACK", "KEEP"].into_iter().any(begins);
-    let mut follows_group = false;
+    let mut expects_string = false;
     for token in tokens {
         if let Token::Placeholder(name) = &token.token
             && let Some(index) = parameter_number(name)
         {
             let given = params::at(params, index - 1)?;
-            let literal = if has_numbers && !follows_group {
+            let literal = if has_numbers && !expects_string {
                 number(given)
             } else {
                 string(given)
             };
             token.token = literal.map_err(|error| params::in_parameter(error, index - 1))?;
         }
-        follows_group =
-            matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("GROUP"));
+        expects_string = matches!(&token.token, Token::Word(word)
+            if ["GROUP", "FAILED"].iter().any(|keyword| word.value.eq_ignore_ascii_case(keyword)));
     }
     Ok(())
 }

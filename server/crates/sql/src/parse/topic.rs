@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    AckedOffsets, ExpressionRules, GroupName, Incarnation, Operation, Payload, StartPosition,
-    TopicDef,
+    AckedOffsets, ExpressionRules, GroupName, Incarnation, Operation, Payload, Resolution,
+    StartPosition, TopicDef,
 };
 use kalam_model::{TableDef, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,11 @@ const HOLD_SECONDS_MAX: u32 = 3_600;
 /// The maximum size of a source's condition, which the single writer thread evaluates for every row.
 const CONDITION_BYTES_MAX: usize = 4 << 10;
 
+/// The highest attempt limit of a consumer group.
+const ATTEMPTS_MAX: u32 = 1_000_000;
+/// The length at which the error of a failed message is truncated.
+const ERROR_BYTES_MAX: usize = 1 << 10;
+
 /// A statement that manages or consumes a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TopicStatement {
@@ -43,6 +48,11 @@ pub enum TopicStatement {
     Alter {
         topic: TableRef,
         change: AlterTopic,
+    },
+    /// `ALTER TOPIC … RETRY FAILED` and `DROP FAILED`.
+    ResolveFailed {
+        topic: TableRef,
+        what: ResolveFailed,
     },
     Clear {
         topic: TableRef,
@@ -72,7 +82,7 @@ pub enum AlterTopic {
         operation: Operation,
         /// The SQL text of the WHERE clause, for [`bind_condition`].
         condition: Option<String>,
-        payload: Payload,
+        options: SourceOptions,
     },
     DropSource {
         table: TableRef,
@@ -84,6 +94,30 @@ pub enum AlterTopic {
     DropGroup {
         group: GroupName,
     },
+    SetAttemptsMax {
+        group: GroupName,
+        /// `None` for UNLIMITED.
+        attempts: Option<u32>,
+    },
+}
+
+/// The options after WITH in ADD SOURCE.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceOptions {
+    pub payload: Payload,
+    /// The name of a column.
+    pub ordering_key: Option<String>,
+}
+
+/// The clauses of RETRY FAILED and DROP FAILED.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResolveFailed {
+    pub resolution: Resolution,
+    pub group: GroupName,
+    /// The partition, or `None` for all partitions.
+    pub partition: Option<u16>,
+    /// The offsets, or `None` for all failed messages.
+    pub offsets: Option<Vec<u64>>,
 }
 
 /// The clauses of a CONSUME statement.
@@ -115,10 +149,18 @@ pub enum Report {
     Nack {
         offsets: Vec<u64>,
         delay_seconds: u32,
+        /// Whether the worker has not started on the messages, so that the delivery does not count as an attempt.
+        #[serde(default)]
+        is_unhandled: bool,
     },
     Keep {
         offsets: Vec<u64>,
         seconds: u32,
+    },
+    /// `ACK … FAILED`.
+    Fail {
+        offsets: Vec<u64>,
+        error: String,
     },
 }
 
@@ -149,9 +191,13 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<TopicState
     Ok(Some(if input.eat("CREATE TOPIC") {
         create(input)?
     } else if input.eat("ALTER TOPIC") {
-        TopicStatement::Alter {
-            topic: topic(input)?,
-            change: change(input)?,
+        let topic = topic(input)?;
+        match resolve_failed(input)? {
+            Some(what) => TopicStatement::ResolveFailed { topic, what },
+            None => TopicStatement::Alter {
+                topic,
+                change: change(input)?,
+            },
         }
     } else if input.eat("CLEAR TOPIC") {
         TopicStatement::Clear {
@@ -197,8 +243,8 @@ fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
             table: input.table("the name of a table")?,
             operation: operation(input)?,
             condition: input.after("WHERE", condition)?,
-            payload: input
-                .after("WITH", option_list::source_payload)?
+            options: input
+                .after("WITH", option_list::source_options)?
                 .unwrap_or_default(),
         })
     } else if input.eat("DROP SOURCE") {
@@ -213,9 +259,39 @@ fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
         Ok(AlterTopic::DropGroup {
             group: group(input)?,
         })
+    } else if input.eat("SET MAX_ATTEMPTS") {
+        let attempts = match input.eat("UNLIMITED") {
+            true => None,
+            false => Some(number(input, "MAX_ATTEMPTS", 1..=ATTEMPTS_MAX)?),
+        };
+        input.expect("FOR GROUP")?;
+        let group = group(input)?;
+        Ok(AlterTopic::SetAttemptsMax { group, attempts })
     } else {
-        Err(input.expected("ADD SOURCE, DROP SOURCE, SET RETENTION_HOURS or DROP GROUP"))
+        Err(input.expected(
+            "ADD SOURCE, DROP SOURCE, SET RETENTION_HOURS, SET MAX_ATTEMPTS, RETRY FAILED, DROP FAILED or DROP GROUP",
+        ))
     }
+}
+
+fn resolve_failed(input: &mut TokenReader<'_>) -> Result<Option<ResolveFailed>, Error> {
+    let resolution = if input.eat("RETRY FAILED") {
+        Resolution::Retry
+    } else if input.eat("DROP FAILED") {
+        Resolution::Drop
+    } else {
+        return Ok(None);
+    };
+    input.expect("FOR GROUP")?;
+    let (group, partition) = (group(input)?, partition(input)?);
+    let offsets = input.is("OFFSETS").then(|| offsets(input)).transpose()?;
+    Ok(Some(ResolveFailed {
+        resolution,
+        group,
+        // As in ACK, offsets without a partition are those of partition 0.
+        partition: partition.or(offsets.as_ref().map(|_| 0)),
+        offsets,
+    }))
 }
 
 fn operation(input: &mut TokenReader<'_>) -> Result<Operation, Error> {
@@ -288,19 +364,27 @@ fn report_statement(
 }
 
 fn ack(input: &mut TokenReader<'_>) -> Result<Report, Error> {
-    Ok(Report::Ack(if input.eat("UPTO OFFSET") {
-        AckedOffsets::UpTo(offset(input)?)
-    } else if input.is("OFFSETS") {
-        AckedOffsets::Offsets(offsets(input)?)
-    } else {
+    if input.eat("UPTO OFFSET") {
+        return Ok(Report::Ack(AckedOffsets::UpTo(offset(input)?)));
+    } else if !input.is("OFFSETS") {
         return Err(input.expected("UPTO OFFSET or OFFSETS"));
-    }))
+    }
+    let offsets = offsets(input)?;
+    let error = input.after("FAILED", |input| input.string("an error message"))?;
+    Ok(match error {
+        Some(mut error) => {
+            error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+            Report::Fail { offsets, error }
+        }
+        None => Report::Ack(AckedOffsets::Offsets(offsets)),
+    })
 }
 
 fn nack(input: &mut TokenReader<'_>) -> Result<Report, Error> {
     Ok(Report::Nack {
         offsets: offsets(input)?,
         delay_seconds: clause(input, "DELAY", 0..=HOLD_SECONDS_MAX)?.unwrap_or(0),
+        is_unhandled: input.eat("UNHANDLED"),
     })
 }
 

@@ -280,7 +280,11 @@ fn of_cluster(statement: &ClusterStatement) -> Properties<'_> {
 fn of_topic(statement: &TopicStatement) -> Properties<'_> {
     use TopicStatement as S;
     match statement {
-        S::Create { .. } | S::Alter { .. } | S::Clear { .. } | S::Drop { .. } => COMMAND,
+        S::Create { .. }
+        | S::Alter { .. }
+        | S::ResolveFailed { .. }
+        | S::Clear { .. }
+        | S::Drop { .. } => COMMAND,
         S::Show => returns(ResultColumns::Listing),
         // The engine runs a consumer's statements on the leader, or catches up itself.
         S::Report { .. } => COMMAND.after(ReadBarrier::None),

@@ -21,6 +21,7 @@ pub struct Effects {
     pub(crate) durable: bool,
     pub catalog: Option<Arc<Catalog>>,
     pub users: BTreeSet<UserId>,
+    pub(crate) purged_users: BTreeSet<UserId>,
     /// STREAM tables that received rows, each with its newest sequence number.
     pub(crate) streams: BTreeMap<TableNumber, SeqId>,
     /// The row changes of watched tables, in commit order.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kalam_model::topic::{
-    AckedOffsets, GroupName, Incarnation, Partition, StartPosition, TopicCommand, TopicDef,
-    TopicNumber, TopicRejection, TopicSource,
+    AckedOffsets, GroupName, Incarnation, Message, Partition, Resolution, StartPosition,
+    TopicCommand, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
 use kalam_model::{ApplyResult, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
 use kalam_sql::parse::topic::bind_condition;
@@ -64,6 +64,10 @@ impl Applier {
         if def.sources.iter().any(|source| !source.rules.is_original()) {
             batch.use_format(14)?;
         }
+        let has_key = |source: &TopicSource| source.ordering_column.is_some();
+        if def.sources.iter().any(has_key) || !def.attempts_max.is_empty() {
+            batch.use_format(TopicDef::WORKERS_FORMAT)?;
+        }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
     }
@@ -93,15 +97,15 @@ impl Applier {
             if sources.count() > TopicDef::SOURCES_OF_TABLE_MAX {
                 return Err(TopicRejection::TooManySources.into());
             }
-            check_conditions(def, &table.def)?;
+            check_sources_fit(def, &table.def)?;
         }
         Ok(())
     }
 
-    /// Checks that the source conditions of all topics are valid for a new version of the table.
+    /// Checks that the sources of all topics are valid for a new version of the table.
     pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), ApplyError> {
         let mut topics = self.catalog.topics().of_table(table.number);
-        topics.try_for_each(|def| check_conditions(def, table))
+        topics.try_for_each(|def| check_sources_fit(def, table))
     }
 
     /// Removes a dropped table from the sources of all topics. The data group does the same to its copies when it drops
@@ -135,10 +139,14 @@ impl Applier {
     }
 }
 
-fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), ApplyError> {
+fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), ApplyError> {
     let sources = def.sources.iter();
     let of_table = sources.filter(|source| source.table == table.number);
     for source in of_table {
+        if (source.ordering_column).is_some_and(|id| table.column(id).is_none()) {
+            let topic = def.id.to_string();
+            return Err(TopicRejection::OrderingColumnDropped { topic }.into());
+        }
         let Some(condition) = &source.condition else {
             continue;
         };
@@ -222,6 +230,31 @@ impl Applier {
                 let def = def?;
                 self.fence_groups(batch, &def, |name| *name == group)?;
                 drop_group(batch, &def, &group)?;
+            }
+            TopicCommand::Fail {
+                group,
+                partition,
+                incarnation,
+                attempts,
+                error,
+                at,
+            } => {
+                let partition = partition_of(&*def?, partition)?;
+                check_offset(batch, partition, attempts.iter().map(|one| one.0).max())?;
+                let mut position = position_of(batch, partition, &group, incarnation)?;
+                position.fail(batch, &attempts, (&error, at))?;
+            }
+            TopicCommand::ResolveFailed {
+                group,
+                partition,
+                offsets,
+                resolution,
+                at,
+            } => {
+                let partition = partition_of(&*def?, partition)?;
+                let position = consumer_progress::position(batch, partition, &group)?;
+                let position = position.ok_or_else(|| missing(&group))?;
+                resolve_failed(batch, position, &offsets, (resolution, at))?;
             }
         }
         self.effects.topics.insert(number);
@@ -351,19 +384,53 @@ fn acknowledge(
     mut position: GroupPosition,
     messages: &AckedOffsets,
 ) -> Result<(), ApplyError> {
-    let end = topic::extent(batch, position.partition)?.end;
     let highest = match messages {
         AckedOffsets::UpTo(offset) => Some(offset),
         AckedOffsets::Offsets(offsets) => offsets.iter().max(),
     };
-    if let Some(&offset) = highest.filter(|offset| **offset >= end) {
-        return Err(TopicRejection::NoSuchOffset { offset, end }.into());
-    }
+    check_offset(batch, position.partition, highest.copied())?;
     match messages {
         AckedOffsets::UpTo(offset) => position.acknowledge_below(batch, offset + 1)?,
         AckedOffsets::Offsets(offsets) => position.acknowledge(batch, offsets)?,
     }
     Ok(())
+}
+
+/// Rejects an offset that the partition has not assigned yet.
+fn check_offset(
+    batch: &Batch,
+    partition: Partition,
+    offset: Option<u64>,
+) -> Result<(), ApplyError> {
+    let end = topic::extent(batch, partition)?.end;
+    match offset.filter(|offset| *offset >= end) {
+        Some(offset) => Err(TopicRejection::NoSuchOffset { offset, end }.into()),
+        None => Ok(()),
+    }
+}
+
+fn resolve_failed(
+    batch: &mut Batch,
+    mut position: GroupPosition,
+    offsets: &[u64],
+    (resolution, at): (Resolution, Timestamp),
+) -> Result<(), ApplyError> {
+    let partition = position.partition;
+    for &offset in offsets {
+        if position.remove_failure(batch, offset)?
+            && resolution == Resolution::Retry
+            && let Some(message) = topic::message(batch, partition, offset)?
+        {
+            let copy = Message {
+                // Messages expire from the start of the partition, so the copy needs a current time.
+                at,
+                retried_for: Some(position.group.clone()),
+                ..message
+            };
+            topic::append(batch, partition, copy)?;
+        }
+    }
+    Ok(position.settle(batch)?)
 }
 
 fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), ApplyError> {

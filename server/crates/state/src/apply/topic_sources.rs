@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use kalam_link_core::cell::{append_cell, append_text};
 use kalam_model::topic::{
-    Message, Operation, Partition, Payload, TopicDef, TopicNumber, TopicRejection, TopicSource,
+    Message, Operation, OrderingKey, Partition, Payload, TopicDef, TopicNumber, TopicRejection,
+    TopicSource,
 };
 use kalam_model::{ChangeKind, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value};
 use kalam_sql::Predicate;
@@ -34,6 +35,8 @@ pub(super) struct BoundTopicSource {
     pub(super) operation: Operation,
     condition: Option<Predicate>,
     payload: Payload,
+    /// The position of the ordering column.
+    ordering_column: Option<usize>,
 }
 
 impl TopicSources {
@@ -108,6 +111,7 @@ impl BoundTopicSource {
             operation: source.operation,
             condition: source.condition.as_deref().and_then(bind),
             payload: source.payload,
+            ordering_column: source.ordering_column.and_then(|id| table.position_of(id)),
         }
     }
 
@@ -176,6 +180,10 @@ impl MessageWriter {
                 key: has_key.then(|| JsonObject::of(table, row, table.key_indexes()).finish()),
                 payload: payload(bound_source.payload, change, row),
                 is_shared: Some(table.has_one_scope()),
+                ordering_key: (bound_source.ordering_column.map(|index| &row.0[index]))
+                    .filter(|value| !value.is_null())
+                    .map(|value| OrderingKey::of(&json_of(value))),
+                retried_for: None,
             };
             if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
                 // An older server would deliver an administrator's rows to every service.
@@ -227,12 +235,13 @@ fn payload(payload: Payload, change: &CapturedChange<'_>, row: &Row) -> String {
 
 /// Compares two values as consumers see them, so a NaN that stays NaN is unchanged.
 fn differs(old: &Value, new: &Value) -> bool {
-    let encode = |value| {
-        let mut text = Vec::new();
-        append_cell(value, &mut text);
-        text
-    };
-    old != new && encode(old) != encode(new)
+    old != new && json_of(old) != json_of(new)
+}
+
+fn json_of(value: &Value) -> Vec<u8> {
+    let mut text = Vec::new();
+    append_cell(value, &mut text);
+    text
 }
 
 /// A JSON object that is being written.

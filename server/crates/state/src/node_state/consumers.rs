@@ -35,6 +35,9 @@ pub struct Delivery {
     pub attempt: u32,
     /// The incarnation of the consumer group, or `None` for a consumer without a group.
     pub incarnation: Option<Incarnation>,
+    /// The attempt limit of the consumer group.
+    #[serde(default)]
+    pub attempts_max: Option<u32>,
 }
 
 /// The number of leased messages by topic and consumer group.
@@ -169,6 +172,14 @@ impl ConsumerRegistry {
 }
 
 impl TopicConsumers {
+    /// Returns each offset with its delivery count, which is at least 1.
+    pub fn attempts(&self, target: &ReportTarget, offsets: &[u64]) -> Vec<(u64, u32)> {
+        let assignments = self.assignments.lock();
+        let assignment = assignments.get(&(target.group.clone(), target.partition));
+        let count = |offset| assignment?.attempts(offset);
+        Vec::from_iter((offsets.iter()).map(|&offset| (offset, count(offset).unwrap_or(1).max(1))))
+    }
+
     /// Modifies the assignment of a consumer group in a partition, if it has one, and wakes the waiting consumers.
     pub fn update_assignment<T>(
         &self,

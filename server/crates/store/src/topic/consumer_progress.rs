@@ -8,7 +8,7 @@ use kalam_model::Timestamp;
 use kalam_model::topic::{GroupName, Incarnation, Partition, TopicNumber};
 use serde::{Deserialize, Serialize};
 
-use super::{clear_under, extent, headers};
+use super::{clear_under, extent, failed_messages, header, headers};
 use crate::db::Reader;
 use crate::error::Error;
 use crate::system_records::{PrefixOf, Space};
@@ -44,6 +44,13 @@ pub struct GroupPosition {
     /// True if the group has never consumed from this partition, so nothing was delivered to it.
     #[serde(default)]
     pub has_only_acks: bool,
+    /// The number of the group's [failed messages](failed_messages).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub failed: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// Returns a group's position, or `None` if it has not joined the partition.
@@ -78,6 +85,7 @@ impl GroupPosition {
             joined_at,
             acknowledged_at: None,
             has_only_acks: true,
+            failed: 0,
         };
         position.settle(batch)?;
         Ok(position)
@@ -113,10 +121,14 @@ impl GroupPosition {
         self.settle(batch)
     }
 
-    /// Acknowledges the offsets, and counts those that were not acknowledged yet as skipped.
+    /// Acknowledges the offsets, and counts those that were not acknowledged yet as skipped. Another group's retry does
+    /// not count.
     pub fn skip(&mut self, batch: &mut Batch, offsets: &[u64]) -> Result<(), Error> {
         for &offset in offsets {
-            self.skipped += u64::from(!self.has_acknowledged(batch, offset)?);
+            let header = header(batch, self.partition, offset)?;
+            let retried_for = header.and_then(|header| header.retried_for);
+            let is_own = retried_for.is_none_or(|group| group == self.group);
+            self.skipped += u64::from(is_own && !self.has_acknowledged(batch, offset)?);
         }
         self.acknowledge(batch, offsets)
     }
@@ -128,14 +140,15 @@ impl GroupPosition {
     }
 
     /// Deletes the group's progress in this partition.
-    pub fn delete(self, batch: &mut Batch) -> Result<(), Error> {
+    pub fn delete(mut self, batch: &mut Batch) -> Result<(), Error> {
+        self.remove_failures_below(batch, u64::MAX)?;
         let key = (self.partition, self.group);
         POSITIONS.delete(batch, &key);
         clear_under(batch, WORDS.key(&key))
     }
 
     /// Advances past acknowledged and removed messages, and stores the position.
-    fn settle(&mut self, batch: &mut Batch) -> Result<(), Error> {
+    pub fn settle(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let end = extent(batch, self.partition)?.end;
         loop {
             let bits = self.bits(batch, self.next / WORD_BITS)? >> (self.next % WORD_BITS);
@@ -199,7 +212,8 @@ pub(super) fn advance_all(
     first: u64,
 ) -> Result<(), Error> {
     for mut position in positions(batch, partition)? {
-        if position.next < first {
+        if position.next < first || position.failed > 0 {
+            position.remove_failures_below(batch, first)?;
             position.missed += position.move_to(batch, first)?;
             position.settle(batch)?;
         }
@@ -207,19 +221,24 @@ pub(super) fn advance_all(
     Ok(())
 }
 
-/// Acknowledges these offsets for all groups, so that none waits for them. Call it before purging the messages.
+/// Acknowledges these offsets for all groups, so that none waits for them, and removes their failures. Call it before
+/// purging the messages.
 pub(super) fn acknowledge_for_all(
     batch: &mut Batch,
     partition: Partition,
     offsets: &[u64],
 ) -> Result<(), Error> {
     for mut position in positions(batch, partition)? {
+        for &offset in offsets {
+            position.remove_failure(batch, offset)?;
+        }
         position.acknowledge(batch, offsets)?;
     }
     Ok(())
 }
 
 pub(super) fn delete_all(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
+    failed_messages::delete_all(batch, topic)?;
     clear_under(batch, POSITIONS.key(&topic))?;
     clear_under(batch, WORDS.key(&topic))
 }

@@ -1,10 +1,11 @@
 //! Generates the commands for topics and their consumer groups.
 
 use kalam_model::topic::{
-    AckedOffsets, GroupName, Incarnation, Operation, Payload, StartPosition, TopicCommand,
-    TopicDef, TopicNumber, TopicSource,
+    AckedOffsets, GroupName, Incarnation, Operation, Payload, Resolution, StartPosition,
+    TopicCommand, TopicDef, TopicNumber, TopicSource,
 };
 use kalam_model::{Command, MetaCommand, TableKind};
+use kalam_store::cluster_records;
 use kalam_store::topic::TOPICS;
 
 use super::LogGenerator;
@@ -18,6 +19,10 @@ const CONDITIONS: [Option<&str>; 4] = [
 ];
 
 impl LogGenerator {
+    fn has_workers_level(&self) -> bool {
+        cluster_records::level(&self.fixture.store.snapshot()).unwrap() >= TopicDef::WORKERS_LEVEL
+    }
+
     /// Creates a topic, adds a source to it or drops it.
     pub(super) fn define_topic(&mut self) -> Option<Command> {
         let id = table_def(&format!("topic{}", self.random.below(2)), TableKind::User).id;
@@ -30,14 +35,27 @@ impl LogGenerator {
             sources: Vec::new(),
             revision: 0,
             created_at: at(0),
+            attempts_max: Default::default(),
         }));
         if self.one_in(12) {
             let (id, number) = (topic.id.clone(), topic.number);
             return Some(Command::Meta(MetaCommand::DropTopic { id, number }));
         }
         topic.revision += 1;
+        let table = self.table(|_| true)?;
+        let has_key = self.has_workers_level() && self.one_in(2);
+        if has_key {
+            topic
+                .attempts_max
+                .insert(GroupName::new("g0".to_owned()).unwrap(), 3);
+        }
         topic.sources.push(TopicSource {
-            table: self.table(|_| true)?.number,
+            table: table.number,
+            ordering_column: table
+                .columns
+                .last()
+                .filter(|_| has_key)
+                .map(|column| column.id),
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),
@@ -51,7 +69,23 @@ impl LogGenerator {
         let topic = self.try_pick(&topics)?.number;
         let group = GroupName::new(format!("g{}", self.random.below(2))).unwrap();
         let (partition, offset, at) = (self.random.below(2) as u16, self.random.below(6), at(0));
-        let command = match self.random.below(12) {
+        let kinds = if self.has_workers_level() { 20 } else { 12 };
+        let command = match self.random.below(kinds) {
+            12..=16 => TopicCommand::Fail {
+                group,
+                partition,
+                incarnation: Incarnation(at),
+                attempts: vec![(offset / 2, 1), (offset, 2)],
+                error: "failed".to_owned(),
+                at,
+            },
+            17.. => TopicCommand::ResolveFailed {
+                group,
+                partition,
+                offsets: vec![0, offset],
+                resolution: self.pick(&[Resolution::Retry, Resolution::Drop]),
+                at: self.time(),
+            },
             0 => TopicCommand::Clear,
             1 => TopicCommand::Expire {
                 before: self.time().minus_ms(20_000),

@@ -203,9 +203,11 @@ fn journal_topic() -> TopicDef {
             condition: None,
             payload: Payload::Key,
             rules: kalam_model::topic::ExpressionRules::Original,
+            ordering_column: None,
         }],
         revision: 1,
         created_at: START,
+        attempts_max: Default::default(),
     }
 }
 

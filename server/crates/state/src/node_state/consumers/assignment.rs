@@ -1,17 +1,17 @@
-//! Assigns each user's pending messages to one consumer of a group, which keeps them in order (I17). It covers one
+//! Assigns the pending messages of each queue to one consumer of a group, which keeps them in order (I17). It covers one
 //! partition, does no I/O, and takes the time as an argument.
 //!
-//! Each user has a queue of pending messages. The oldest ones are leased, all to the same holder, and the rest wait
-//! behind them. Messages of different users may overtake each other.
+//! Each user has a queue of pending messages, or one per ordering key. The oldest ones are leased, all to the same holder,
+//! and the rest wait behind them. Messages of different queues may overtake each other.
 //!
 //! Only the front of a queue is in memory. Those messages are *open*. The rest of the queue is *deferred*: the group
 //! reads past those messages, remembers the offset of the first, and opens them one by one when they can be delivered.
-//! A backlog of any length therefore takes constant memory, and does not hide the messages of other users behind it.
+//! A backlog of any length therefore takes constant memory, and does not hide the messages of other queues behind it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use kalam_model::UserId;
-use kalam_model::topic::{AckedOffsets, Incarnation};
+use kalam_model::topic::{AckedOffsets, Incarnation, QueueId};
 use tokio::time::Instant;
 
 /// The maximum number of queues. At the limit, reading pauses until a queue is empty.
@@ -29,7 +29,7 @@ const QUEUE_READ_AHEAD_MAX: usize = 256;
 /// A newly read message is deferred if this many messages are open, which keeps the rest of [`OPEN_MAX`] for leases.
 const READ_AHEAD_MAX: usize = 50_000;
 
-/// The holder of the leased messages in a user's queue.
+/// The holder of the leased messages in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseHolder {
     Socket(u64),
@@ -48,17 +48,17 @@ pub struct Assignment {
     /// Skipped messages that are not yet recorded in the database. They are not open.
     pub skipped: BTreeSet<u64>,
     open: BTreeMap<u64, OpenMessage>,
-    /// The queue of each user. No queue is empty.
-    queues: HashMap<UserId, UserQueue>,
-    /// The [head](UserQueue::head) of each queue.
-    heads: BTreeMap<u64, UserId>,
+    /// The queues. None is empty.
+    queues: HashMap<QueueId, Queue>,
+    /// The [head](Queue::head) of each queue.
+    heads: BTreeMap<u64, QueueId>,
     /// The leased messages, ordered by lease expiry.
     expiries: BTreeSet<(Instant, u64)>,
 }
 
 /// A message that was read from the topic and is not yet acknowledged.
 struct OpenMessage {
-    user: UserId,
+    queue: QueueId,
     is_shared: bool,
     attempts: u32,
     /// The worker to which the message was last delivered.
@@ -67,9 +67,9 @@ struct OpenMessage {
     until: Option<Instant>,
 }
 
-/// The pending messages of one user.
+/// The pending messages of one queue.
 #[derive(Default)]
-struct UserQueue {
+struct Queue {
     leased: BTreeSet<u64>,
     /// The lease holder. It is set exactly if `leased` is not empty.
     holder: Option<LeaseHolder>,
@@ -79,7 +79,7 @@ struct UserQueue {
     deferred: Option<u64>,
 }
 
-impl UserQueue {
+impl Queue {
     /// Returns the first message that is not leased.
     fn head(&self) -> Option<u64> {
         self.waiting.first().copied().or(self.deferred)
@@ -104,28 +104,28 @@ impl Assignment {
         QUEUES_MAX.saturating_sub(self.queues.len())
     }
 
-    /// Returns whether the user has deferred messages. The user's later messages are then deferred too.
-    pub fn is_deferring(&self, user: &UserId) -> bool {
-        let queue = self.queues.get(user);
+    /// Returns whether the queue has deferred messages. The queue's later messages are then deferred too.
+    pub fn is_deferring(&self, id: &QueueId) -> bool {
+        let queue = self.queues.get(id);
         queue.is_some_and(|queue| queue.deferred.is_some())
     }
 
-    /// Opens or defers a newly read message of a user who has no deferred messages.
-    pub fn enqueue(&mut self, offset: u64, user: UserId, is_shared: bool) {
-        let queue = self.queues.get(&user);
+    /// Opens or defers a newly read message of a queue without deferred messages.
+    pub fn enqueue(&mut self, offset: u64, id: QueueId, is_shared: bool) {
+        let queue = self.queues.get(&id);
         let waiting = queue.map_or(0, |queue| queue.waiting.len());
         if waiting < QUEUE_READ_AHEAD_MAX && self.open.len() < READ_AHEAD_MAX {
-            self.open(offset, user, is_shared);
+            self.open(offset, id, is_shared);
         } else {
-            self.defer_from(&user, Some(offset));
+            self.defer_from(&id, Some(offset));
         }
     }
 
-    /// Opens a message, whose offset must be above those of the user's open messages.
-    pub fn open(&mut self, offset: u64, user: UserId, is_shared: bool) {
-        self.update_queue(&user, |queue| queue.waiting.insert(offset));
+    /// Opens a message, whose offset must be above those of the queue's open messages.
+    pub fn open(&mut self, offset: u64, id: QueueId, is_shared: bool) {
+        self.update_queue(&id, |queue| queue.waiting.insert(offset));
         let open = OpenMessage {
-            user,
+            queue: id,
             is_shared,
             attempts: 0,
             receiver: None,
@@ -137,35 +137,35 @@ impl Assignment {
     /// Returns the user who owns the row of an open message, or `None` for a shared row.
     pub fn owner(&self, offset: u64) -> Option<&UserId> {
         let open = self.open.get(&offset)?;
-        (!open.is_shared).then_some(&open.user)
+        (!open.is_shared).then_some(&open.queue.user)
     }
 
     /// Returns the lowest deliverable offset at or after `from`. A message is deliverable if its queue has no holder,
     /// or is held by `allowed_holder`.
     pub fn next(&self, from: u64, allowed_holder: Option<LeaseHolder>) -> Option<u64> {
-        let head = self.heads.range(from..).find(|&(_, user)| {
-            let holder = self.queues.get(user).and_then(|queue| queue.holder);
+        let head = self.heads.range(from..).find(|&(_, id)| {
+            let holder = self.queues.get(id).and_then(|queue| queue.holder);
             holder.is_none() || holder == allowed_holder
         });
         head.map(|(offset, _)| *offset)
     }
 
-    /// Returns the user of a message that [`next`](Self::next) returned, if the message is deferred.
-    pub fn deferred_user(&self, offset: u64) -> Option<&UserId> {
-        let user = self.heads.get(&offset)?;
-        (!self.open.contains_key(&offset)).then_some(user)
+    /// Returns the queue of a message that [`next`](Self::next) returned, if the message is deferred.
+    pub fn deferred_queue(&self, offset: u64) -> Option<&QueueId> {
+        let id = self.heads.get(&offset)?;
+        (!self.open.contains_key(&offset)).then_some(id)
     }
 
-    /// Returns whether the user's first deferred message may be opened.
-    pub fn may_open_deferred(&self, user: &UserId) -> bool {
-        let queue = self.queues.get(user);
+    /// Returns whether the queue's first deferred message may be opened.
+    pub fn may_open_deferred(&self, id: &QueueId) -> bool {
+        let queue = self.queues.get(id);
         let open = queue.map_or(0, |queue| queue.leased.len() + queue.waiting.len());
         open == 0 || (open < QUEUE_OPEN_MAX && self.open.len() < OPEN_MAX)
     }
 
-    /// Sets or clears the user's first deferred message.
-    pub fn defer_from(&mut self, user: &UserId, offset: Option<u64>) {
-        self.update_queue(user, |queue| queue.deferred = offset);
+    /// Sets or clears the queue's first deferred message.
+    pub fn defer_from(&mut self, id: &QueueId, offset: Option<u64>) {
+        self.update_queue(id, |queue| queue.deferred = offset);
     }
 
     /// Leases an open message that [`next`](Self::next) returned, and returns its delivery count.
@@ -176,6 +176,33 @@ impl Assignment {
             open.receiver = Some(holder);
             open.attempts
         })
+    }
+
+    /// Returns the delivery count of an open message.
+    pub fn attempts(&self, offset: u64) -> Option<u32> {
+        Some(self.open.get(&offset)?.attempts)
+    }
+
+    /// Blocks the queue of a message that has no attempts left, so that its failure can be recorded. Returns false if an
+    /// earlier message is still leased. The later messages start again, because they may only have waited for this one.
+    pub fn give_up(&mut self, offset: u64, until: Instant) -> bool {
+        let Some(queue) = self.queue_of(offset).filter(|queue| queue.holder.is_none()) else {
+            return false;
+        };
+        for later in Vec::from_iter(queue.waiting.range(offset + 1..).copied()) {
+            self.open.entry(later).and_modify(|open| open.attempts = 0);
+        }
+        self.hold(offset, LeaseHolder::Delay, until);
+        true
+    }
+
+    /// Takes back the last attempt of the given messages that `holder` has leased.
+    pub fn refund_attempts(&mut self, holder: LeaseHolder, offsets: &[u64]) {
+        for offset in self.held_by(holder, offsets) {
+            if let Some(open) = self.open.get_mut(&offset) {
+                open.attempts = open.attempts.saturating_sub(1);
+            }
+        }
     }
 
     /// Returns the worker to which an open message was last delivered, even if its lease has expired.
@@ -191,7 +218,7 @@ impl Assignment {
     pub fn close(&mut self, offset: u64) {
         self.set_expiry(offset, None);
         if let Some(open) = self.open.remove(&offset) {
-            self.update_queue(&open.user, |queue| {
+            self.update_queue(&open.queue, |queue| {
                 queue.waiting.remove(&offset);
                 queue.leased.remove(&offset);
             });
@@ -217,7 +244,7 @@ impl Assignment {
         }
     }
 
-    /// Closes a message, unless another connection has leased it. That connection is still processing it, so the user's
+    /// Closes a message, unless another connection has leased it. That connection is still processing it, so the queue's
     /// next message waits until that connection reports or its lease expires.
     fn close_for(&mut self, offset: u64, holder: LeaseHolder) {
         match self.holder_of(offset) {
@@ -286,16 +313,16 @@ impl Assignment {
         queue.holder.filter(|_| queue.leased.contains(&offset))
     }
 
-    fn queue_of(&self, offset: u64) -> Option<&UserQueue> {
-        self.queues.get(&self.open.get(&offset)?.user)
+    fn queue_of(&self, offset: u64) -> Option<&Queue> {
+        self.queues.get(&self.open.get(&offset)?.queue)
     }
 
     fn hold(&mut self, offset: u64, holder: LeaseHolder, until: Instant) {
-        let Some(user) = self.open.get(&offset).map(|open| open.user.clone()) else {
+        let Some(id) = self.open.get(&offset).map(|open| open.queue.clone()) else {
             return;
         };
         self.set_expiry(offset, Some(until));
-        self.update_queue(&user, |queue| {
+        self.update_queue(&id, |queue| {
             queue.waiting.remove(&offset);
             queue.leased.insert(offset);
             queue.holder = Some(holder);
@@ -304,8 +331,8 @@ impl Assignment {
 
     /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them.
     fn release_queue(&mut self, offset: u64) -> Option<u64> {
-        let user = self.open.get(&offset)?.user.clone();
-        let leased = self.update_queue(&user, |queue| {
+        let id = self.open.get(&offset)?.queue.clone();
+        let leased = self.update_queue(&id, |queue| {
             queue.waiting.extend(&queue.leased);
             std::mem::take(&mut queue.leased)
         });
@@ -326,9 +353,9 @@ impl Assignment {
         self.expiries.extend(until.map(|until| (until, offset)));
     }
 
-    /// Modifies a user's queue and keeps `heads` consistent with it. No other function modifies a queue.
-    fn update_queue<T>(&mut self, user: &UserId, change: impl FnOnce(&mut UserQueue) -> T) -> T {
-        let queue = self.queues.entry(user.clone()).or_default();
+    /// Modifies a queue and keeps `heads` consistent with it. No other function modifies a queue.
+    fn update_queue<T>(&mut self, id: &QueueId, change: impl FnOnce(&mut Queue) -> T) -> T {
+        let queue = self.queues.entry(id.clone()).or_default();
         let old_head = queue.head();
         let outcome = change(queue);
         let head = queue.head();
@@ -336,12 +363,12 @@ impl Assignment {
             if let Some(old_head) = old_head {
                 self.heads.remove(&old_head);
             }
-            self.heads.extend(head.map(|head| (head, user.clone())));
+            self.heads.extend(head.map(|head| (head, id.clone())));
         }
         if queue.leased.is_empty() {
             queue.holder = None;
             if head.is_none() {
-                self.queues.remove(user);
+                self.queues.remove(id);
             }
         }
         outcome

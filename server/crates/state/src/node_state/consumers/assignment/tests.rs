@@ -6,8 +6,9 @@ use kalam_model::Timestamp;
 
 use super::*;
 
-fn user(number: u64) -> UserId {
-    UserId::new(format!("user{number}")).unwrap()
+fn user(number: u64) -> QueueId {
+    let user = UserId::new(format!("user{number}")).unwrap();
+    QueueId { user, key: None }
 }
 
 /// Reads `messages` messages, whose users take turns.
@@ -34,7 +35,7 @@ fn a_user_at_the_limit_of_leases_leaves_room_for_others() {
     let mut assignment = read(0, 1);
     let until = Instant::now() + Duration::from_secs(30);
     let mut offsets = 0_u64..;
-    let mut lease_all = |user: UserId| {
+    let mut lease_all = |user: QueueId| {
         let mut leased = 0_usize;
         while assignment.may_open_deferred(&user) {
             let offset = offsets.next().unwrap();
