@@ -16,7 +16,7 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) ui build run cluster shell chat notes editor sensors test test-long build-tests test-rust test-wasm test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) ui build run cluster shell assistant chat notes editor sensors test test-long build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
@@ -70,10 +70,10 @@ shell: setup-rust
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
 # Runs an app of docs/examples in place, with its own server.
-chat notes editor sensors: setup-js build
+assistant chat notes editor sensors: setup-js build
 	@cd docs/examples/$@ && exec "$(CARGO_TARGET_DIR)/debug/kalam" dev $(ARGS)
 
-test: setup-js test-rust test-wasm test-js
+test: setup-js test-rust test-wasm test-python test-js
 
 # Runs the long form of each test, and the tests that `make test` skips.
 test-long:
@@ -103,10 +103,20 @@ test-wasm: setup-rust setup-js
 	CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUNNER=wasm-bindgen-test-runner cargo test --locked \
 		--package kalam-link-core --package kalam-link-wasm --lib --tests --target $(WASM)
 
+# The virtual environment of `make setup-clients`.
+PYTHON := $(HOME)/.cache/kalamdb/python/bin/python
+
+# Builds the Python package in place, so that it shares the compiled crates. The long tests build its wheel.
+python-module: setup-rust setup-clients ui
+	$(BUILD) --quiet --lib
+	install $(CARGO_TARGET_DIR)/debug/libkalam_python.so link-core/python/kalam_link/_native.abi3.so
+
+test-python: python-module
+	cd link-core/python && $(PYTHON) -B -m pytest --quiet -p no:cacheprovider
+
 # Tests the npm package and the Admin UI in Node and Chromium, and PostgreSQL clients, against a development build of
 # the server.
-test-js: setup-rust setup-clients setup-js ui
-	$(BUILD) --quiet
+test-js: setup-js python-module
 	npm run --silent --workspace kalam-link test
 	npm run --silent --workspace ui test
 	npm run --silent --workspace kalam-postgres-clients test
@@ -123,10 +133,14 @@ $(PYTHON_LINT)/bin/mypy:
 	$(PYTHON_LINT)/bin/pip install --quiet --disable-pip-version-check ruff==$(RUFF) mypy==$(MYPY)
 
 .PHONY: check-python
-check-python: $(PYTHON_LINT)/bin/mypy
+check-python: OTHERS := --config link-core/python/pyproject.toml link-core/python docs/examples/assistant scripts/convert-model.py
+check-python: $(PYTHON_LINT)/bin/mypy setup-clients
 	$(PYTHON_LINT)/bin/ruff format --no-cache --check bench/scripts
+	$(PYTHON_LINT)/bin/ruff format --no-cache --check $(OTHERS)
 	$(PYTHON_LINT)/bin/ruff check --no-cache bench/scripts
+	$(PYTHON_LINT)/bin/ruff check --no-cache $(OTHERS)
 	cd bench/scripts && $(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache
+	cd link-core/python && $(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache --python-executable $(PYTHON)
 
 check-rust: lint-rust
 	cargo test --quiet --locked --package kalam-tidy

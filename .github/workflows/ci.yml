@@ -51,4 +51,4 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      - run: make check-js check-python test-js docs
+      - run: make check-js check-python test-python test-js docs

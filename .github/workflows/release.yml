@@ -134,10 +134,33 @@ jobs:
           path: dist/files
           overwrite: true
 
+  # With Python's stable ABI, one wheel per platform serves every version of Python.
+  wheels:
+    needs: version
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15-intel, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: { python-version: "3.10" }
+      - uses: PyO3/maturin-action@v1
+        with:
+          args: --release --manifest-path link-core/python/Cargo.toml --out dist/wheels
+          manylinux: "2_28"
+      - run: python -m pip install --no-index dist/wheels/*.whl && python -c "import kalam_link"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: files-wheel-${{ matrix.runner }}
+          path: dist/wheels
+          overwrite: true
+
   # Each registry has its own job, so that a failed job can be rerun alone. Jobs skip what is already published.
   publish-image:
     if: github.event_name == 'push'
-    needs: [tests, linux, macos, clients]
+    needs: [tests, linux, macos, clients, wheels]
     runs-on: ubuntu-24.04
     permissions:
       contents: read
@@ -185,6 +208,17 @@ jobs:
       - uses: actions/download-artifact@v4
         with: { name: files-clients, path: dist/files }
       - run: packaging/publish.sh npm ./dist/files/*.tgz "$CHANNEL"
+
+  publish-pypi:
+    needs: publish-files
+    runs-on: ubuntu-24.04
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: { pattern: files-wheel-*, merge-multiple: true, path: dist }
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with: { skip-existing: true }
 
   publish-crates:
     needs: publish-files

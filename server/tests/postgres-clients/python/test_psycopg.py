@@ -193,6 +193,19 @@ def test_errors_have_their_classes(db, sql, error, constraint):
     assert raised.value.diag.constraint_name == constraint
 
 
+def test_a_message_is_extended_nacked_and_acknowledged_with_its_own_columns():
+    message = "jobs GROUP 'g' PARTITION %(partition_id)s INCARNATION %(incarnation)s OFFSETS (%(offset)s)"
+    with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True, row_factory=psycopg.rows.dict_row) as db:
+        db.execute("CREATE TABLE jobs (id INT PRIMARY KEY); CREATE TOPIC jobs; ALTER TOPIC jobs ADD SOURCE jobs ON INSERT")
+        db.execute("INSERT INTO jobs VALUES (7)")
+        for attempt, report in enumerate([f"NACK {message} DELAY %(delay)s", f"ACK {message}"], 1):
+            [row] = db.execute("CONSUME FROM jobs GROUP 'g' FROM EARLIEST WAIT 20")
+            assert (row["payload"]["id"], row["attempt"]) == (7, attempt)
+            db.execute(f"KEEP {message} FOR 300", row)
+            db.execute(report, {**row, "delay": 0})
+        assert db.execute("SELECT lag FROM system.topics WHERE group_id = 'g'").fetchall() == [{"lag": 0}]
+
+
 def test_cancel_stops_a_wait():
     with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as db, ThreadPoolExecutor() as threads:
         db.execute("CREATE TOPIC silent")

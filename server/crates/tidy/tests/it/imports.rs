@@ -8,6 +8,7 @@ use super::{check, files, root};
 const ALLOWED_IMPORTS: &str = "
 link-core    | |
 link         | link-core | futures reqwest tokio tokio-tungstenite
+python       | link | futures tokio
 link-wasm    | link-core | futures js-sys wasm-bindgen web-sys
 link-npm     | link-wasm |
 rust-browser | link-wasm | wasm-bindgen web-sys

@@ -1,0 +1,23 @@
+"""The KalamDB client: `Client` for threads, and `AsyncClient` for asyncio."""
+
+from .async_client import AsyncClient, AsyncConsumer, AsyncLiveQuery
+from .client import Client, Consumer, LiveQuery
+from .errors import KalamError, PermanentError
+from .results import Event, FileInfo, LiveStatus, Result
+from .values import Row
+
+__all__ = [
+    "AsyncClient",
+    "AsyncConsumer",
+    "AsyncLiveQuery",
+    "Client",
+    "Consumer",
+    "Event",
+    "FileInfo",
+    "KalamError",
+    "LiveQuery",
+    "LiveStatus",
+    "PermanentError",
+    "Result",
+    "Row",
+]

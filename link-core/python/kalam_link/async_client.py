@@ -1,0 +1,156 @@
+"""The client for asyncio. Its methods work like those of `Client`, and cancelling a task cancels its request."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
+from typing import Literal, TypeVar
+
+from ._native import Job
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of, report_failure
+from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
+from .values import Params, Row, encode_key, encode_params
+
+_T = TypeVar("_T")
+
+
+class AsyncClient(BaseClient):
+    """A KalamDB client for asyncio."""
+
+    async def query(self, sql: str, params: Params = ()) -> Result:
+        """See `Client.query`."""
+        return parse_result(await self._connection.query(sql, encode_params(params)).future())
+
+    async def query_one(self, sql: str, params: Params = ()) -> Row | None:
+        """See `Client.query_one`."""
+        return next(iter((await self.query(sql, params)).rows), None)
+
+    async def transaction(self, body: Callable[[AsyncClient], Awaitable[_T]], *, retries: int = 10) -> _T:
+        """See `Client.transaction`."""
+        feed = self._connection.transaction(retries)
+        failure: Exception | None = None
+        try:
+            while job := await feed.next().future():
+                try:
+                    result, failure = await body(self._with(job.connection)), None
+                except Exception as error:
+                    failure = error
+                job.finish(None if failure is None else "rollback")
+        finally:
+            feed.close()
+        if failure is not None:
+            raise failure
+        return result
+
+    def live(self, sql: str, params: Params = ()) -> AsyncLiveQuery:
+        """See `Client.live`."""
+        return AsyncLiveQuery(self._connection.live(sql, encode_params(params)))
+
+    def consume(
+        self,
+        topic: str,
+        group: str,
+        handler: Callable[[Event], Awaitable[object]],
+        *,
+        start: Literal["earliest", "latest"] = "earliest",
+        concurrency: int = 16,
+        run_while: RunWhile | None = None,
+    ) -> AsyncConsumer:
+        """See `Client.consume`. Each handler has a task, which is cancelled with its lease or by `run_while`."""
+        return AsyncConsumer(self._consume(topic, group, start, concurrency, run_while), handler)
+
+    async def stream_into(
+        self,
+        table: str,
+        key: Mapping[str, object],
+        column: str,
+        chunks: AsyncIterable[str | None],
+        *,
+        pause: float = 0.05,
+    ) -> str:
+        """See `Client.stream_into`."""
+        writer = self._connection.stream_into(self._table(table), encode_key(key), column, pause)
+        try:
+            async for chunk in chunks:
+                if not push(writer, chunk):
+                    break
+            return await writer.finish().future()
+        finally:
+            writer.abort()
+
+    async def upload_file(self, table: str, name: str, content: bytes) -> FileInfo:
+        """See `Client.upload_file`."""
+        return parse_file(await self._connection.upload_file(self._table(table), name, content).future())
+
+    async def download_file(self, table: str, file: FileInfo) -> bytes:
+        """See `Client.download_file`."""
+        return await self._connection.download_file(self._table(table), file["id"]).future()
+
+    async def copy_file(self, table: str, file: FileInfo, target: str) -> FileInfo:
+        """See `Client.copy_file`."""
+        return parse_file(
+            await self._connection.copy_file(self._table(table), file["id"], self._table(target)).future()
+        )
+
+    async def create_file_link(self, table: str, file: FileInfo, *, expires_in: int = 3600) -> str:
+        """See `Client.create_file_link`."""
+        return await self._connection.create_file_link(self._table(table), file["id"], expires_in).future()
+
+    async def close(self) -> None:
+        """See `Client.close`."""
+        await self._connection.close().future()
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+class AsyncLiveQuery(BaseLiveQuery):
+    """See `LiveQuery`."""
+
+    async def __aiter__(self) -> AsyncIterator[list[Row]]:
+        try:
+            while text := await self._feed.next().future():
+                yield self._rows(text)
+        finally:
+            self.close()
+
+
+class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
+    """A consumer whose handlers run as tasks."""
+
+    async def run(self) -> None:
+        """See `Consumer.run`. All handlers have finished when it returns or raises."""
+        tasks: dict[object, asyncio.Task[None]] = {}
+        try:
+            while job := await self._feed.next().future():
+                tasks = {queue: task for queue, task in tasks.items() if not task.done()}
+                queue = queue_of(job)
+                tasks[queue] = asyncio.create_task(self._supervise(job, tasks.get(queue)))
+        finally:
+            # Closing the feed cancels the jobs.
+            self._feed.close()
+            await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+    async def _supervise(self, job: Job, previous: asyncio.Task[None] | None) -> None:
+        if previous:
+            await asyncio.wait([previous])
+        if job.is_over():
+            return
+        handling, over = asyncio.create_task(self._handle(job)), job.over().future()
+        try:
+            await asyncio.wait([handling, over], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            over.cancel()
+            handling.cancel()
+            await asyncio.wait([handling])
+
+    async def _handle(self, job: Job) -> None:
+        try:
+            await self._handler(parse_event(job))
+        except (Exception, asyncio.CancelledError) as error:
+            report_failure(job, error)
+        else:
+            job.finish()

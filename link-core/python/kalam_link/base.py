@@ -1,0 +1,121 @@
+"""The parts that `Client` and `AsyncClient` share."""
+
+from __future__ import annotations
+
+import copy
+import json
+import logging
+import re
+from collections.abc import Sequence
+from typing import Generic, Literal, TypeVar
+
+from ._native import Connection, Feed, Job, TextWriter
+from .errors import PermanentError
+from .results import LiveStatus, parse_live_rows
+from .values import Row
+
+_Self = TypeVar("_Self", bound="BaseClient")
+_Handler = TypeVar("_Handler")
+_NAME = r'"[^"]+"|[^\W\d][\w$]*'
+
+RunWhile = tuple[str, Sequence[str]]
+"""A live query, and the columns of the message's row that are its parameters."""
+
+
+class BaseClient:
+    """The settings of a client."""
+
+    def __init__(
+        self,
+        url: str | Sequence[str],
+        *,
+        token: str | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        namespace: str | None = None,
+        ca_certificates: str | None = None,
+    ) -> None:
+        """Creates a client, which connects on first use and reconnects automatically.
+
+        Pass the URLs of a cluster's nodes to fail over between them. Sign in with `token`, which can be an API key, or
+        with `user` and `password`. `ca_certificates` is PEM text that replaces the system's certificates.
+        """
+        if (user is None) != (password is None) or (token is not None and user is not None):
+            raise ValueError("pass either `token`, or both `user` and `password`")
+        login = None if user is None or password is None else (user, password)
+        urls = [url] if isinstance(url, str) else list(url)
+        self._connection = Connection(urls, token, login, namespace, ca_certificates)
+
+    def as_user(self: _Self, user: str) -> _Self:
+        """Returns a client that impersonates `user`. It requires the role `service` or higher, and sends no request."""
+        return self._with(self._connection.as_user(user))
+
+    def _with(self: _Self, connection: Connection) -> _Self:
+        other = copy.copy(self)
+        other._connection = connection
+        return other
+
+    def _table(self, table: str) -> tuple[str, str]:
+        """Returns the namespace and the name as the server stores them: only a quoted part keeps its case."""
+        match = re.fullmatch(rf"(?:({_NAME})\.)?({_NAME})", table)
+        if not match:
+            raise ValueError(f"`{table}` is not a table name")
+        namespace, name = (part[1:-1] if part.startswith('"') else part.lower() for part in match.groups(""))
+        return namespace or self._connection.namespace or "default", name
+
+    def _consume(
+        self, topic: str, group: str, start: Literal["earliest", "latest"], concurrency: int, run_while: RunWhile | None
+    ) -> Feed[Job]:
+        if start not in ("earliest", "latest"):
+            raise ValueError("`start` must be 'earliest' or 'latest'")
+        condition = run_while and (run_while[0], list(run_while[1]))
+        return self._connection.consume(topic, group, start == "latest", concurrency, condition)
+
+
+class BaseLiveQuery:
+    """A subscription."""
+
+    def __init__(self, feed: Feed[str]) -> None:
+        self._feed = feed
+        self.status: LiveStatus = "loading"
+        """The status of the last rows. While it is `catching_up` or `offline`, they may be out of date."""
+
+    def close(self) -> None:
+        """Closes the query, which ends the iteration."""
+        self._feed.close()
+
+    def _rows(self, text: str) -> list[Row]:
+        self.status, rows = parse_live_rows(text)
+        return rows
+
+
+class BaseConsumer(Generic[_Handler]):
+    """A member of a consumer group."""
+
+    def __init__(self, feed: Feed[Job], handler: _Handler) -> None:
+        self._feed = feed
+        self._handler = handler
+
+    def stop(self) -> None:
+        """Makes `run` return when the running handlers have finished. Any thread or signal handler can call it."""
+        self._feed.stop()
+
+
+def queue_of(job: Job) -> tuple[str, int | None]:
+    """Returns the user and the ordering key. A handler waits for the cancelled one of the same queue."""
+    message = json.loads(job.event)
+    return message["user"], message["ordering_key"]
+
+
+def report_failure(job: Job, error: BaseException) -> None:
+    if not job.is_over():
+        logging.getLogger("kalam_link").error("a handler has failed", exc_info=error)
+        text = str(error) or type(error).__name__
+        job.finish(text.encode(errors="replace").decode(), isinstance(error, PermanentError))
+
+
+def push(writer: TextWriter, chunk: object) -> bool:
+    """Adds a chunk, and returns false if a write has failed. `None` is ignored, because model APIs yield it."""
+    if not isinstance(chunk, str | None):
+        raise TypeError(f"a chunk has the type {type(chunk).__name__}, not str")
+    return writer.push(chunk or "")

@@ -1,0 +1,165 @@
+"""The client for threads. Every wait releases the GIL, and Ctrl-C interrupts it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextvars import ContextVar
+from typing import Literal, TypeVar
+
+from ._native import Call, Job
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of, report_failure
+from .errors import KalamError
+from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
+from .values import Params, Row, encode_key, encode_params
+
+_T = TypeVar("_T")
+
+_current_job: ContextVar[Job | None] = ContextVar("kalam_link_job", default=None)
+
+
+def _check_cancellation() -> None:
+    """Stops a cancelled handler at its next call, because a thread cannot be interrupted."""
+    if (job := _current_job.get()) and job.is_over():
+        raise KalamError("CANCELLED", "the handler was cancelled")
+
+
+def _wait(call: Call[_T]) -> _T:
+    _check_cancellation()
+    return call.wait()
+
+
+class Client(BaseClient):
+    """A KalamDB client, which threads can share."""
+
+    def query(self, sql: str, params: Params = ()) -> Result:
+        """Runs one or more statements, with `params` as the values of `$1`, `$2`, …"""
+        return parse_result(_wait(self._connection.query(sql, encode_params(params))))
+
+    def query_one(self, sql: str, params: Params = ()) -> Row | None:
+        """Returns the first row of a query, or `None` if it has no rows."""
+        return next(iter(self.query(sql, params).rows), None)
+
+    def transaction(self, body: Callable[[Client], _T], *, retries: int = 10) -> _T:
+        """Runs `body` in a SERIALIZABLE transaction, which commits unless `body` raises an exception.
+
+        `body` runs again after a conflict, so it should have no effects outside the transaction.
+        """
+        feed = self._connection.transaction(retries)
+        failure: Exception | None = None
+        try:
+            while job := _wait(feed.next()):
+                try:
+                    result, failure = body(self._with(job.connection)), None
+                except Exception as error:
+                    failure = error
+                job.finish(None if failure is None else "rollback")
+        finally:
+            feed.close()
+        if failure is not None:
+            raise failure
+        return result
+
+    def live(self, sql: str, params: Params = ()) -> LiveQuery:
+        """Returns a live query, which starts when it is iterated."""
+        return LiveQuery(self._connection.live(sql, encode_params(params)))
+
+    def consume(
+        self,
+        topic: str,
+        group: str,
+        handler: Callable[[Event], object],
+        *,
+        start: Literal["earliest", "latest"] = "earliest",
+        concurrency: int = 16,
+        run_while: RunWhile | None = None,
+    ) -> Consumer:
+        """Returns a consumer, whose `run` calls `handler` on a new thread for each message.
+
+        Delivery is at least once, and in order per user and ordering key. A handler runs only while the live query
+        `run_while` has rows for the message's user.
+        """
+        return Consumer(self._consume(topic, group, start, concurrency, run_while), handler)
+
+    def stream_into(
+        self, table: str, key: Mapping[str, object], column: str, chunks: Iterable[str | None], *, pause: float = 0.05
+    ) -> str:
+        """Streams text into a column of the row with this key, with `pause` seconds between writes, and returns it."""
+        _check_cancellation()
+        writer = self._connection.stream_into(self._table(table), encode_key(key), column, pause)
+        try:
+            for chunk in chunks:
+                _check_cancellation()
+                if not push(writer, chunk):
+                    break
+            return _wait(writer.finish())
+        finally:
+            writer.abort()
+
+    def upload_file(self, table: str, name: str, content: bytes) -> FileInfo:
+        """Uploads a file, and returns the value to write to a FILE column of `table`."""
+        return parse_file(_wait(self._connection.upload_file(self._table(table), name, content)))
+
+    def download_file(self, table: str, file: FileInfo) -> bytes:
+        """Returns the contents of a file whose row the caller can read."""
+        return _wait(self._connection.download_file(self._table(table), file["id"]))
+
+    def copy_file(self, table: str, file: FileInfo, target: str) -> FileInfo:
+        """Copies a file within the server, and returns the value to write to a FILE column of `target`."""
+        return parse_file(_wait(self._connection.copy_file(self._table(table), file["id"], self._table(target))))
+
+    def create_file_link(self, table: str, file: FileInfo, *, expires_in: int = 3600) -> str:
+        """Returns a signed URL of a file, which is valid for `expires_in` seconds."""
+        return _wait(self._connection.create_file_link(self._table(table), file["id"], expires_in))
+
+    def close(self) -> None:
+        """Closes the WebSocket, with its live queries and consumers."""
+        self._connection.close().wait()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class LiveQuery(BaseLiveQuery):
+    """An iterable of a query's rows: the initial snapshot, and the result after each change.
+
+    A slow reader skips intermediate results. Leaving the loop closes the query.
+    """
+
+    def __iter__(self) -> Iterator[list[Row]]:
+        try:
+            while text := _wait(self._feed.next()):
+                yield self._rows(text)
+        finally:
+            self.close()
+
+
+class Consumer(BaseConsumer[Callable[[Event], object]]):
+    """A consumer whose handlers run on threads."""
+
+    def run(self) -> None:
+        """Handles messages until `stop` is called, or raises an error that cannot be retried."""
+        threads: dict[object, threading.Thread] = {}
+        try:
+            while job := self._feed.next().wait():
+                threads = {queue: thread for queue, thread in threads.items() if thread.is_alive()}
+                queue = queue_of(job)
+                threads[queue] = threading.Thread(target=self._handle, args=(job, threads.get(queue)), daemon=True)
+                threads[queue].start()
+        finally:
+            self._feed.close()
+
+    def _handle(self, job: Job, previous: threading.Thread | None) -> None:
+        if previous:
+            previous.join()
+        _current_job.set(job)
+        try:
+            _check_cancellation()
+            self._handler(parse_event(job))
+        except BaseException as error:
+            report_failure(job, error)
+        else:
+            job.finish()

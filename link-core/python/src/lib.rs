@@ -1,0 +1,20 @@
+//! The extension module of the Python package `kalam-link`. It exposes the Rust client, and passes values as JSON text,
+//! which the modules in `kalam_link/` convert.
+//!
+//! Every operation is a [`Call`](call::Call), which a thread waits for or a task awaits. Rust never calls the
+//! application's code: it hands out [`Job`](feed::Job)s instead.
+
+mod call;
+mod connection;
+mod feed;
+
+/// The module `kalam_link._native`.
+#[pyo3::pymodule]
+mod _native {
+    #[pymodule_export]
+    use crate::call::Call;
+    #[pymodule_export]
+    use crate::connection::{Connection, TextWriter};
+    #[pymodule_export]
+    use crate::feed::{Feed, Job};
+}

@@ -1,0 +1,124 @@
+"""Values, errors, transactions, impersonation and files."""
+
+import asyncio
+import math
+import os
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from uuid import uuid4
+
+import pytest
+from kalam_link import Client, KalamError
+
+VALUES = {
+    "BOOLEAN": True,
+    "INT": -7,
+    "BIGINT": 2**63 - 1,
+    "DOUBLE": -math.inf,
+    "DECIMAL(30, 2)": Decimal("1234567890123456789012345678.90"),
+    "TEXT": "Grüße '🦀'",
+    "TIMESTAMP": datetime(1843, 7, 1, 12, 30, 0, 123456),
+    "TIMESTAMPTZ": datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=2))),
+    "DATE": date(1969, 12, 31),
+    "TIME": time(23, 59, 59, 1),
+    "UUID": uuid4(),
+    "BYTES": b"\x00\xff",
+    "JSON": {"a": [1, None, "2"]},
+    "TEXT[]": ["a", None],
+    "EMBEDDING(2)": [0.5, -1.0],
+}
+
+
+def test_every_type_is_the_same_in_a_query_a_live_query_and_a_message(root):
+    expected = {f"c{index}": value for index, value in enumerate(VALUES.values())}
+    columns = ", ".join(f"c{index} {name}" for index, name in enumerate(VALUES))
+    root.query(f"CREATE TABLE t ({columns}, PRIMARY KEY (c1)); ALTER TOPIC news ADD SOURCE t ON INSERT")
+    root.query(f"INSERT INTO t VALUES ({', '.join(f'${n + 1}' for n in range(len(VALUES)))})", [*VALUES.values()])
+    select = f"SELECT {', '.join(expected)} FROM t"
+    assert root.query(select).rows == [expected]
+    assert next(iter(root.live(select))) == [expected]
+    events = []
+    consumer = root.consume("news", "g", lambda event: (events.append(event), consumer.stop()))
+    consumer.run()
+    assert {name: events[0].row[name] for name in expected} == expected
+
+
+def test_a_bad_value_raises_a_clear_exception(root):
+    for params, kind, message in [
+        ([1, object()], TypeError, r"\$2: a value of type object cannot be stored"),
+        ([1, {1, 2}], TypeError, "type set"),
+        ([1, "\ud800"], ValueError, r"\$2: .*surrogate"),
+        ([1, {"a": math.nan}], ValueError, r"\$2"),
+        ("ab", TypeError, "list"),
+        ([2**64, ""], KalamError, "18446744073709551616|range"),
+        (["one", ""], KalamError, "one"),
+    ]:
+        with pytest.raises(kind, match=message):
+            root.query("INSERT INTO notes (id, body) VALUES ($1, $2)", params)
+    with pytest.raises(ValueError, match="cannot represent a value of `far`"):
+        root.query("SELECT DATE '9999-12-31' + 1 AS far")
+    with pytest.raises(TypeError, match="a chunk has the type bytes"):
+        root.stream_into("notes", {"id": 1}, "body", [b"a"])
+    with pytest.raises(ValueError, match="not a table name"):
+        root.upload_file("notes; SELECT 1", "a", b"")
+    assert root.query("SELECT * FROM notes").rows == []
+
+
+def test_errors_have_codes(server, root):
+    for call, code in [
+        (lambda: root.query("SELECT * FROM nothing"), "TABLE_NOT_FOUND"),
+        (lambda: list(root.live("SELECT * FROM nothing")), "NOT_FOUND"),
+        (lambda: root.consume("nothing", "g", print).run(), "NOT_FOUND"),
+        (lambda: root.stream_into("notes", {"id": 1}, "body", ["a"]), "NOT_FOUND"),
+        (lambda: Client(server.url, user="root", password="wrong").query("SELECT 1"), "INVALID_CREDENTIALS"),
+        (lambda: Client("not a URL"), "INVALID_INPUT"),
+    ]:
+        with pytest.raises(KalamError) as raised:
+            call()
+        assert raised.value.code == code
+
+
+def test_conflicting_transactions_are_retried_and_an_exception_rolls_back(server, root):
+    def append(transaction):
+        count = transaction.query_one("SELECT count(*) AS n FROM notes")["n"]
+        transaction.query("INSERT INTO notes (id, body) VALUES (SNOWFLAKE_ID(), $1)", [str(count)])
+        return count
+
+    with ThreadPoolExecutor(4) as threads:
+        assert sorted(threads.map(lambda _: root.transaction(append, retries=100), range(8))) == list(range(8))
+
+    async def fail(transaction):
+        await transaction.query("DELETE FROM notes")
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        asyncio.run(server.async_client().transaction(fail))
+    assert root.query("SELECT * FROM notes").row_count == 8
+
+
+def test_impersonation_covers_rows_streams_live_queries_and_files(root):
+    ann = root.as_user("ann")
+    file = ann.upload_file("notes", "a.txt", b"one")
+    ann.query("INSERT INTO notes VALUES (1, 'old', $1)", [file])
+    ann.query("INSERT INTO notes VALUES (2, '', $1)", [ann.copy_file("notes", file, "notes")])
+    assert ann.stream_into("notes", {"id": 1}, "body", ["🦀", None, "b"], pause=0) == "🦀b"
+    first, second = next(iter(ann.live("SELECT body, attachment FROM notes ORDER BY id")))
+    assert first == {"body": "🦀b", "attachment": file}
+    assert ann.download_file("notes", second["attachment"]) == b"one"
+    assert urllib.request.urlopen(ann.create_file_link("notes", file)).read() == b"one"
+    assert root.query("SELECT * FROM notes").rows == []
+    with pytest.raises(ValueError, match="one complete statement"):
+        ann.query("SELECT 1); DROP TABLE notes; SELECT (1")
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_forked_process_gets_an_error_instead_of_hanging(root):
+    if not (child := os.fork()):
+        try:
+            root.query("SELECT 1")
+        except RuntimeError as error:
+            os._exit(7 if "forked" in str(error) else 1)
+        os._exit(0)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
