@@ -10,6 +10,7 @@ import {
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
+import { gzipSync } from "node:zlib";
 import { build } from "tsup";
 
 const here = dirname(fileURLToPath(import.meta.url));
@@ -153,15 +154,25 @@ const packagedWasm = {
   },
 };
 
-/** Joins the lines into which `lineLimit` splits the packed wasm, because they compress badly. */
-const packedOnOwnLine = {
-  name: "packed-on-own-line",
-  renderChunk: (code) => ({
-    code: code.replace(
-      /"(?:[\w+/=]*\\\n){10,}[\w+/=]*"/,
-      (text) => `\n${text.replaceAll("\\\n", "")}\n`,
-    ),
-  }),
+const gzippedSize = (code) => gzipSync(code, { level: 9 }).length;
+
+/**
+ * Joins the lines into which `lineLimit` splits the packed wasm, because they compress badly. So does the gzip block that
+ * has both base64 and code, so the wasm goes to the end of the bundle if that block is smaller there.
+ */
+const placePacked = {
+  name: "place-packed",
+  renderChunk(code) {
+    const [text] = /"(?:[\w+/=]*\\\n){10,}[\w+/=]*"/.exec(code) ?? [];
+    if (!text) return { code };
+    const line = text.replaceAll("\\\n", "");
+    const inPlace = code.replace(text, `\n${line}\n`);
+    const rest = code.replace(text, "/*@__PURE__*/packedCore()");
+    const atEnd = `${rest}\nfunction packedCore(){return ${line}}\n`;
+    return {
+      code: gzippedSize(atEnd) < gzippedSize(inPlace) ? atEnd : inPlace,
+    };
+  },
 };
 
 const common = {
@@ -175,7 +186,7 @@ const common = {
   esbuildOptions: (options) => {
     options.lineLimit = 1_000;
   },
-  plugins: [packedOnOwnLine],
+  plugins: [placePacked],
   treeshake: true,
   splitting: false,
   external: ["kalam-link", "ws", "react", "@tanstack/db", "yjs", "y-protocols"],

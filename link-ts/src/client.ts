@@ -106,6 +106,7 @@ export class KalamClient<D = any> extends Queries<D> {
   readonly #subscriptions: Subscriptions;
   readonly #connection: Connection;
   readonly #queues: WriteQueues;
+  readonly #connectAs: (user: string) => KalamClient<D>;
 
   /** @internal `extend` receives the parts on which offline mode builds. */
   constructor(
@@ -151,6 +152,8 @@ export class KalamClient<D = any> extends Queries<D> {
     super(context);
     this.#context = context;
     this.#queues = queues;
+    this.#connectAs = (user) =>
+      new KalamClient({ ...options, auth: tokens.ofUser(user) }, platform);
     this.namespace = namespace;
     this.#connection = new Connection({
       urls,
@@ -262,6 +265,19 @@ export class KalamClient<D = any> extends Queries<D> {
   }
 
   /**
+   * Returns a client that is signed in as `user`, so that a service can subscribe to that user's rows. The account must have
+   * the role `user`. The new client requests user tokens with this client's credentials, and has its own WebSocket.
+   *
+   * @example
+   * ```ts
+   * await using messages = client.connectAs("ada").live<Message>("SELECT * FROM chat.messages");
+   * ```
+   */
+  connectAs(user: string): KalamClient<D> {
+    return this.#connectAs(user);
+  }
+
+  /**
    * Runs one statement on behalf of `user`, always with a request id.
    *
    * @deprecated Use `as(user).query`.
@@ -277,8 +293,8 @@ export class KalamClient<D = any> extends Queries<D> {
   }
 
   /**
-   * Consumes a topic and calls `handler` for each message. Delivery is at least once and in order per user. Messages of
-   * different users are handled concurrently, and the consumer resumes after a lost connection. Requires the role
+   * Consumes a topic and calls `handler` for each message. Delivery is at least once and in order per user and ordering key. Other
+   * messages are handled concurrently, and the consumer resumes after a lost connection. Requires the role
    * `service` or higher.
    *
    * The promise resolves after `options.signal` is aborted. It rejects on errors that cannot be retried, such as
@@ -304,7 +320,13 @@ export class KalamClient<D = any> extends Queries<D> {
       name,
       options.group,
     );
-    return new Consumer(connection, group, options, handler).run();
+    return new Consumer(
+      connection,
+      group,
+      options,
+      handler,
+      (user, sql, params) => this.#connectAs(user).live(sql, params),
+    ).run();
   }
 
   /**

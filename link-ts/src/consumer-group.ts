@@ -42,7 +42,7 @@ export class ConsumerGroup {
     this.#name = name;
   }
 
-  /** Fetches at most one message per user. Returns none if the poll times out or the connection is lost. */
+  /** Fetches at most one message per user and ordering key. Returns none if the poll times out or the connection is lost. */
   async poll<T>(from: string, limit: number): Promise<Message<T>[]> {
     const { opened } = this.#connection;
     const batch = await this.#sendForGroup(
@@ -77,13 +77,21 @@ export class ConsumerGroup {
     return !!(await this.#sendForOffsets("ACK", first, offsets));
   }
 
-  /** Nacks a message, which is redelivered after `seconds`. It is also redelivered if the NACK is lost. */
-  async nack(position: MessagePosition, seconds: number): Promise<void> {
+  /** Nacks a message with the clauses that follow the offset. It is also redelivered if the NACK is lost. */
+  async nack(position: MessagePosition, clauses: string): Promise<void> {
+    await this.#sendForOffsets("NACK", position, [position.offset], clauses);
+  }
+
+  /** Fails a message for good. If that is lost, the message is redelivered. */
+  async fail(position: MessagePosition, error: string): Promise<void> {
+    // The server keeps 1 KiB, and accepts no unpaired surrogate.
+    const text = error.slice(0, 1024).replace(/\p{Cs}/gu, "");
     await this.#sendForOffsets(
-      "NACK",
+      "ACK",
       position,
       [position.offset],
-      ` DELAY ${seconds}`,
+      "FAILED $2",
+      text,
     );
   }
 
@@ -113,16 +121,21 @@ export class ConsumerGroup {
     position: MessagePosition,
     offsets: number[],
     rest = "",
+    ...params: string[]
   ) {
     const { partition, incarnation } = position;
     return this.#sendForGroup(
       verb,
-      `PARTITION ${partition}${incarnation ? ` INCARNATION ${incarnation}` : ""} OFFSETS (${offsets})${rest}`,
+      `PARTITION ${partition}${incarnation ? ` INCARNATION ${incarnation}` : ""} OFFSETS (${offsets}) ${rest}`,
+      params,
     );
   }
 
-  #sendForGroup(verb: string, rest: string) {
-    return this.#send(`${verb} ${this.#topic} GROUP $1 ${rest}`, [this.#name]);
+  #sendForGroup(verb: string, rest: string, params: string[] = []) {
+    return this.#send(`${verb} ${this.#topic} GROUP $1 ${rest}`, [
+      this.#name,
+      ...params,
+    ]);
   }
 
   /**

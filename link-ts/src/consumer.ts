@@ -4,8 +4,14 @@
 import { invalid } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import type { ConsumerGroup, MessagePosition } from "./consumer-group.js";
-import { guarded } from "./errors.js";
-import type { ConsumeOptions, Message, TopicHandler } from "./topic.js";
+import { guarded, KalamError } from "./errors.js";
+import type { LiveQuery } from "./live-query.js";
+import type {
+  ConsumeOptions,
+  Message,
+  TopicEvent,
+  TopicHandler,
+} from "./topic.js";
 
 const CONCURRENCY = 16;
 /** The highest concurrency. Each handler may have statements in flight, and a socket allows 1,000. */
@@ -17,10 +23,18 @@ const DELAY_SECONDS_MAX = 60;
 
 /** A message whose handler is running or waiting to start. */
 interface Delivery {
-  user: string;
+  /** The ordering key and the user. */
+  queue: string;
   lost: AbortController;
   ended: Promise<void>;
 }
+
+/** Starts a live query as a user. */
+type Watch = (
+  user: string,
+  sql: string,
+  params?: readonly unknown[],
+) => LiveQuery;
 
 /** The state of one `consume` call. */
 export class Consumer<T> {
@@ -28,6 +42,7 @@ export class Consumer<T> {
   readonly #group: ConsumerGroup;
   readonly #options: ConsumeOptions<T>;
   readonly #handler: TopicHandler<T>;
+  readonly #watch: Watch;
   readonly #from: string;
   readonly #concurrency: number;
   readonly #running = new Set<Delivery>();
@@ -43,12 +58,14 @@ export class Consumer<T> {
     group: ConsumerGroup,
     options: ConsumeOptions<T>,
     handler: TopicHandler<T>,
+    watch: Watch,
   ) {
     const { from = "earliest", concurrency = CONCURRENCY } = options;
     this.#connection = connection;
     this.#group = group;
     this.#options = options;
     this.#handler = handler;
+    this.#watch = watch;
     this.#from = String(from);
     this.#concurrency = concurrency;
     if (!/^(earliest|latest|\d+)$/.test(this.#from))
@@ -106,8 +123,9 @@ export class Consumer<T> {
     this.#isPolling = true;
     try {
       for (const message of await this.#group.poll<T>(this.#from, free))
-        if (this.#isStopping) this.#nack(message, 0);
-        else this.#begin(message);
+        if (!this.#isStopping) this.#begin(message);
+        // An older server does not know the clause, and has no attempt limits.
+        else this.#nack(message, message.maxAttempts ? "UNHANDLED" : "");
     } catch (error) {
       this.#changed(error);
     }
@@ -137,12 +155,12 @@ export class Consumer<T> {
   }
 
   /**
-   * Starts a handler. A handler that is still running for the same user has lost its lease. It cannot be forced to
+   * Starts a handler. A handler that is still running for the same queue has lost its lease. It cannot be forced to
    * stop, so the new handler waits for it.
    */
   #begin(message: Message<T>): void {
-    const { user } = message;
-    const earlier = [...this.#running].filter((other) => other.user === user);
+    const queue = `${message.orderingKey} ${message.user}`;
+    const earlier = [...this.#running].filter((other) => other.queue === queue);
     for (const { lost } of earlier) lost.abort();
     const lost = new AbortController();
     const leaseTimer = setInterval(() => {
@@ -158,27 +176,70 @@ export class Consumer<T> {
         this.#running.delete(delivery);
         this.#advance();
       });
-    const delivery = { user, lost, ended };
+    const delivery = { queue, lost, ended };
     this.#running.add(delivery);
   }
 
-  async #handle(message: Message<T>, signal: AbortSignal): Promise<void> {
-    const event = { ...message, signal };
+  async #handle(message: Message<T>, lost: AbortSignal): Promise<void> {
+    const interrupted = new AbortController();
+    const abort = () => interrupted.abort(lost.reason);
+    const event = { ...message, signal: interrupted.signal };
+    lost.addEventListener("abort", abort);
     try {
-      signal.throwIfAborted();
-      await this.#handler(event);
+      lost.throwIfAborted();
+      await this.#runWhileWanted(event, interrupted);
       // An aborted handler may have returned early, so its message is not acknowledged.
-      if (!signal.aborted) this.#unacknowledged.push(message);
+      if (!lost.aborted) this.#unacknowledged.push(message);
     } catch (error) {
-      if (signal.aborted) return;
-      const seconds = 2 ** (message.attempt - 1);
-      this.#nack(message, Math.min(seconds, DELAY_SECONDS_MAX));
+      if (lost.aborted) return;
+      const { attempt, maxAttempts = Infinity } = message;
+      // The name also identifies the class of another entry point.
+      if (attempt >= maxAttempts || Object(error).name === "PermanentError")
+        this.#group
+          .fail(message, String(Object(error).message ?? error))
+          .catch(this.#changed);
+      else
+        this.#nack(
+          message,
+          `DELAY ${Math.min(2 ** (attempt - 1), DELAY_SECONDS_MAX)}`,
+        );
       const { onError = (thrown) => console.error(thrown) } = this.#options;
       guarded(() => onError(error, event));
     }
   }
 
-  #nack(position: MessagePosition, seconds: number): void {
-    this.#group.nack(position, seconds).catch(this.#changed);
+  /** Runs the handler. It counts as successful if `runWhile` has no rows, and as failed if that query fails. */
+  async #runWhileWanted(
+    event: TopicEvent<T>,
+    interrupted: AbortController,
+  ): Promise<unknown> {
+    const { signal } = event;
+    const query = this.#options.runWhile?.(event);
+    if (!query) return this.#handler(event);
+    const live = this.#watch(event.user, ...query);
+    const cancelled = new KalamError({
+      code: "CANCELLED",
+      message: "`runWhile` has no rows",
+    });
+    const check = () => {
+      if (live.error || (live.status === "live" && !live.rows[0]))
+        interrupted.abort(live.error ?? cancelled);
+    };
+    try {
+      live.onRows(check);
+      await live.ready(signal);
+      check();
+      signal.throwIfAborted();
+      await this.#handler(event);
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    } finally {
+      live.close();
+    }
+    if (signal.reason !== cancelled) signal.throwIfAborted();
+  }
+
+  #nack(position: MessagePosition, clauses: string): void {
+    this.#group.nack(position, clauses).catch(this.#changed);
   }
 }

@@ -106,6 +106,20 @@ export class FileTransfers {
     return unread as Response;
   }
 
+  async copy(
+    scope: FileScope,
+    id: string,
+    target: string,
+    { signal }: FileOptions,
+  ): Promise<FileInfo> {
+    const [to_namespace, to_table] = parseTableName(target, scope.namespace);
+    const path = pathOf(scope, `${filePath(id)}/copy`, {
+      to_namespace,
+      to_table,
+    });
+    return bodyOf<FileInfo>(await this.#request({ path, signal }), "id");
+  }
+
   async createLink(
     scope: FileScope,
     id: string,

@@ -32,7 +32,12 @@ export type {
 export type { Presence } from "./presence.js";
 export type { Queries } from "./query-methods.js";
 export type { PiecesOptions } from "./stream-into.js";
-export type { ConsumeOptions, TopicEvent, TopicHandler } from "./topic.js";
+export {
+  type ConsumeOptions,
+  PermanentError,
+  type TopicEvent,
+  type TopicHandler,
+} from "./topic.js";
 export type {
   BatchControl,
   DataType,

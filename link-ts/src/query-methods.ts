@@ -371,6 +371,20 @@ export class Queries<D = any> {
   }
 
   /**
+   * Copies a file of `table` whose row the caller can read, and returns the value to write to a FILE column of `target`.
+   * The contents stay on the server.
+   */
+  async copyFile(
+    table: string,
+    file: Pick<FileInfo, "id">,
+    target: string,
+    options: FileOptions = {},
+  ): Promise<FileInfo> {
+    const scope = this.#fileScope(table, options);
+    return this.#context.files.copy(scope, file.id, target, options);
+  }
+
+  /**
    * Creates a signed URL for a file of `table`, for example for `<img>`. Anyone can use the URL until it expires, as
    * long as the caller can read the file's row.
    */

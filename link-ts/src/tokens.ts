@@ -4,7 +4,7 @@ import { invalid } from "./build-statements.js";
 import { TokenMachine } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { RawResponse } from "./failover.js";
-import type { Http, LoginResponse } from "./http.js";
+import { type Http, type LoginResponse, responseError } from "./http.js";
 
 /** The purposes of a token: `TokenNeed` in the core. The first three are the reasons of the WebSocket. */
 export const CONNECT = 0;
@@ -83,6 +83,24 @@ export class TokenSource {
     const renewing = this.get(REJECTED, token).catch(() => undefined);
     const fresh = await unlessAborted(renewing, signal);
     return fresh === undefined ? response : request(fresh);
+  }
+
+  /** Returns a provider of the tokens of another user, which it requests with these credentials. */
+  ofUser(user: string): AuthProvider {
+    const request = {
+      path: "/v1/api/auth/token",
+      body: JSON.stringify({ user }),
+    };
+    const replace = async (): Promise<AuthKind> => {
+      const response = await this.send((token) =>
+        this.#http.post({ ...request, token }),
+      );
+      const token = (response.json as LoginResponse | undefined)?.access_token;
+      if (!token) throw responseError(response);
+      return { kind: "jwt", token };
+    };
+    // Unlike a plain function, a session reports errors that cannot be retried.
+    return Object.assign(replace, { replace, isSignedIn: () => true });
   }
 
   async #renew(

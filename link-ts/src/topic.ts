@@ -33,13 +33,33 @@ export interface TopicEvent<T = Row> {
   attempt: number;
   /** An id that changes when the topic or the group is dropped and re-created, after which offsets can repeat. */
   incarnation?: string | undefined;
-  /** Aborted when the consumer loses the lease. The message is then redelivered, whatever the handler does. */
+  /** A hash of the value in the source's ordering column. Messages of one user with the same key are handled in order. */
+  orderingKey?: string | undefined;
+  /** The attempt limit of the consumer group. At that attempt, an error makes the message fail for good. */
+  maxAttempts?: number | undefined;
+  /**
+   * Aborted when the consumer loses the lease, after which the message is redelivered, or when `runWhile` has no rows.
+   */
   signal: AbortSignal;
 }
 
 /**
+ * An error that makes a handler's message fail for good, instead of being redelivered.
+ *
+ * @example
+ * ```ts
+ * const check: TopicHandler<Message> = ({ row }) => {
+ *   if (!row.body) throw new PermanentError("the message is empty");
+ * };
+ * ```
+ */
+export class PermanentError extends Error {
+  override name = "PermanentError";
+}
+
+/**
  * A message handler for {@link KalamClient.consume}. The message is acknowledged when the handler finishes, and
- * redelivered if it throws.
+ * redelivered if it throws anything but a {@link PermanentError}.
  *
  * @example
  * ```ts
@@ -62,10 +82,17 @@ export interface ConsumeOptions<T = Row> {
   group: string;
   /** The starting position of a new group: `"earliest"` (the default), `"latest"` or an offset. */
   from?: "earliest" | "latest" | number;
-  /** The maximum number of concurrent handlers, each for a different user. From 1 to 256; defaults to 16. */
+  /** The maximum number of concurrent handlers, each for a different user or ordering key. From 1 to 256; defaults to 16. */
   concurrency?: number;
   /** Stops the consumer gracefully: it fetches no more messages and lets running handlers finish. */
   signal?: AbortSignal;
+  /**
+   * Returns a live query and its parameters, which runs as the message's user. The handler starts only if the result has
+   * rows. Once it is empty, the handler's signal is aborted and the message is acknowledged. This implements a Stop button.
+   */
+  runWhile?: (
+    event: TopicEvent<T>,
+  ) => [sql: string, params?: readonly unknown[]];
   /** Called when a handler throws. Defaults to logging the error with `console.error`. */
   onError?: (error: unknown, event: TopicEvent<T>) => void;
 }
@@ -86,6 +113,8 @@ export interface ConsumeRow {
   attempt: number;
   /** The incarnation, which older servers do not send. */
   incarnation?: string;
+  ordering_key?: string | null;
+  max_attempts?: number | null;
 }
 
 /** Converts a CONSUME row to a message. `reader` has the table's current column types. */
@@ -105,6 +134,8 @@ export function toMessage<T>(
     offset: Number(consumed.offset),
     attempt: consumed.attempt,
     incarnation: consumed.incarnation,
+    orderingKey: consumed.ordering_key ?? undefined,
+    maxAttempts: consumed.max_attempts ?? undefined,
   };
 }
 

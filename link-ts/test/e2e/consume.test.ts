@@ -17,6 +17,7 @@ import {
   type ConsumeOptions,
   createClient,
   type KalamClient,
+  PermanentError,
   type SocketConstructor,
   type TopicEvent,
   type TopicHandler,
@@ -502,4 +503,95 @@ test("a Node process stays alive while it consumes, and exits once stopped", asy
     { encoding: "utf8", timeout: 100_000 },
   );
   expect(child).toMatchObject({ status: 0, stdout: "stopped\n" });
+});
+
+const failures = async () =>
+  (
+    await root.query(
+      "SELECT error, attempts::INT AS attempts FROM system.failed_messages WHERE topic_id = $1 ORDER BY error",
+      [`app.${name}`],
+    )
+  ).rows();
+
+test("a message fails for good with a PermanentError, or at the attempt limit", async () => {
+  await root.query(`ALTER TOPIC ${name} SET MAX_ATTEMPTS 2 FOR GROUP 'g'`);
+  await write("ada", 1, 2, 3);
+  const seen: number[] = [];
+  const handler = ({ row }: TopicEvent<Note>) => {
+    seen.push(row.id);
+    if (row.id === 1) throw new PermanentError("it's \ud83e over");
+    if (row.id === 2) throw "busy";
+  };
+  const stop = startConsumer(handler, { onError() {} });
+  await groupHas("lag = 0");
+  await stop();
+  expect(seen).toEqual([1, 2, 2, 3]);
+  expect(await failures()).toEqual([
+    { error: "busy", attempts: 2 },
+    { error: "it's  over", attempts: 1 },
+  ]);
+});
+
+test("handlers of one user run concurrently by ordering key, until `runWhile` has no rows", async () => {
+  await root.query(`ALTER TOPIC ${name} DROP SOURCE ${name} ON INSERT;
+    ALTER TOPIC ${name} ADD SOURCE ${name} ON INSERT WITH (ordering_key = 'id')`);
+  await write("ada", 1, 2, 3);
+  await root.as("ada").delete(name, { id: 1 });
+  const signals = new Map<number, AbortSignal>();
+  const handler = ({ row, signal }: TopicEvent<Note>) => {
+    signals.set(row.id, signal);
+    return sleep(600_000, undefined, { signal });
+  };
+  const stop = startConsumer(handler, {
+    runWhile: ({ row }) => [`SELECT id FROM ${name} WHERE id = $1`, [row.id]],
+  });
+  await until(() => signals.size === 2, "both handlers");
+  await root.as("ada").delete(name, { id: 3 });
+  await groupHas("lag = 1");
+  expect([1, 2, 3].map((id) => signals.get(id)?.aborted)).toEqual([
+    undefined,
+    false,
+    true,
+  ]);
+  await root.as("ada").delete(name, { id: 2 });
+  await groupHas("lag = 0");
+  await stop();
+  await until(
+    async () =>
+      !(await root.queryOne(
+        "SELECT 1 FROM system.sessions WHERE user_id = 'ada'",
+      )),
+    "the sockets close",
+  );
+});
+
+test("a `runWhile` query that fails counts as an attempt, and the handler does not run", async () => {
+  await root.query(`ALTER TOPIC ${name} SET MAX_ATTEMPTS 1 FOR GROUP 'g'`);
+  await write("ada", 1);
+  const handler = vi.fn();
+  const stop = startConsumer(handler, {
+    runWhile: () => ["SELECT * FROM nothing"],
+    onError() {},
+  });
+  await groupHas("lag = 0");
+  await stop();
+  expect(handler).not.toHaveBeenCalled();
+  expect(await failures()).toEqual([
+    { error: expect.stringContaining("nothing"), attempts: 1 },
+  ]);
+});
+
+test("a service subscribes only as a user whom it may impersonate", async () => {
+  await write("ada", 1);
+  await using own = connect()
+    .connectAs("ada")
+    .live<Note>(`SELECT id FROM ${name}`);
+  await own.ready();
+  expect(own.rows).toMatchObject([{ id: 1 }]);
+  await using denied = connect()
+    .connectAs("root")
+    .live(`SELECT id FROM ${name}`);
+  await expect(denied.ready()).rejects.toMatchObject({
+    code: "NOT_FOUND",
+  });
 });
