@@ -4,10 +4,10 @@ use std::path::Path;
 use std::{env, fs, io};
 
 const EXAMPLES: &str = "../docs/examples";
-const TEMPLATES: [&str; 4] = ["chat", "notes", "editor", "sensors"];
+const TEMPLATES: [&str; 5] = ["chat", "notes", "editor", "sensors", "assistant"];
 const PACKAGE: &str = "dist/kalam-link.tgz";
 /// Generated directories, and a page whose links work only in the repository.
-const SKIPPED: [&str; 3] = ["node_modules", "dist", "README.md"];
+const SKIPPED: [&str; 4] = ["node_modules", "dist", "__pycache__", "README.md"];
 
 fn main() -> io::Result<()> {
     let mut files = String::new();

@@ -4,6 +4,7 @@ pub mod dev;
 pub mod init;
 mod mailbox;
 mod process_group;
+mod worker;
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -13,11 +14,22 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
+const MANIFEST: &str = "package.json";
+const CONFIG: &str = "server.toml";
+const MIGRATIONS: &str = "migrations";
+const REQUIREMENTS: &str = "requirements.txt";
+
 /// An error from `kalam init` or `kalam dev`.
 #[derive(Debug, thiserror::Error)]
 pub enum ProjectError {
     #[error("the current directory is not empty: it contains `{name}`")]
     NotEmpty { name: String },
+    #[error("cannot add KalamDB to the app: it already has `{name}`")]
+    Exists { name: String },
+    #[error("only the template `assistant` has a Python worker")]
+    NoPythonWorker,
+    #[error("`python3` was not found on the PATH")]
+    NoPython,
     #[error("this `kalam` was built without the npm package `kalam-link`")]
     NoPackage,
     #[error("the current directory is not a KalamDB project: `{file}` is missing")]
@@ -45,6 +57,11 @@ impl ProjectError {
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::NotEmpty { .. } => "run `mkdir my-app && cd my-app` first",
+            Self::Exists { .. } => {
+                "rename it, or run `kalam init` in an empty directory and copy the files"
+            }
+            Self::NoPythonWorker => "run `kalam init assistant --python`",
+            Self::NoPython => "install Python 3.10 or later",
             Self::NoPackage => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
             Self::NoNpm => "install Node.js 20.19 or later",

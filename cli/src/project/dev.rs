@@ -1,4 +1,4 @@
-//! `kalam dev`: runs a project's server and web app, applies its migrations as they change, and prints its mail.
+//! `kalam dev`: runs a project's server, web app and worker, applies its migrations as they change, and prints its mail.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -16,7 +16,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::ChildStdout;
 
 use super::process_group::ProcessGroup;
-use super::{ProjectError, mailbox, print, read_json};
+use super::worker::{Worker, install_python_packages};
+use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json};
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
 use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};
 use crate::error::Error;
@@ -24,9 +25,6 @@ use crate::migrate::{self, Notices};
 use crate::print_error;
 
 const HOST: &str = "127.0.0.1";
-const MANIFEST: &str = "package.json";
-const CONFIG: &str = "server.toml";
-const MIGRATIONS: &str = "migrations";
 const ROOT_CREDENTIAL: &str = ".kalam/data/root-credential";
 const MAIL: &str = ".kalam/mail";
 const LOCK: &str = ".kalam/lock";
@@ -50,6 +48,8 @@ pub struct Args {
 #[derive(Deserialize)]
 struct Manifest {
     kalam: Settings,
+    #[serde(default)]
+    scripts: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -57,6 +57,8 @@ struct Manifest {
 struct Settings {
     /// The file of each namespace's generated types.
     types: BTreeMap<String, PathBuf>,
+    /// The service account as which the script `worker` runs.
+    worker: Option<String>,
 }
 
 pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
@@ -73,8 +75,12 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     } else {
         Notices::Hide
     };
+    let manifest = read_manifest()?;
     let start = async {
         install_packages(&npm).await?;
+        if manifest.kalam.worker.is_some() {
+            install_python_packages().await?;
+        }
         start_server(args, &app_url).await
     };
     let (mut server, url) = tokio::select! {
@@ -89,7 +95,11 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
          Mail appears here instead of being sent. Press Ctrl-C to stop."
     ));
     drop(reservation);
-    let mut app = start_app(&npm, app_port, &url)?;
+    let mut worker = match &manifest.kalam.worker {
+        Some(account) => Some(Worker::new(&npm, &client, account).await?),
+        None => None,
+    };
+    let mut app = start_app(&npm, &manifest, app_port, &url)?;
 
     let mut previous = attempted.clone();
     // A signal takes effect between updates, because cancelling DDL would leave its outcome unknown.
@@ -99,6 +109,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     {
         server.check_running()?;
         app.check_running()?;
+        worker.as_mut().map_or(Ok(()), Worker::poll)?;
         mailbox::drain(Path::new(MAIL))?;
         let sources = read_sources();
         // Two equal reads show that an editor has finished writing.
@@ -118,7 +129,7 @@ fn lock_project() -> Result<File, Error> {
             return Err(ProjectError::NoProject { file }.into());
         }
     }
-    read_settings()?;
+    read_manifest()?;
     let path = Path::new(LOCK);
     let lock = fs::create_dir_all(MAIL).and_then(|()| File::create(path));
     let lock = lock.map_err(Error::writing(path))?;
@@ -129,8 +140,8 @@ fn lock_project() -> Result<File, Error> {
     }
 }
 
-fn read_settings() -> Result<Settings, Error> {
-    Ok(read_json::<Manifest>(Path::new(MANIFEST))?.kalam)
+fn read_manifest() -> Result<Manifest, Error> {
+    read_json(Path::new(MANIFEST))
 }
 
 fn reserve(port: u16, option: &'static str) -> Result<(TcpListener, u16), ProjectError> {
@@ -199,12 +210,33 @@ async fn connect_as_root(url: &str) -> Result<Client, Error> {
     connect(&connection).await
 }
 
-fn start_app(npm: &Path, port: u16, server_url: &str) -> Result<ProcessGroup, Error> {
+fn start_app(
+    npm: &Path,
+    manifest: &Manifest,
+    port: u16,
+    server_url: &str,
+) -> Result<ProcessGroup, Error> {
     let mut command = Command::new(npm);
     command
         .args(["run", "--silent", "dev"])
         .env("PORT", port.to_string())
-        .env("VITE_KALAM_URL", server_url);
+        .env("VITE_KALAM_URL", server_url)
+        .env("NEXT_PUBLIC_KALAM_URL", server_url);
+    // Unlike Next.js, Vite ignores PORT.
+    if manifest
+        .scripts
+        .get("dev")
+        .is_some_and(|script| script == "vite")
+    {
+        command.args([
+            "--",
+            "--host",
+            HOST,
+            "--port",
+            &port.to_string(),
+            "--strictPort",
+        ]);
+    }
     ProcessGroup::spawn("npm run dev", &mut command)
 }
 
@@ -223,7 +255,7 @@ fn read_sources() -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 async fn update_schema(client: &Client, notices: Notices, color: Color) {
     let update = async {
         migrate::apply_written(client, Path::new(MIGRATIONS), notices, color).await?;
-        for (namespace, out) in read_settings()?.types {
+        for (namespace, out) in read_manifest()?.kalam.types {
             let message = format!("The types in {} are up to date.", out.display());
             let language = Language::Ts(TypeScript {
                 namespace,

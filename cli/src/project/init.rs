@@ -1,50 +1,84 @@
 //! `kalam init`: copies one of the example apps, which `build.rs` has embedded, into the current directory.
 
+mod existing_app;
+
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::builder::PossibleValuesParser;
 
-use super::{ProjectError, print};
+use super::{MANIFEST, ProjectError, REQUIREMENTS, print};
 use crate::error::Error;
+use existing_app::ExistingApp;
 
 include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
 /// The project's copy of `kalam-link`. It always matches the server, even in a build that no registry has.
 const PACKAGE_PATH: &str = "vendor/kalam-link.tgz";
 const GITIGNORE: &str = ".kalam\ndist\nnode_modules\n";
+const PYTHON_WORKER: &str = "worker.py";
 
-/// Create a web app in the current directory, which must be empty
+/// The contents of files by their paths.
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// Create a web app in an empty directory, or add KalamDB to the Vite or Next.js app in the current one
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// Example app to start from
     #[arg(default_value = TEMPLATES[0], value_parser = PossibleValuesParser::new(TEMPLATES))]
     template: String,
+    /// Use the Python worker of the assistant
+    #[arg(long)]
+    python: bool,
 }
 
-pub fn run(Args { template }: &Args) -> Result<ExitCode, Error> {
-    check_empty(Path::new("."))?;
-    write(PACKAGE_PATH, PACKAGE.ok_or(ProjectError::NoPackage)?)?;
-    write(".gitignore", GITIGNORE.as_bytes())?;
-    for (path, content) in FILES {
-        match path.strip_prefix(&format!("{template}/")) {
-            Some(path @ "package.json") => {
-                let vendored = format!(r#""kalam-link": "file:{PACKAGE_PATH}""#);
-                let text = String::from_utf8_lossy(content);
-                write(
-                    path,
-                    text.replace(r#""kalam-link": "*""#, &vendored).as_bytes(),
-                )?;
-            }
-            Some(path) => write(path, content)?,
-            None => {}
-        }
+pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    let (template, app) = (&args.template, ExistingApp::find());
+    let mut files = files_of(args)?;
+    if app.is_none() {
+        check_empty(Path::new("."))?;
     }
-    print(&format!(
-        "Created the {template} app. Start it with `kalam dev`."
-    ));
+    let package = PACKAGE.ok_or(ProjectError::NoPackage)?;
+    files.insert(PACKAGE_PATH.to_owned(), package.to_vec());
+    if let Some(app) = app {
+        app.add(files)?;
+    } else {
+        files.insert(".gitignore".to_owned(), GITIGNORE.into());
+        write(&files)?;
+        print(&format!(
+            "Created the {template} app. Start it with `kalam dev`."
+        ));
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the template's files, with one of its workers.
+fn files_of(Args { template, python }: &Args) -> Result<Files, ProjectError> {
+    let prefix = format!("{template}/");
+    let own = FILES
+        .iter()
+        .filter_map(|(path, content)| Some((path.strip_prefix(&prefix)?, content)));
+    let mut files =
+        Files::from_iter(own.map(|(path, content)| (path.to_owned(), content.to_vec())));
+    let vendored = format!(r#""kalam-link": "file:{PACKAGE_PATH}""#);
+    let mut manifest =
+        String::from_utf8_lossy(&files[MANIFEST]).replace(r#""kalam-link": "*""#, &vendored);
+    if !python {
+        files.retain(|path, _| path != PYTHON_WORKER && path != REQUIREMENTS);
+    } else if files.contains_key(PYTHON_WORKER) {
+        files.remove("worker.ts");
+        let is_needed = |line: &&str| !line.contains(r#""openai":"#) && !line.contains(r#""tsx":"#);
+        manifest = String::from_iter(manifest.split_inclusive('\n').filter(is_needed));
+        manifest = manifest
+            .replace("tsx worker.ts", "python3 worker.py")
+            .replace(",\n  }", "\n  }");
+    } else {
+        return Err(ProjectError::NoPythonWorker);
+    }
+    files.insert(MANIFEST.to_owned(), manifest.into());
+    Ok(files)
 }
 
 /// Allows only hidden entries that no template replaces, such as `.git`.
@@ -59,10 +93,12 @@ fn check_empty(directory: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn write(path: &str, content: &[u8]) -> Result<(), Error> {
-    let path = Path::new(path);
-    path.parent()
-        .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| fs::write(path, content))
-        .map_err(Error::writing(path))
+fn write(files: &Files) -> Result<(), Error> {
+    files.iter().try_for_each(|(path, content)| {
+        let path = Path::new(path);
+        path.parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| fs::write(path, content))
+            .map_err(Error::writing(path))
+    })
 }

@@ -1,5 +1,6 @@
 // @ts-check
 // Replies to "@assistant <word>" by quoting the first message in the room that mentions the word.
+// `kalam dev` starts it, with KALAM_URL and KALAM_TOKEN. Without them, it signs in as the account of seed.sql.
 // Usage: node assistant.mjs [server URL, or comma-separated URLs of a cluster's nodes]
 import { setTimeout as sleep } from "node:timers/promises";
 import { Auth, createClient, KalamError } from "kalam-link";
@@ -9,9 +10,12 @@ import { Auth, createClient, KalamError } from "kalam-link";
 const CALL = "@assistant ";
 const WORD_MS = 80;
 
+const { KALAM_URL = "http://localhost:8080", KALAM_TOKEN } = process.env;
 const client = createClient({
-  url: process.argv[2]?.split(",") ?? "http://localhost:8080",
-  auth: Auth.basic("assistant", "Difference-1822"),
+  url: (process.argv[2] ?? KALAM_URL).split(","),
+  auth: KALAM_TOKEN
+    ? Auth.jwt(KALAM_TOKEN)
+    : Auth.basic("assistant", "Difference-1822"),
   namespace: "chat_app",
 });
 

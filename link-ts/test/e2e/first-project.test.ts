@@ -12,6 +12,7 @@ import {
   screenshot,
   shows,
 } from "../support/chat-page.js";
+import { byForm, isLong } from "../support/form.js";
 import { launch, newProfile } from "../support/pages.js";
 import { Project } from "../support/project.js";
 
@@ -30,7 +31,7 @@ afterAll(() => browser?.close());
 
 /** Creates and starts a project, whose types must match its migrations. */
 async function start(...template: string[]): Promise<Project> {
-  const project = new Project(...template);
+  const project = new Project({}, ...template);
   const types = project.read("src/schema.ts");
   await project.start();
   expect(project.read("src/schema.ts")).toBe(types);
@@ -176,3 +177,106 @@ test("the dashboard charts each device live, and shows an alert", async () => {
   await click(page, "Dismiss");
   await alert.waitFor({ state: "detached" });
 });
+
+const ECHO = "[Echo model: set OPENAI_MODEL for real answers.]";
+
+test("the assistant answers offline questions, shares a conversation, and erases it with the account", async () => {
+  const project = await start("assistant");
+  const ada = await signUp(project, "ada@example.com");
+  const buffer = Buffer.from("The ferry leaves at nine.");
+  await ada
+    .getByLabel("Attach a text file")
+    .setInputFiles({ name: "ferry.txt", mimeType: "text/plain", buffer });
+  await fill(ada, "Question", "When is the ferry?");
+  await ada.getByText(`${ECHO} When is the ferry?`).waitFor();
+  await ada.context().setOffline(true);
+  await fill(ada, "Question", "And the bus?");
+  await ada.getByText("Sending…").waitFor();
+  await ada.context().setOffline(false);
+  await ada.getByText(`${ECHO} And the bus?`).waitFor();
+  await ada.getByText("98 credits").waitFor();
+
+  await click(ada, "Share");
+  const link = await ada
+    .getByRole("link", { name: "Link to the shared copy" })
+    .getAttribute("href");
+  await inspect(ada, "assistant");
+  const bob = await signUp(project, "bob@example.com");
+  await bob.goto(`${project.url}${link}`);
+  const [download] = await Promise.all([
+    bob.waitForEvent("download"),
+    click(bob, "ferry.txt"),
+  ]);
+  expect(readFileSync(await download.path())).toEqual(buffer);
+  await inspect(bob, "assistant-shared");
+
+  await ada.getByText("Your account").click();
+  await fill(ada, "Password", PASSWORD);
+  await bob.getByText("This conversation is not shared.").waitFor();
+});
+
+test.runIf(isLong)(
+  "`--python` runs the Python worker",
+  { timeout: 3_600_000 },
+  async () => {
+    const project = new Project({}, "assistant", "--python");
+    const source = join(import.meta.dirname, "../../../link-core/python");
+    project.write(
+      "requirements.txt",
+      project.read("requirements.txt").replace(/^kalam-link==.*/, source),
+    );
+    await project.start();
+    const ada = await signUp(project, "ada@example.com");
+    await fill(ada, "Question", "Anyone there?");
+    await ada.getByText(`${ECHO} Anyone there?`).waitFor();
+  },
+);
+
+/** A page's script, which signs in and shows the answer to one question. */
+const ASK = `
+  await session.signIn("ada", "${PASSWORD}");
+  const client = connect("ada");
+  const [conversation_id, id] = [crypto.randomUUID(), crypto.randomUUID()];
+  await client.insert("ai.conversations", { id: conversation_id, title: "" });
+  await client.insert("ai.turns", { conversation_id, id, question: "Hello" });
+  for await (const [turn] of client.live("SELECT answer FROM ai.turns WHERE id = $1", [id])) document.title = turn.answer;`;
+
+const APPS = {
+  Vite: {
+    "package.json": JSON.stringify({
+      type: "module",
+      scripts: { dev: "vite" },
+      devDependencies: { vite: "8.3.8" },
+    }),
+    "index.html": '<script type="module" src="/src/main.js"></script>',
+    "src/main.js": `import { connect, session } from "./kalam"; ${ASK}`,
+  },
+  "Next.js": {
+    "package.json": JSON.stringify({
+      scripts: { dev: "next dev --hostname 127.0.0.1" },
+      dependencies: { next: "16", react: "19", "react-dom": "19" },
+      devDependencies: {
+        typescript: "5.9.3",
+        "@types/node": "20",
+        "@types/react": "19",
+      },
+    }),
+    "pages/index.jsx": `import { useEffect } from "react"; import { connect, session } from "../lib/kalam";
+      export default function Page() { useEffect(() => void (async () => { ${ASK} })(), []); return null; }`,
+  },
+};
+
+test.each(Object.entries(APPS).slice(0, byForm(1, 2)))(
+  "an existing %s app gets the migrations, the worker and a client",
+  async (_, files) => {
+    const project = new Project(files, "assistant");
+    expect(() => project.kalam("init", "assistant")).toThrow("it already has");
+    await project.start();
+    project.kalam("-c", `CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
+    const page = await open(project);
+    await page.waitForFunction(
+      (title) => document.title === title,
+      `${ECHO} Hello`,
+    );
+  },
+);

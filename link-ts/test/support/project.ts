@@ -1,7 +1,13 @@
 // Creates and runs a project with `kalam init` and `kalam dev`, in a temporary directory.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished } from "vitest";
@@ -28,6 +34,8 @@ export class Project {
       XDG_CONFIG_HOME: join(this.#home, "config"),
       XDG_CACHE_HOME: join(this.#home, "cache"),
       NO_COLOR: "1",
+      NEXT_TELEMETRY_DISABLED: "1",
+      OPENAI_MODEL: "",
       npm_config_prefer_offline: "true",
     },
   };
@@ -36,8 +44,10 @@ export class Project {
   /** The output of `kalam dev` after the last match of `prints`. */
   #unread = "";
 
-  constructor(...template: string[]) {
+  /** Runs `kalam init` in a directory with these files. */
+  constructor(files: Record<string, string>, ...template: string[]) {
     mkdirSync(this.directory);
+    for (const [path, text] of Object.entries(files)) this.write(path, text);
     onTestFinished(async ({ task }) => {
       await this.stop();
       if (task.result?.state === "fail") console.error(this.#unread);
@@ -60,6 +70,11 @@ export class Project {
 
   read(path: string): string {
     return readFileSync(join(this.directory, path), "utf8");
+  }
+
+  write(path: string, text: string): void {
+    mkdirSync(dirname(join(this.directory, path)), { recursive: true });
+    writeFileSync(join(this.directory, path), text);
   }
 
   /** Starts `kalam dev`, and waits until Vite is ready. */

@@ -1,6 +1,6 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
-import { Account } from "./account";
 import type { Notes as Note } from "./schema";
+import { Account } from "./shared/account";
 import { Form } from "./shared/form";
 import { Page } from "./shared/page";
 import type { User } from "./shared/session";

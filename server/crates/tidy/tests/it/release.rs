@@ -51,6 +51,10 @@ fn versions_agree() {
             "packaging/kubernetes/restore-job.yaml",
             format!(":{version}\n"),
         ),
+        (
+            "docs/examples/assistant/requirements.txt",
+            format!("kalam-link=={version}\n"),
+        ),
         ("Dockerfile", format!("/rust:{rust}-")),
     ] {
         assert!(read(path).contains(&text), "{path} lacks {text}");

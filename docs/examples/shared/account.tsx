@@ -1,6 +1,6 @@
 import { useKalam } from "kalam-link/react";
-import { Form } from "./shared/form";
-import { session, type User, url } from "./shared/session";
+import { Form } from "./form";
+import { session, type User, url } from "./session";
 
 /** Lets users download their data, and delete their account with all of it. */
 export function Account({ user }: { user: User }) {

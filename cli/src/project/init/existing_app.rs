@@ -1,0 +1,157 @@
+//! Adds a template's migrations, worker and client to an existing Vite or Next.js app, without its screens.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Command;
+
+use kalam_cli_common::find_binary::find_binary;
+use serde_json::{Value as Json, json};
+
+use super::{Files, PACKAGE_PATH, write};
+use crate::error::Error;
+use crate::project::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, print, read_json};
+
+/// The template's dependencies that its worker needs.
+const WORKER_PACKAGES: [&str; 2] = ["openai", "tsx"];
+
+const CLIENT: &str = r#"// The connection to KalamDB. `kalam dev` sets the URL.
+import { createClient } from "kalam-link";
+import { AccountSession } from "kalam-link/accounts";
+import type { Database } from "./kalam-schema";
+
+const url = String({URL} ?? "http://127.0.0.1:8080").split(",");
+
+/** Signs users up, in and out. All tabs share it. */
+export const session = new AccountSession({ url });
+
+/** Returns a client for a signed-in user, such as `session.user.id`. */
+export const connect = (user: string) => createClient<Database>({ url, auth: session.authOf(user) });
+"#;
+
+/// The app in the current directory.
+pub(super) struct ExistingApp {
+    manifest: Json,
+    is_next: bool,
+}
+
+impl ExistingApp {
+    pub fn find() -> Option<Self> {
+        let manifest: Json = read_json(Path::new(MANIFEST)).ok()?;
+        let is_next = depends_on(&manifest, "next");
+        (is_next || depends_on(&manifest, "vite")).then_some(Self { manifest, is_next })
+    }
+
+    /// Changes nothing if a file or a setting exists already.
+    pub fn add(&self, mut files: Files) -> Result<(), Error> {
+        let npm = find_binary("npm").ok_or(ProjectError::NoNpm)?;
+        let template: Json =
+            serde_json::from_slice(&files[MANIFEST]).expect("a template has a valid manifest");
+        let directory = if Path::new("src").is_dir() {
+            "src"
+        } else {
+            "lib"
+        };
+        let (client, types) = (
+            format!("{directory}/kalam.ts"),
+            format!("{directory}/kalam-schema.ts"),
+        );
+        let url = match self.is_next {
+            true => "process.env.NEXT_PUBLIC_KALAM_URL",
+            false => "import.meta.env.VITE_KALAM_URL",
+        };
+        let schema = files.remove("src/schema.ts").unwrap_or_default();
+        let backend = [MIGRATIONS, CONFIG, PACKAGE_PATH, "worker.", "requirements."];
+        files.retain(|path, _| backend.iter().any(|start| path.starts_with(start)));
+        files.extend([
+            (client.clone(), CLIENT.replace("{URL}", url).into()),
+            (types.clone(), schema),
+        ]);
+        // Another tool's migrations must not be mixed with these.
+        let mut paths = files.keys().map(String::as_str).chain([MIGRATIONS]);
+        if let Some(name) = paths.find(|path| Path::new(path).symlink_metadata().is_ok()) {
+            return Err(ProjectError::Exists {
+                name: name.to_owned(),
+            }
+            .into());
+        }
+        let has_worker = files.keys().any(|path| path.starts_with("worker."));
+        let settings = self.settings(&template, &types, has_worker)?;
+
+        // npm keeps the order and the indentation of the manifest.
+        let status = Command::new(npm)
+            .args(["pkg", "set", "--json"])
+            .args(settings)
+            .status();
+        let program = "npm pkg set";
+        match status.map_err(|source| Error::Program {
+            program: program.to_owned(),
+            source,
+        })? {
+            status if status.success() => write(&files)?,
+            status => return Err(ProjectError::Exited { program, status }.into()),
+        }
+        let ignored = Path::new(".gitignore");
+        (fs::OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(ignored))
+        .and_then(|mut file| file.write_all(b"\n.kalam\n"))
+        .map_err(Error::writing(ignored))?;
+        print(&format!(
+            "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages, and run `kalam dev`."
+        ));
+        if !self.is_next {
+            print(
+                "Add \"**/.kalam/**\" to Vite's `server.fs.deny`, so that it does not serve the local database.",
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the arguments of `npm pkg set`.
+    fn settings(
+        &self,
+        template: &Json,
+        types: &str,
+        has_worker: bool,
+    ) -> Result<Vec<String>, ProjectError> {
+        let mut kalam = template["kalam"].clone();
+        for path in kalam["types"]
+            .as_object_mut()
+            .into_iter()
+            .flat_map(|all| all.values_mut())
+        {
+            *path = json!(types);
+        }
+        let mut settings = vec![format!(
+            "dependencies.kalam-link={}",
+            template["dependencies"]["kalam-link"]
+        )];
+        if !has_worker {
+            kalam
+                .as_object_mut()
+                .map(|settings| settings.remove("worker"));
+        } else if self.manifest["scripts"]["worker"].is_null() {
+            settings.push(format!("scripts.worker={}", template["scripts"]["worker"]));
+        } else {
+            let name = "scripts.worker".to_owned();
+            return Err(ProjectError::Exists { name });
+        }
+        for name in WORKER_PACKAGES
+            .into_iter()
+            .filter(|name| !depends_on(&self.manifest, name))
+        {
+            let version = template["dependencies"].get(name);
+            settings.extend(version.map(|version| format!("dependencies.{name}={version}")));
+        }
+        settings.push(format!("kalam={kalam}"));
+        Ok(settings)
+    }
+}
+
+fn depends_on(manifest: &Json, package: &str) -> bool {
+    ["dependencies", "devDependencies"]
+        .iter()
+        .any(|list| manifest[list].get(package).is_some())
+}

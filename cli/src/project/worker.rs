@@ -1,0 +1,137 @@
+//! Runs a project's worker for `kalam dev`, and restarts it when it exits or its file is saved.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use kalam_cli_common::find_binary::find_binary;
+use kalam_link::{Client, json};
+
+use super::process_group::ProcessGroup;
+use super::{ProjectError, REQUIREMENTS, print};
+use crate::error::Error;
+
+const VIRTUAL_ENVIRONMENT: &str = ".kalam/venv";
+/// A copy of the requirements that were installed last.
+const INSTALLED: &str = ".kalam/venv/requirements.txt";
+const SOURCES: [&str; 2] = ["worker.ts", "worker.py"];
+const API_KEY: &str = "kalam-dev";
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
+
+/// The script `worker` of `package.json`.
+pub(super) struct Worker {
+    command: Command,
+    state: State,
+    sources: [Option<Vec<u8>>; 2],
+}
+
+enum State {
+    Running(ProcessGroup),
+    Stopped { until: Instant },
+}
+
+impl Worker {
+    /// Creates the service account if it is missing, and a new API key for it.
+    pub async fn new(npm: &Path, client: &Client, account: &str) -> Result<Self, Error> {
+        let (account, key) = (json!(account), json!(API_KEY));
+        let create = "CREATE USER IF NOT EXISTS $1 WITH INTERNAL ROLE service";
+        client.query(create, std::slice::from_ref(&account)).await?;
+        client
+            .query("DROP API KEY IF EXISTS $1", std::slice::from_ref(&key))
+            .await?;
+        let created = client
+            .query("CREATE API KEY $1 FOR $2", &[key, account])
+            .await?;
+        let mut values = created.results.iter().flat_map(|result| {
+            let index = result
+                .schema
+                .iter()
+                .position(|field| field.name == "api_key");
+            result
+                .rows
+                .iter()
+                .flatten()
+                .filter_map(move |row| row.get(index?)?.as_str())
+        });
+        let mut command = Command::new(npm);
+        command
+            .args(["run", "--silent", "worker"])
+            .env("KALAM_URL", client.address())
+            .env(
+                "KALAM_TOKEN",
+                values.next().expect("CREATE API KEY returns the key"),
+            );
+        if let Ok(programs) = fs::canonicalize(Path::new(VIRTUAL_ENVIRONMENT).join("bin")) {
+            let path = std::env::var_os("PATH").unwrap_or_default();
+            let directories = [programs].into_iter().chain(std::env::split_paths(&path));
+            command.env("PATH", std::env::join_paths(directories).unwrap_or(path));
+        }
+        Ok(Self {
+            command,
+            state: State::Stopped {
+                until: Instant::now(),
+            },
+            sources: read_sources(),
+        })
+    }
+
+    /// Starts or restarts the process, if that is due.
+    pub fn poll(&mut self) -> Result<(), Error> {
+        let (sources, now) = (read_sources(), Instant::now());
+        if std::mem::replace(&mut self.sources, sources) != self.sources {
+            print("Restarting the worker.");
+            self.state = State::Stopped { until: now };
+        }
+        match &mut self.state {
+            State::Running(process) => {
+                if let Err(error) = process.check_running() {
+                    print(&format!(
+                        "{error}. It restarts in {} seconds.",
+                        RESTART_PAUSE.as_secs()
+                    ));
+                    self.state = State::Stopped {
+                        until: now + RESTART_PAUSE,
+                    };
+                }
+            }
+            State::Stopped { until } if *until <= now => {
+                self.state =
+                    State::Running(ProcessGroup::spawn("npm run worker", &mut self.command)?);
+            }
+            State::Stopped { .. } => {}
+        }
+        Ok(())
+    }
+}
+
+fn read_sources() -> [Option<Vec<u8>>; 2] {
+    SOURCES.map(|path| fs::read(path).ok())
+}
+
+/// Installs the packages of a Python worker into the project's own virtual environment, if they have changed.
+pub(super) async fn install_python_packages() -> Result<(), Error> {
+    let wanted = fs::read(REQUIREMENTS).ok();
+    let Some(wanted) = wanted.filter(|wanted| fs::read(INSTALLED).ok().as_ref() != Some(wanted))
+    else {
+        return Ok(());
+    };
+    print("Installing the Python packages.");
+    let mut create = Command::new(find_binary("python3").ok_or(ProjectError::NoPython)?);
+    create.args(["-m", "venv", VIRTUAL_ENVIRONMENT]);
+    ProcessGroup::spawn("python3 -m venv", &mut create)?
+        .wait()
+        .await?;
+    let mut install = Command::new(PathBuf::from_iter([VIRTUAL_ENVIRONMENT, "bin", "pip"]));
+    install.args([
+        "install",
+        "--quiet",
+        "--disable-pip-version-check",
+        "--requirement",
+        REQUIREMENTS,
+    ]);
+    ProcessGroup::spawn("pip install", &mut install)?
+        .wait()
+        .await?;
+    fs::write(INSTALLED, wanted).map_err(Error::writing(Path::new(INSTALLED)))
+}

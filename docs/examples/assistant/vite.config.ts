@@ -1,0 +1,1 @@
+../chat/vite.config.ts
