@@ -1,8 +1,10 @@
 // The controls that let SQL Studio and Live run a query as another user.
+
 import type { ReactNode } from "react";
 import type { QueryText } from "~/lib/parameters";
 import { useConnection } from "~/lib/session-context";
 import { TextField } from "./fields";
+import { OneUser } from "./user-name";
 
 /** The field applies as the user types, so a query never runs as anyone but the user that the field shows. */
 export function RunAsField({
@@ -32,7 +34,7 @@ export function RunAsBanner({ user }: { user: string }): ReactNode {
   if (!user) return null;
   return (
     <p className="banner">
-      Running as <strong>{user}</strong>. This is recorded in the audit log.
+      Running as <OneUser user={user} />. This is recorded in the audit log.
     </p>
   );
 }

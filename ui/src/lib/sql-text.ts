@@ -23,6 +23,13 @@ export function quoted(text: string): string {
   return `'${text.replaceAll("'", "''")}'`;
 }
 
+export function isUuid(value: unknown): value is string {
+  return (
+    typeof value === "string" &&
+    /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/.test(value)
+  );
+}
+
 export function isTextType(type: string): boolean {
   return /^(TEXT|VARCHAR)[^[]*$/.test(type);
 }

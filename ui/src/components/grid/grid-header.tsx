@@ -2,7 +2,7 @@ import type { DataType, Field } from "kalam-link";
 import { ArrowDown, ArrowUp, KeyRound } from "lucide-react";
 import type { ReactNode } from "react";
 import { cellPreview, type RowSet, typeName } from "~/lib/format-cells";
-import { isNumberType } from "~/lib/sql-text";
+import { isNumberType, isUuid } from "~/lib/sql-text";
 
 export interface Sorting {
   order: { column: string; direction: "ascending" | "descending" } | null;
@@ -10,7 +10,9 @@ export interface Sorting {
 }
 
 const CHAR_PX = 7.6;
-const WIDTH_PX = { min: 80, max: 440 };
+const WIDTH_PX = { min: 80, max: 440, text: 640 };
+/** The part of a UUID that is shown beside a long text. */
+const SHORT_UUID_CHARS = 10;
 const SAMPLED_ROWS = 50;
 
 /** A TIMESTAMP has no time zone, and is shown as it is stored. */
@@ -21,16 +23,26 @@ function typeLabel(type: DataType): string {
 /** Returns column widths that fit the heading and a sample of the first and last rows. */
 export function autoColumnWidths({ fields, rows }: RowSet): number[] {
   const sample = [...rows.slice(0, SAMPLED_ROWS), ...rows.slice(-SAMPLED_ROWS)];
-  return fields.map(({ name, data_type }, index) => {
-    const chars = Math.max(
-      name.length + typeLabel(data_type).length + 5,
-      ...sample.map(
-        (cells) => cellPreview(cells[index], data_type)?.length ?? 0,
-      ),
+  const pixels = (chars: number) => Math.round(chars * CHAR_PX + 26);
+  const columns = fields.map(({ name, data_type }, index) => {
+    const values = sample.flatMap(
+      (cells) => cellPreview(cells[index], data_type) ?? [],
     );
-    return Math.round(
-      Math.min(Math.max(chars * CHAR_PX + 26, WIDTH_PX.min), WIDTH_PX.max),
-    );
+    const width = pixels(Math.max(0, ...values.map(({ length }) => length)));
+    return {
+      heading: pixels(name.length + typeLabel(data_type).length + 5),
+      width,
+      hasUuids: values.every(isUuid),
+      isLongText: data_type === "Text" && width > WIDTH_PX.max,
+    };
+  });
+  const shortensUuids =
+    columns.some(({ isLongText }) => isLongText) &&
+    columns.some(({ hasUuids, width }) => hasUuids && width > WIDTH_PX.min);
+  return columns.map(({ heading, width, hasUuids, isLongText }) => {
+    const wanted = shortensUuids && hasUuids ? pixels(SHORT_UUID_CHARS) : width;
+    const max = shortensUuids && isLongText ? WIDTH_PX.text : WIDTH_PX.max;
+    return Math.min(Math.max(wanted, heading, WIDTH_PX.min), max);
   });
 }
 

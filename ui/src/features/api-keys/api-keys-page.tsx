@@ -17,12 +17,14 @@ import {
   StatementDialog,
 } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
+import { OneUser } from "~/components/user-name";
 import { useCommands } from "~/lib/commands";
 import { formatDateTime } from "~/lib/format";
 import { useDraft, useForm } from "~/lib/input-drafts";
 import { searchCondition, useRows } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
 import { copy } from "~/lib/toasts";
+import { useResolvedUser } from "~/lib/user-names";
 
 type ApiKey = Record<
   "name" | "user_id" | "key_id" | "created_at" | "created_by",
@@ -102,7 +104,7 @@ export function Page(): ReactNode {
                 }
                 columns={{
                   name: (key) => <strong>{key.name}</strong>,
-                  account: (key) => key.user_id,
+                  account: (key) => <OneUser user={key.user_id} />,
                   "key id": (key) => <code>{key.key_id}</code>,
                   status: ({ status }) => (
                     <Badge tone={STATUS[status][1]}>{STATUS[status][0]}</Badge>
@@ -174,8 +176,9 @@ function CreateKeyDialog({
     bind,
     discard,
   } = useForm("new-api-key", { name: "", account: "", expires: "" });
+  const user = useResolvedUser(account.trim());
   const sql = () =>
-    `CREATE API KEY ${quoted(required(name, "a name"))} FOR ${quoted(required(account, "an account"))}${expires.trim() && ` EXPIRES ${quoted(expires.trim())}`}`;
+    `CREATE API KEY ${quoted(required(name, "a name"))} FOR ${quoted(required(user, "an account"))}${expires.trim() && ` EXPIRES ${quoted(expires.trim())}`}`;
   return (
     <StatementDialog
       title="New API key"

@@ -18,6 +18,11 @@ import {
   definition,
   NEW_COLUMN,
 } from "./column-fields";
+import {
+  ForeignKeyFields,
+  type ForeignKeyForm,
+  references,
+} from "./foreign-key-fields";
 import { guessType, toSnakeCase } from "./import/infer-schema";
 import type { ParsedFile } from "./import/read-file";
 import {
@@ -37,7 +42,7 @@ interface TableForm extends Options {
   namespace: string;
   name: string;
   kind: string;
-  columns: (ColumnForm & { number: number; isKey: boolean })[];
+  columns: (ColumnForm & ForeignKeyForm & { number: number; isKey: boolean })[];
 }
 
 function firstForm(file?: ParsedFile): TableForm {
@@ -72,7 +77,9 @@ function createTable(form: TableForm, namespaces: string[]): string {
     namespace,
     required(form.name, "a name for the table"),
   );
-  const lines = form.columns.map(definition);
+  const lines = form.columns.map(
+    (column) => definition(column) + references(column),
+  );
   const key = form.columns
     .filter(({ isKey }) => isKey)
     .map(({ name }) => identifier(name.trim()));
@@ -154,6 +161,7 @@ export function CreateTableDialog({
               value={column.isKey}
               onChange={(isKey) => change({ isKey })}
             />
+            <ForeignKeyFields kind={kind} value={column} onChange={change} />
             <Button
               look="quiet"
               icon={X}

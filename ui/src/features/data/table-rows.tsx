@@ -46,11 +46,11 @@ function nextOrder(order: Order | null, column: string): Order | null {
 
 export function Rows({
   target,
-  onListUsers,
+  onShowUsers,
 }: {
   target: Target;
-  /** Opens the list of the table's users, if the signed-in user may see it. */
-  onListUsers?: () => void;
+  /** Opens a view of the other users' rows, if the signed-in user may see them. */
+  onShowUsers?: (view: "All users" | "Users") => void;
 }): ReactNode {
   const { table, columns, asUser } = target;
   const { values, set: change } = useForm(rowsDraft(table.id, asUser), {
@@ -161,12 +161,20 @@ export function Rows({
           ) : (
             <Empty
               icon={Inbox}
-              title="No rows"
+              title={onShowUsers && !asUser ? "No rows of your own" : "No rows"}
               action={
-                onListUsers && (
-                  <Button onClick={onListUsers}>
-                    List the users of this table
-                  </Button>
+                onShowUsers && (
+                  <div className="spread">
+                    <Button
+                      look="primary"
+                      onClick={() => onShowUsers("All users")}
+                    >
+                      Show the rows of all users
+                    </Button>
+                    <Button onClick={() => onShowUsers("Users")}>
+                      List the users of this table
+                    </Button>
+                  </div>
                 )
               }
             >

@@ -1,5 +1,6 @@
 // Lists the users that have rows in a USER table. The query reads the whole table and is audited, so it is never polled
 // and a search runs only when it is submitted.
+
 import { Search } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
@@ -7,11 +8,13 @@ import { SearchField, Switcher } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
 import { Badge, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
+import { UserName, UserNames } from "~/components/user-name";
 import { allUsers, type Table } from "~/lib/catalog";
 import { count } from "~/lib/format";
 import { useQueryTabs } from "~/lib/open-queries";
-import { searchCondition, useRows } from "~/lib/query-hooks";
+import { useRows } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
+import { useUserSearch } from "~/lib/user-names";
 
 type RowCount = Record<"_user" | "row_count", string>;
 
@@ -28,8 +31,9 @@ export function TableUsers({
   const [search, setSearch] = useState("");
   const [order, setOrder] = useState<keyof typeof ORDERS>("Most rows");
   const { open } = useQueryTabs();
+  const matching = useUserSearch(search);
   const users = useRows<RowCount>(
-    `SELECT _user, count(*) AS row_count FROM ${allUsers(table)} ${search && `WHERE ${searchCondition("_user")}`} GROUP BY _user ORDER BY ${ORDERS[order]} LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT _user, count(*) AS row_count FROM ${allUsers(table)} ${search && `WHERE ${matching("_user", "_user")}`} GROUP BY _user ORDER BY ${ORDERS[order]} LIMIT ${LIST_ROWS_MAX + 1}`,
     { params: search ? [search] : [], isCostly: true },
   );
   const dropped = new Set(
@@ -82,34 +86,36 @@ export function TableUsers({
       >
         <QueryContent query={users}>
           {(items) => (
-            <List
-              isSearchable
-              label="Users with rows"
-              items={items}
-              keyOf={({ _user }) => _user}
-              empty={
-                search
-                  ? "No matching user has rows. Try a different search."
-                  : "No user has rows in this table yet."
-              }
-              columns={{
-                user: ({ _user }) => (
-                  <span>
-                    <strong>{_user}</strong>{" "}
-                    {dropped.has(_user) && <Badge tone="bad">dropped</Badge>}
-                  </span>
-                ),
-                rows: ({ row_count }) => count(row_count),
-              }}
-              actions={({ _user }) => (
-                <Button
-                  label={`View rows of ${_user}`}
-                  onClick={() => viewRows(_user)}
-                >
-                  View rows
-                </Button>
-              )}
-            />
+            <UserNames users={items.map(({ _user }) => _user)}>
+              <List
+                isSearchable
+                label="Users with rows"
+                items={items}
+                keyOf={({ _user }) => _user}
+                empty={
+                  search
+                    ? "No matching user has rows. Try a different search."
+                    : "No user has rows in this table yet."
+                }
+                columns={{
+                  user: ({ _user }) => (
+                    <span>
+                      <UserName user={_user} />{" "}
+                      {dropped.has(_user) && <Badge tone="bad">dropped</Badge>}
+                    </span>
+                  ),
+                  rows: ({ row_count }) => count(row_count),
+                }}
+                actions={({ _user }) => (
+                  <Button
+                    label={`View rows of ${_user}`}
+                    onClick={() => viewRows(_user)}
+                  >
+                    View rows
+                  </Button>
+                )}
+              />
+            </UserNames>
           )}
         </QueryContent>
       </Section>

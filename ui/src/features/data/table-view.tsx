@@ -5,10 +5,14 @@ import { Button } from "~/components/button";
 import { Switcher, TextField } from "~/components/fields";
 import { Badge, PageHeader } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
+import { OneUser } from "~/components/user-name";
 import type { Table } from "~/lib/catalog";
 import { useDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import { useConnection } from "~/lib/session-context";
+import { notify } from "~/lib/toasts";
+import { resolveUser, useUserLabels } from "~/lib/user-names";
+import { AllUsersRows } from "./all-users-rows";
 import { ImportDialog } from "./import/import-dialog";
 import type { ParsedFile } from "./import/read-file";
 import type { Column } from "./row-statements";
@@ -52,7 +56,11 @@ export function TableView({
         )}
         <Switcher
           label="View"
-          options={["Rows", "Structure", ...(hasUsers ? ["Users"] : [])]}
+          options={[
+            "Rows",
+            "Structure",
+            ...(hasUsers ? ["All users", "Users"] : []),
+          ]}
           value={view}
           onChange={setView}
         />
@@ -61,7 +69,7 @@ export function TableView({
       {asUser && view === "Rows" && (
         <div className="banner spread">
           <span>
-            You are reading and writing as <strong>{asUser}</strong>. This is
+            You are reading and writing as <OneUser user={asUser} />. This is
             recorded in the audit log.
           </span>
           <Button onClick={() => choose("")}>Back to my rows</Button>
@@ -74,12 +82,13 @@ export function TableView({
               <Rows
                 key={asUser}
                 target={{ table, columns, asUser }}
-                onListUsers={hasUsers ? () => setView("Users") : undefined}
+                onShowUsers={hasUsers ? setView : undefined}
               />
             )}
             {view === "Structure" && (
               <Structure table={table} columns={columns} />
             )}
+            {view === "All users" && <AllUsersRows table={table} />}
             {view === "Users" && (
               <TableUsers
                 table={table}
@@ -110,13 +119,16 @@ function ViewAs({
   user: string;
   onChange: (user: string) => void;
 }): ReactNode {
+  const { client } = useConnection();
+  const label = useUserLabels([user])(user);
   const [typed, setTyped] = useState<string>();
   return (
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        onChange((typed ?? user).trim());
-        setTyped(undefined);
+        resolveUser(client, (typed ?? user).trim())
+          .then(onChange)
+          .then(() => setTyped(undefined), notify);
       }}
     >
       <TextField
@@ -124,7 +136,7 @@ function ViewAs({
         label="View as user"
         placeholder="View as user ↵"
         size={14}
-        value={typed ?? user}
+        value={typed ?? label}
         onChange={setTyped}
       />
     </form>

@@ -7,6 +7,7 @@ import { JobButton, JobStatus, Jobs } from "~/components/jobs";
 import { List } from "~/components/list";
 import { PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
+import { UserName, UserNames } from "~/components/user-name";
 import { bytes, formatDateTime } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
@@ -14,6 +15,7 @@ import { saveFile } from "~/lib/save-file";
 import { authHeaders, useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 import { notify } from "~/lib/toasts";
+import { useResolvedUser } from "~/lib/user-names";
 
 type Export = Record<
   "job_id" | "user_id" | "status" | "created_at" | "download_url",
@@ -62,10 +64,11 @@ export function Page(): ReactNode {
   const { user, isAtLeast } = useConnection();
   const isAdministrator = isAtLeast("dba");
   const [typed, setTyped] = useDraft("exports/user", "");
-  const owner = (isAdministrator && typed.trim()) || user;
+  const name = (isAdministrator && typed.trim()) || user;
+  const owner = useResolvedUser(name);
   const exports = useRows<Export>("SHOW EXPORT", { everyMs: 2_000 });
   return (
-    <>
+    <UserNames users={exports.data?.map(({ user_id }) => user_id) ?? []}>
       <PageHeader
         title="Exports"
         about="All rows of one user, as Parquet files in a zip file"
@@ -81,7 +84,7 @@ export function Page(): ReactNode {
         )}
         <JobButton
           verb="Export"
-          subject={`the rows of ${owner}`}
+          subject={`the rows of ${name}`}
           sql={`EXPORT USER DATA FOR ${quoted(owner)}`}
         />
       </PageHeader>
@@ -95,9 +98,7 @@ export function Page(): ReactNode {
                 keyOf={(item) => item.job_id}
                 empty="There are no exports. Choose Export to create one."
                 columns={{
-                  user: (item) => (
-                    <strong title={item.job_id}>{item.user_id}</strong>
-                  ),
+                  user: (item) => <UserName user={item.user_id} />,
                   status: ({ status }) => <JobStatus status={status} />,
                   result: (item) => item.message,
                   size: (item) =>
@@ -119,6 +120,6 @@ export function Page(): ReactNode {
           />
         )}
       </div>
-    </>
+    </UserNames>
   );
 }

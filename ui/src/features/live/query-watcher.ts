@@ -1,4 +1,5 @@
 // The state of the query on the Live screen. Changes are applied as they arrive and rendered a few times per second.
+
 import type {
   Field,
   KalamClient,
@@ -11,6 +12,7 @@ import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
 import { Store } from "~/lib/observable-store";
 import type { Connection } from "~/lib/session-context";
 import { tokensOf, writesAfterWith } from "~/lib/sql-tokens";
+import { resolveUser } from "~/lib/user-names";
 import { connectAs } from "./connect-as";
 
 /** An entry in the change log. */
@@ -98,7 +100,7 @@ export class QueryWatcher {
   async #subscribe(
     text: string,
     params: unknown[],
-    asUser: string,
+    typedUser: string,
   ): Promise<void> {
     const [sql = "", ...more] = (await this.#client.splitStatements(text)).map(
       ({ from, to }) => text.slice(from, to),
@@ -108,6 +110,7 @@ export class QueryWatcher {
         "Live accepts a single SELECT. Run other statements in SQL Studio.",
       );
     const { signal } = this.#abort;
+    const asUser = await resolveUser(this.#client, typedUser);
     if (asUser && asUser !== this.#caller)
       this.#client = await connectAs(asUser, this.#caller, signal, this.#fail);
     const requestedAt = Date.now();

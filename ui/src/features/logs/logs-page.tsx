@@ -2,27 +2,41 @@ import { ScrollText } from "lucide-react";
 import type { ReactNode } from "react";
 import { ExportButtons } from "~/components/export-buttons";
 import { CheckField, SearchField, Switcher } from "~/components/fields";
-import { Grid } from "~/components/grid/grid";
 import { NodeBadge } from "~/components/node-badge";
 import { PageHeader } from "~/components/page-elements";
 import { Empty, QueryContent } from "~/components/placeholders";
+import { UserGrid } from "~/components/user-name";
 import { plural } from "~/lib/format";
 import { useForm } from "~/lib/input-drafts";
-import { searchCondition, useRowSet } from "~/lib/query-hooks";
+import { useRowSet } from "~/lib/query-hooks";
+import { useUserSearch } from "~/lib/user-names";
 
 const LINES_MAX = 1_000;
 
 const LOGS = {
   "Audit log": {
     table: "audit_log",
+    time: "timestamp",
+    users: ["actor_user_id", "target", "as_user"],
     columns:
       "actor_user_id, action, target, result, as_user, ip_address, request_id",
     problems: "result NOT IN ('success', 'allowed')",
     about:
       "Changes to accounts and tables, and statements run on behalf of other users, appear here.",
   },
+  "Failed statements": {
+    table: "failed_statements",
+    time: "failed_at",
+    users: ["user_id", "as_user"],
+    columns: "user_id, error_code, error, query, as_user, request_id",
+    problems: "TRUE",
+    about:
+      "The latest failed statements of each node appear here, without their values.",
+  },
   "Server log": {
     table: "server_logs",
+    time: "timestamp",
+    users: [],
     columns: "level, message, target, thread",
     problems: "level IN ('WARN', 'ERROR')",
     about: "The log.level setting controls what the server logs.",
@@ -38,24 +52,30 @@ export function Page(): ReactNode {
     search: "",
     onlyProblems: false,
   });
-  const { table, columns, problems, about } = LOGS[log];
+  const { table, time, users, columns, problems, about } = LOGS[log];
+  const matching = useUserSearch(search);
   const lines = useRowSet(
-    `SELECT timestamp, ${columns} FROM system.${table} WHERE ${searchCondition(columns)} AND ${onlyProblems ? problems : "TRUE"} ORDER BY timestamp DESC LIMIT ${LINES_MAX}`,
+    `SELECT ${time}, ${columns} FROM system.${table} WHERE ${matching(columns, ...users)} AND ${onlyProblems ? problems : "TRUE"} ORDER BY ${time} DESC LIMIT ${LINES_MAX}`,
     { params: [search], everyMs: 5_000 },
   );
   return (
     <>
-      <PageHeader title="Logs" about="Audit events and server messages">
+      <PageHeader
+        title="Logs"
+        about="Audit events, failed statements and server messages"
+      >
         {log === "Server log" && <NodeBadge />}
         <Switcher
           label="Log"
-          options={["Audit log", "Server log"]}
+          options={["Audit log", "Failed statements", "Server log"]}
           {...bind("log")}
         />
       </PageHeader>
       <div className="bar">
         <SearchField label="Search the log" {...bind("search")} />
-        <CheckField label="Only problems" {...bind("onlyProblems")} />
+        {log !== "Failed statements" && (
+          <CheckField label="Only problems" {...bind("onlyProblems")} />
+        )}
       </div>
       <QueryContent query={lines}>
         {(set) =>
@@ -67,7 +87,7 @@ export function Page(): ReactNode {
             </Empty>
           ) : (
             <>
-              <Grid key={log} label={log} set={set} />
+              <UserGrid key={log} label={log} set={set} columns={users} />
               <footer className="bar">
                 {set.rows.length === LINES_MAX && "Latest "}
                 {plural(set.rows.length, "line")}

@@ -56,6 +56,10 @@ function AdministratorChecks(): ReactNode {
     "SELECT count(*) AS failed FROM system.jobs WHERE status = 'retrying' OR (status = 'failed' AND finished_at > NOW() - INTERVAL '24 hours')",
     REFRESH,
   );
+  const groups = useRows<{ failed: string }>(
+    "SELECT failed FROM system.topics WHERE group_id IS NOT NULL",
+    REFRESH,
+  );
   const access = useTableAccess();
   return (
     <>
@@ -70,6 +74,12 @@ function AdministratorChecks(): ReactNode {
         path="/policies"
         query={access}
         assess={accessHealth}
+      />
+      <Check
+        title="Topics"
+        path="/topics"
+        query={groups}
+        assess={topicHealth}
       />
       <Check
         title="Schedules"
@@ -159,6 +169,15 @@ function connectorHealth(connectors: Connector[]): Health {
   return connectors.every(({ state }) => state === "running")
     ? { name: "OK", tone: "good", detail }
     : { name: "Warning", tone: "warning", detail };
+}
+
+function topicHealth(groups: { failed: string }[]): Health {
+  if (groups.length === 0) return { name: "None", detail: "" };
+  const failed = groups.reduce((sum, group) => sum + Number(group.failed), 0);
+  const detail = `${plural(failed, "failed message")}.`;
+  return failed > 0
+    ? { name: "Warning", tone: "warning", detail }
+    : { name: "OK", tone: "good", detail };
 }
 
 function jobHealth(failed: number): Health {

@@ -1,8 +1,10 @@
 // Runs a statement as a user inside a transaction that is rolled back, to show what the policies allow.
+
 import { type KalamClient, KalamError } from "kalam-link";
 import type { Table } from "~/lib/catalog";
 import { type RowSet, rowSetOf } from "~/lib/format-cells";
 import { executeAs } from "~/lib/sql-text";
+import { resolveUser } from "~/lib/user-names";
 
 export interface DryRun {
   role: string;
@@ -16,7 +18,7 @@ export interface DryRun {
 export async function dryRun(
   client: KalamClient,
   table: Table,
-  user: string,
+  typed: string,
   text: string,
   signal: AbortSignal,
 ): Promise<DryRun> {
@@ -24,6 +26,7 @@ export async function dryRun(
   // A second statement could escape from the impersonation and from the transaction.
   if (!statement || more.length > 0)
     throw new Error("Enter one SELECT, INSERT, UPDATE or DELETE.");
+  const user = await resolveUser(client, typed);
   const account = await client.queryOne<{ role: string }>(
     "SELECT role FROM system.users WHERE user_id = $1 AND deleted_at IS NULL",
     [user],

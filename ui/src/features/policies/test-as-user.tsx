@@ -51,7 +51,7 @@ export function TestAsUser({ table }: { table: Table }): ReactNode {
             compact
             required
             label="User to test"
-            placeholder="User name"
+            placeholder="Name or email"
             value={user}
             onChange={setUser}
           />

@@ -6,11 +6,13 @@ import { Badge, PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
+import { UserName, UserNames } from "~/components/user-name";
 import { count, formatDateTime } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
-import { searchCondition, useRows } from "~/lib/query-hooks";
+import { useRows } from "~/lib/query-hooks";
 import { useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
+import { useUserSearch } from "~/lib/user-names";
 
 type LiveQuery = Record<
   | "live_id"
@@ -36,13 +38,14 @@ const EFFECTS = {
 export function Page(): ReactNode {
   const { user, isAtLeast } = useConnection();
   const [search, setSearch] = useDraft("search/sessions", "");
+  const matching = useUserSearch(search);
   const options = { params: [search], everyMs: 2_000 };
   const queries = useRows<LiveQuery>(
-    `SELECT * FROM system.live WHERE ${searchCondition("user_id, query")} ORDER BY created_at DESC, live_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT * FROM system.live WHERE ${matching("user_id, query", "user_id")} ORDER BY created_at DESC, live_id LIMIT ${LIST_ROWS_MAX + 1}`,
     options,
   );
   const sessions = useRows<Session>(
-    `SELECT * FROM system.sessions WHERE ${searchCondition("user_id, client_addr")} ORDER BY opened_at DESC, session_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT * FROM system.sessions WHERE ${matching("user_id, client_addr", "user_id")} ORDER BY opened_at DESC, session_id LIMIT ${LIST_ROWS_MAX + 1}`,
     options,
   );
   const { dialog, show, close } = useDialog();
@@ -68,7 +71,11 @@ export function Page(): ReactNode {
       </Button>
     );
   return (
-    <>
+    <UserNames
+      users={[...(queries.data ?? []), ...(sessions.data ?? [])].map(
+        ({ user_id }) => user_id,
+      )}
+    >
       <PageHeader
         title="Live queries and sessions"
         about="Connected clients and their subscriptions"
@@ -91,7 +98,7 @@ export function Page(): ReactNode {
                 actions={(one) => kill("live query", one.live_id, one.user_id)}
                 empty="No live queries. They appear when an app subscribes, or while Live is open in another window."
                 columns={{
-                  user: (one) => <strong>{one.user_id}</strong>,
+                  user: (one) => <UserName user={one.user_id} />,
                   query: (one) => <code>{one.query}</code>,
                   status: ({ status }) => (
                     <Badge tone={status === "live" ? "good" : "warning"}>
@@ -117,7 +124,8 @@ export function Page(): ReactNode {
                 actions={(one) => kill("session", one.session_id, one.user_id)}
                 empty="No matching sessions. Try a different search."
                 columns={{
-                  user: (one) => <strong>{one.user_id ?? "–"}</strong>,
+                  user: (one) =>
+                    one.user_id ? <UserName user={one.user_id} /> : "–",
                   session: (one) => one.session_id,
                   state: ({ state }) => (
                     <Badge tone={state === "active" ? "good" : "warning"}>
@@ -134,6 +142,6 @@ export function Page(): ReactNode {
         </Section>
       </div>
       {dialog}
-    </>
+    </UserNames>
   );
 }

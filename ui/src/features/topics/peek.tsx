@@ -1,12 +1,13 @@
 // Shows a topic's messages. CONSUME without GROUP leases and acknowledges nothing, so workers are not affected.
+
 import { useQuery } from "@tanstack/react-query";
 import type { Field, QueryAnswer } from "kalam-link";
 import { type ReactNode, type SubmitEvent, useState } from "react";
 import { Button } from "~/components/button";
 import { SelectField, TextField } from "~/components/fields";
-import { Grid } from "~/components/grid/grid";
 import { Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
+import { UserGrid } from "~/components/user-name";
 import { plural } from "~/lib/format";
 import type { RowSet } from "~/lib/format-cells";
 import { useConnection } from "~/lib/session-context";
@@ -123,7 +124,7 @@ export function Peek({
           <>
             {set.rows.length > 0 ? (
               <div className="card-grid">
-                <Grid label="Messages" set={set} />
+                <UserGrid label="Messages" set={set} columns={["user"]} />
               </div>
             ) : (
               <p className="none">

@@ -83,6 +83,7 @@ export function SourceDialog({ topic, onClose }: Props): ReactNode {
     table: "",
     operation: "INSERT",
     filter: "",
+    orderingKey: "",
     payload: "full" as keyof typeof PAYLOADS,
   });
   const catalog = useCatalog();
@@ -91,10 +92,11 @@ export function SourceDialog({ topic, onClose }: Props): ReactNode {
     .map(({ id }) => id);
   const table = tables.find((id) => id === values.table) ?? tables[0];
   const filter = values.filter.trim();
+  const key = values.orderingKey.trim();
   const sql = () => {
     if (!catalog.data) throw catalog.error ?? new Error("Loading the tables…");
     if (!table) throw new Error("Create a table first.");
-    return `ALTER TOPIC ${topic.id} ADD SOURCE ${table} ON ${values.operation}${filter && ` WHERE (${filter})`} WITH (payload = ${quoted(values.payload)})`;
+    return `ALTER TOPIC ${topic.id} ADD SOURCE ${table} ON ${values.operation}${filter && ` WHERE (${filter})`} WITH (payload = ${quoted(values.payload)}${key && `, ordering_key = ${quoted(key)}`})`;
   };
   return (
     <StatementDialog
@@ -128,6 +130,12 @@ export function SourceDialog({ topic, onClose }: Props): ReactNode {
         hint={PAYLOADS[values.payload]}
         options={["full", "key", "diff"]}
         {...bind("payload")}
+      />
+      <TextField
+        label="Ordering key"
+        placeholder="Optional"
+        hint="A column. One user's messages with different values are handled concurrently."
+        {...bind("orderingKey")}
       />
     </StatementDialog>
   );

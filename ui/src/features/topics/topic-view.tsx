@@ -1,4 +1,5 @@
 // Shows one topic: its consumer groups, its messages and its sources.
+
 import { Plus } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
@@ -9,9 +10,10 @@ import { useDialog } from "~/components/use-dialog";
 import { count, formatDateTime, plural } from "~/lib/format";
 import { useConnection } from "~/lib/session-context";
 import { quoted, quotedName } from "~/lib/sql-text";
+import { FailedMessages } from "./failed-messages";
 import { Peek, peekAtBacklog, peekFrom } from "./peek";
 import { RemoveDialog, RetentionDialog, SourceDialog } from "./topic-dialogs";
-import type { Group, Source, Topic } from "./topics";
+import { attemptLimit, type Group, type Source, type Topic } from "./topics";
 
 export function TopicView({
   topic,
@@ -55,6 +57,7 @@ export function TopicView({
             ((group) => show(<DropGroupDialog {...props} group={group} />))
           }
         />
+        {mayManage && <FailedMessages topic={topic} />}
         <Peek topic={topic} sql={peek} onChange={setPeek} />
         <Section
           title="Sources"
@@ -79,6 +82,7 @@ export function TopicView({
               operation: ({ op }) => <Badge>{op}</Badge>,
               filter: ({ where }) => <code>{where ?? "–"}</code>,
               payload: ({ payload }) => payload,
+              "ordering key": ({ ordering_key }) => ordering_key ?? "–",
             }}
             actions={
               mayManage &&
@@ -128,6 +132,13 @@ function Groups({
           "in flight": (group) => number(group.in_flight),
           missed: (group) => number(group.missed),
           skipped: (group) => number(group.skipped),
+          failed: ({ failed }) =>
+            failed === "0" ? (
+              failed
+            ) : (
+              <Badge tone="bad">{number(failed)}</Badge>
+            ),
+          "attempt limit": (group) => attemptLimit(group) ?? "–",
         }}
         actions={(group) => (
           <>

@@ -5,7 +5,12 @@ import { quotedName } from "~/lib/sql-text";
 
 /** A row of `system.topics`: one consumer group of a topic. A topic without groups has one row, with no `group_id`. */
 export type TopicRow = Record<
-  "topic_id" | "partitions" | "retention_hours" | "sources" | "messages",
+  | "topic_id"
+  | "partitions"
+  | "retention_hours"
+  | "sources"
+  | "messages"
+  | "max_attempts",
   string
 > &
   Record<
@@ -15,17 +20,29 @@ export type TopicRow = Record<
     | "in_flight"
     | "missed"
     | "skipped"
+    | "failed"
     | "positions",
     string | null
   >;
 
 export type Group = TopicRow & { group_id: string };
 
+/** Returns the attempt limit of a consumer group. */
+export function attemptLimit({
+  max_attempts,
+  group_id,
+}: Group): number | undefined {
+  return new Map<string, number>(Object.entries(JSON.parse(max_attempts))).get(
+    group_id,
+  );
+}
+
 export interface Source {
   table: string;
   op: "insert" | "update" | "delete";
   where: string | null;
   payload: string;
+  ordering_key?: string;
 }
 
 export interface Topic {

@@ -1,5 +1,6 @@
 import { Plus } from "lucide-react";
 import type { ReactNode } from "react";
+import { useSearchParams } from "wouter";
 import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
@@ -7,12 +8,14 @@ import { Badge, PageHeader } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
+import { UserName, UserNames } from "~/components/user-name";
 import { useCommands } from "~/lib/commands";
 import { formatDateTime } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { searchCondition, useRows } from "~/lib/query-hooks";
 import { type Role, useConnection } from "~/lib/session-context";
-import { quoted } from "~/lib/sql-text";
+import { isUuid, quoted } from "~/lib/sql-text";
+import { UserActivity } from "./user-activity";
 import { CreateUserDialog, PasswordDialog, RoleDialog } from "./user-dialogs";
 
 interface Account {
@@ -33,14 +36,17 @@ export function Page(): ReactNode {
     { params: [search] },
   );
   const { dialog, show, close } = useDialog();
+  const [query, setQuery] = useSearchParams();
+  const opened = query.get("user");
   const create = () => show(<CreateUserDialog onClose={close} />);
   useCommands([{ name: "New user", run: create }]);
 
-  const actions = ({ user_id: user, role, deleted_at }: Account) => {
+  const actions = ({ user_id: user, role, email, deleted_at }: Account) => {
+    const label = (isUuid(user) && email) || user;
     const verb = deleted_at ? "Restore" : "Drop";
     const confirm = (
       <StatementDialog
-        title={`${verb} ${user}`}
+        title={`${verb} ${label}`}
         action={verb}
         isDangerous={!deleted_at}
         sql={() => `${verb.toUpperCase()} USER ${quoted(user)}`}
@@ -59,7 +65,7 @@ export function Page(): ReactNode {
           {!deleted_at && (
             <>
               <Button
-                label={`Role for ${user}`}
+                label={`Role for ${label}`}
                 disabled={user === "root"}
                 onClick={() =>
                   show(<RoleDialog user={user} role={role} onClose={close} />)
@@ -68,7 +74,7 @@ export function Page(): ReactNode {
                 Role
               </Button>
               <Button
-                label={`Password for ${user}`}
+                label={`Password for ${label}`}
                 onClick={() =>
                   show(<PasswordDialog user={user} onClose={close} />)
                 }
@@ -78,7 +84,7 @@ export function Page(): ReactNode {
             </>
           )}
           <Button
-            label={`${verb} ${user}`}
+            label={`${verb} ${label}`}
             disabled={user === "root"}
             onClick={() => show(confirm)}
           >
@@ -89,7 +95,7 @@ export function Page(): ReactNode {
     );
   };
   return (
-    <>
+    <UserNames users={accounts.data?.map(({ user_id }) => user_id) ?? []}>
       <PageHeader title="Users" about="Accounts and their roles">
         <SearchField label="Search users" value={search} onChange={setSearch} />
         <Button look="primary" icon={Plus} onClick={create}>
@@ -108,7 +114,7 @@ export function Page(): ReactNode {
                 actions={actions}
                 empty="No matching users. Try a different search."
                 columns={{
-                  name: (account) => <strong>{account.user_id}</strong>,
+                  name: (account) => <UserName user={account.user_id} />,
                   role: ({ role }) => (
                     <Badge tone={role === "user" ? undefined : "info"}>
                       {role}
@@ -132,6 +138,7 @@ export function Page(): ReactNode {
         </div>
       </div>
       {dialog}
-    </>
+      {opened && <UserActivity user={opened} onClose={() => setQuery({})} />}
+    </UserNames>
   );
 }

@@ -1,0 +1,80 @@
+// The dialog that leads from a user to their rows, sessions and failed statements.
+import type { ReactNode } from "react";
+import { useLocation } from "wouter";
+import { Button } from "~/components/button";
+import { Dialog } from "~/components/dialog";
+import { List } from "~/components/list";
+import { QueryContent } from "~/components/placeholders";
+import type { Closable } from "~/components/statement-dialog";
+import { bytes } from "~/lib/format";
+import { useReplaceDraft } from "~/lib/input-drafts";
+import { useRows } from "~/lib/query-hooks";
+import { executeAs, quoted } from "~/lib/sql-text";
+import { useUserLabels } from "~/lib/user-names";
+
+type Usage = Record<
+  "used_bytes" | "hot_bytes" | "cold_bytes" | "file_bytes",
+  string
+> & { quota_bytes: string | null };
+
+export function UserActivity({
+  user,
+  onClose,
+}: Closable & { user: string }): ReactNode {
+  const label = useUserLabels([user])(user);
+  const [, navigate] = useLocation();
+  const replaceDraft = useReplaceDraft();
+  // The administrator's own query would read the rows of all users.
+  const usage = useRows<Usage>(
+    executeAs(
+      user,
+      `SELECT * FROM system.storage_usage WHERE user_id = ${quoted(user)}`,
+    ),
+    { isCostly: true },
+  );
+  const link = (name: string, path: string, draft: string, value: unknown) => (
+    <Button
+      onClick={() => {
+        replaceDraft(draft, value);
+        navigate(path);
+      }}
+    >
+      {name}
+    </Button>
+  );
+  return (
+    <Dialog title={label} onClose={onClose}>
+      <div className="stack">
+        <p>
+          User name: <code>{user}</code>
+        </p>
+        <QueryContent query={usage}>
+          {(items) => (
+            <List
+              label="Storage usage"
+              items={items}
+              keyOf={() => user}
+              empty="The user stores nothing."
+              columns={{
+                used: (row) => bytes(row.used_bytes),
+                quota: ({ quota_bytes }) =>
+                  quota_bytes === null ? "Unlimited" : bytes(quota_bytes),
+                hot: (row) => bytes(row.hot_bytes),
+                cold: (row) => bytes(row.cold_bytes),
+                files: (row) => bytes(row.file_bytes),
+              }}
+            />
+          )}
+        </QueryContent>
+        <div className="actions">
+          {link("Rows", "/data", "view-as", user)}
+          {link("Sessions", "/sessions", "search/sessions", label)}
+          {link("Failed statements", "/logs", "logs", {
+            log: "Failed statements",
+            search: label,
+          })}
+        </div>
+      </div>
+    </Dialog>
+  );
+}
