@@ -1,7 +1,6 @@
 // Runs the LangGraph guide with two users, each in a browser.
 import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type pg from "pg";
 import { expect, onTestFinished, test } from "vitest";
 import { blocksOf } from "../../../link-ts/test/support/doc-examples.js";
 import {
@@ -28,21 +27,23 @@ test("checkpoints and memories are private, and are erased with their user", {
 }, async () => {
   const [setup = "", agent = "", call = ""] = blocksOf(GUIDE, "python");
   const [createUser = "", erase = ""] = blocksOf(GUIDE, "sql");
-  const [schema = ""] = blocksOf(WORKER_GUIDE, "sql");
+  const [schema = ""] = blocksOf("docs/guides/agents.md", "sql");
   const root = connect();
-  const results = (await root.query(schema)) as unknown as pg.QueryResult[];
+  await root.query(schema);
+  const key = await root.query("CREATE API KEY 'worker' FOR 'assistant'");
   expect(await run(frameworksPython, ["-c", setup])).toMatchObject({
     code: 0,
     stderr: "",
   });
 
   writeFileSync(join(server().folder, "agent.py"), agent);
-  const worker = blocksOf(WORKER_GUIDE, "python")
-    .join()
-    .replace(/body = model.*\n/, call);
+  const [echo = ""] = blocksOf(WORKER_GUIDE, "python");
+  const worker = echo.replace(/async def model.*?\n\n/s, call);
   const env = {
     DATABASE_URL: url("assistant"),
-    KALAM_TOKEN: results.at(-1)?.rows[0].api_key,
+    KALAM_URL: server().url,
+    KALAM_TOKEN: key.rows[0].api_key,
+    PYTHONPATH: join(import.meta.dirname, "../../../link-core/python"),
   };
   void run(frameworksPython, ["-c", `import agent\n${worker}`], { env }).then(
     ({ stderr }) => process.stderr.write(stderr),
