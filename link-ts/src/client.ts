@@ -120,8 +120,9 @@ export class KalamClient<D = any> extends Queries<D> {
       timestamps: options.timestamps ?? "date",
       bigint: options.bigint,
     };
+    const load = () => loadCore(platform.loadModule);
     const http = new Http(urls, options.fetch ?? globalThis.fetch, {
-      loadCore: () => loadCore(platform.loadModule),
+      loadCore: load,
     });
     const tokens = new TokenSource(http, authOf(options));
     const queues = new WriteQueues(http, tokens);
@@ -135,7 +136,11 @@ export class KalamClient<D = any> extends Queries<D> {
       values,
       namespace,
       files: new FileTransfers(http, tokens, platform, options.fetch),
-      send: (...request) => runQuery(http, tokens, ...request).then(recover),
+      send: (sql, params, call, isSmall) => {
+        const fetch =
+          isSmall && !options.fetch ? platform.fetchSmall : undefined;
+        return runQuery(http, tokens, sql, params, call, fetch).then(recover);
+      },
       queues: {
         isDefault: options.ordered ?? !platform.cancelsIo,
         sendAs: (user) => (sql, params, call) => {
@@ -153,7 +158,10 @@ export class KalamClient<D = any> extends Queries<D> {
     this.#context = context;
     this.#queues = queues;
     this.#connectAs = (user) =>
-      new KalamClient({ ...options, auth: tokens.ofUser(user) }, platform);
+      new KalamClient(
+        { ...options, auth: tokens.ofUser(user, load) },
+        platform,
+      );
     this.namespace = namespace;
     this.#connection = new Connection({
       urls,

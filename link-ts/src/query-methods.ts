@@ -41,11 +41,12 @@ import type {
 } from "./types.js";
 import { toCheckedParams, type ValueOptions } from "./values.js";
 
-/** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. */
+/** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. `isSmall` marks an idempotent write without result rows. */
 export type Send = (
   sql: string,
   params: string | undefined,
   options: QueryOptions,
+  isSmall?: boolean,
 ) => Promise<Envelope>;
 
 /** @internal The transport and value settings that queries use. */
@@ -328,7 +329,8 @@ export class Queries<D = any> {
       async ({ sql, params }) =>
         count(
           await this.#send(
-            this.#context.send,
+            (text, values, call) =>
+              this.#context.send(text, values, call, true),
             this.#wrapForUser(sql),
             toCheckedParams(params),
             options,

@@ -86,12 +86,13 @@ export class TokenSource {
   }
 
   /** Returns a provider of the tokens of another user, which it requests with these credentials. */
-  ofUser(user: string): AuthProvider {
+  ofUser(user: string, loadCore: () => Promise<void>): AuthProvider {
     const request = {
       path: "/v1/api/auth/token",
       body: JSON.stringify({ user }),
     };
     const replace = async (): Promise<AuthKind> => {
+      await loadCore();
       const response = await this.send((token) =>
         this.#http.post({ ...request, token }),
       );

@@ -494,6 +494,8 @@ test("a Node process stays alive while it consumes, and exits once stopped", asy
   const link = new URL("../../dist/node.js", import.meta.url);
   const program = `import { Auth, createClient } from "${link}";
     const client = createClient({ url: "${server.url}", auth: Auth.basic("agent", "${PASSWORD}") });
+    // As the first call, this requests a token before the core has loaded.
+    for await (const _ of client.connectAs("user0").live("SELECT * FROM app.${name}")) break;
     const stopping = new AbortController();
     await client.consume("app.${name}", { group: "g", signal: stopping.signal }, () => stopping.abort());
     console.log("stopped");`;

@@ -1,5 +1,8 @@
 // Tests streaming text into a row with `streamInto`.
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { Auth, createClient, type KalamClient } from "../../dist/node.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -172,4 +175,67 @@ test("empty chunks are skipped, half a character waits, and other types are reje
       ada.streamInto("notes", { id: 25n }, "body", [piece as string]),
     ).rejects.toMatchObject({ code });
   expect(await bodyOf(25n)).toBe("a🙂");
+});
+
+test("without the option `fetch`, writes have the same errors, can be aborted, follow redirects and reach a mock", async () => {
+  const { access_token } = await (
+    await fetch(`${server.url}/v1/api/auth/login`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ user: "ada", password: PASSWORD }),
+    })
+  ).json();
+  const stream = (
+    url: string,
+    table: string,
+    signal = new AbortController().signal,
+  ) =>
+    createClient({ url, auth: Auth.jwt(access_token) }).streamInto(
+      table,
+      { id: 90n },
+      "body",
+      ["Grüße"],
+      { signal },
+    );
+  await service.as("ada").insert("notes", { id: 90n });
+  await stream(server.url, "app.notes");
+  expect(await bodyOf(90n)).toBe("Grüße");
+  await expect(stream(server.url, "app.nots")).rejects.toMatchObject({
+    code: "TABLE_NOT_FOUND",
+    status: 404,
+  });
+
+  const stopping = new AbortController();
+  let closed: Promise<unknown> | undefined;
+  const silent = createServer(({ url }, response) => {
+    if (url !== "/moved")
+      return response.writeHead(307, { location: "/moved" }).end();
+    closed = once(response, "close");
+    stopping.abort(new Error("stopped"));
+  });
+  await once(silent.listen(0, "127.0.0.1"), "listening");
+  const url = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  await expect(stream(url, "app.notes", stopping.signal)).rejects.toThrow(
+    "stopped",
+  );
+  await closed;
+
+  const direct = new AbortController();
+  silent.removeAllListeners("request").on("request", (_, response) => {
+    closed = once(response, "close");
+    direct.abort(new Error("stopped"));
+  });
+  await expect(stream(url, "app.notes", direct.signal)).rejects.toThrow(
+    "stopped",
+  );
+  await closed;
+  silent.close().closeAllConnections();
+  await expect(stream(url, "app.notes")).rejects.toMatchObject({
+    code: "UNREACHABLE",
+  });
+
+  const mock = vi.spyOn(globalThis, "fetch");
+  onTestFinished(() => mock.mockRestore());
+  await stream(server.url, "app.notes");
+  expect(mock).toHaveBeenCalledOnce();
 });
