@@ -23,7 +23,7 @@ const PYTHON_WORKER: &str = "worker.py";
 /// The contents of files by their paths.
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Create a web app in an empty directory, or add KalamDB to the Vite or Next.js app in the current one
+/// Create a web app in the current directory, or add KalamDB to a Vite or Next.js app
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// Example app to start from

@@ -50,7 +50,7 @@ async fn no_literal_or_parameter_is_logged() {
     let query = "INSERT INTO notes VALUES (?, …)";
     assert_eq!(*first, json!(["ann", query, "CONSTRAINT_VIOLATION"]));
     let denied = node.sql("bot", "SELECT * FROM system.failed_statements");
-    assert_eq!(denied.await["error"]["code"], "PERMISSION_DENIED");
+    assert_eq!(denied.await["error"]["code"], "TABLE_NOT_FOUND");
     node.stop().await;
 }
 

@@ -69,9 +69,9 @@ async fn a_retry_reaches_only_its_group_and_a_drop_reaches_none() {
     let is_gauge = |line: &&str| line.starts_with("kalamdb_topic_failed_messages{");
     let gauge = metrics.text().lines().find(is_gauge).unwrap();
     assert!(gauge.ends_with(" 2"), "{gauge}");
-    for sql in [RETRY, FAILED] {
+    for (sql, denial) in [(RETRY, "PERMISSION_DENIED"), (FAILED, "TABLE_NOT_FOUND")] {
         let code = &node.sql("bot", sql).await["error"]["code"];
-        assert_eq!(code, "PERMISSION_DENIED", "{sql}");
+        assert_eq!(code, denial, "{sql}");
     }
 
     let drop = "ALTER TOPIC ai.news DROP FAILED FOR GROUP 'g' OFFSETS (1, 7)";

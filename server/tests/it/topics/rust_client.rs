@@ -133,10 +133,7 @@ async fn a_silent_stream_ends_when_its_user_deletes_the_row() {
         let sql = "SELECT id FROM ai.notes WHERE id = $1".to_owned();
         (sql, vec![event.row["id"].clone()])
     });
-    consumer
-        .run_until(user, |event| handler(event))
-        .await
-        .unwrap();
+    consumer.run_until(user, handler).await.unwrap();
     assert_eq!(*started.lock().unwrap(), [1]);
 
     let root = client.connect_as("root").unwrap();
