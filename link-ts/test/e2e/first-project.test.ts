@@ -85,8 +85,10 @@ test("two browsers sign up and chat", async () => {
   for (const page of [ada, bob]) {
     await shows(page, 2);
     expect(await lines(page)).toEqual(["Mountains or the sea?", "The sea."]);
-    await page.getByText("Here: ada, bob").waitFor();
+    await page.getByText("Here: ada, assistant, bob").waitFor();
   }
+  await say(bob, "@assistant mountains");
+  await ada.getByText("“Mountains or the sea?”").waitFor();
   await inspect(ada, "chat");
   expect(
     (await fetch(`${project.url}.kalam/data/root-credential`)).status,
