@@ -113,7 +113,7 @@ for (const name of ["SIGINT", "SIGTERM"])
 console.log(
   `The worker uses ${OPENAI_MODEL || "the echo model, because OPENAI_MODEL is not set"}.`,
 );
-await service.consume<Turn>(
+const working = service.consume<Turn>(
   "questions",
   {
     group: "assistant",
@@ -127,4 +127,5 @@ await service.consume<Turn>(
   },
   handle,
 );
-await service.disconnect();
+// A top-level `await` would fail in a CommonJS package, such as a Next.js app.
+void working.then(() => service.disconnect());

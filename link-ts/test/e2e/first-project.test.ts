@@ -246,7 +246,6 @@ const ASK = `
 const APPS = {
   Vite: {
     "package.json": JSON.stringify({
-      type: "module",
       scripts: { dev: "vite" },
       devDependencies: { vite: "8.3.8" },
     }),
