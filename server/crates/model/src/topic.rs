@@ -394,7 +394,7 @@ pub enum TopicCommand {
     },
 }
 
-/// What an administrator does with a failed message.
+/// The action that an administrator takes on a failed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resolution {
     /// Appends a copy of the message for its consumer group.
