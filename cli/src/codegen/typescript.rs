@@ -239,6 +239,7 @@ fn scalar_types(
         "DECIMAL" | "NUMERIC" => ("string", "number | string"),
         "TEXT" | "VARCHAR" | "UUID" => ("string", "string"),
         "JSON" | "JSONB" => ("string", "string | object"),
+        "INTERVAL" => ("string", "string"),
         "VECTOR" => ("string", "number[] | Float32Array | string"),
         // The signature of a routine has only the qualified name of an enum.
         _ if column.kind.contains('.') => ("string", "string"),

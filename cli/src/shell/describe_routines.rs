@@ -102,7 +102,9 @@ impl Routine {
     fn from_rows(rows: &[Vec<Json>]) -> Self {
         let text = |index| cell(&rows[0], index).to_owned();
         let parameters = |mode: &str| {
-            let rows = rows.iter().filter(|row| cell(row, 6) == mode);
+            let rows = rows
+                .iter()
+                .filter(|row| [mode, "INOUT"].contains(&cell(row, 6)));
             Vec::from_iter(rows.map(|row| {
                 let [name, kind, default] = [7, 8, 9].map(|index| cell(row, index).to_owned());
                 Parameter {

@@ -1,6 +1,7 @@
 //! Evaluates CAST with the same results as the planner.
 
 use std::borrow::Cow;
+use std::fmt::{Display, LowerExp};
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat};
 use kalam_link_core::cell::{UuidText, parse_uuid};
@@ -304,8 +305,8 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
         Value::SmallInt(number) => number.to_string(),
         Value::Int(number) => number.to_string(),
         Value::BigInt(number) => number.to_string(),
-        Value::Float(number) => float_text(f64::from(*number), number, 1e-6..1e13),
-        Value::Double(number) => float_text(*number, number, 1e-5..1e16),
+        Value::Float(number) => float_text(number, 6),
+        Value::Double(number) => float_text(number, 15),
         Value::Decimal(number) => number.to_string(),
         Value::Text(text) | Value::Json(text) => text.clone(),
         Value::Timestamp(micros) => format!("{:?}", instant(*micros, DataType::Timestamp)?),
@@ -337,23 +338,36 @@ pub fn timestamp_in_text(micros: i64) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Formats a float in fixed notation if its magnitude is within `plain`, and in scientific notation otherwise. A finite
-/// result always has a decimal point or an exponent.
-fn float_text(
-    number: f64,
-    exact: &(impl std::fmt::Display + std::fmt::LowerExp),
-    plain: std::ops::Range<f64>,
-) -> String {
-    if !number.is_finite() || number == 0.0 || plain.contains(&number.abs()) {
-        let text = exact.to_string();
-        if number.is_finite() && !text.contains('.') {
-            text + ".0"
-        } else {
-            text
+/// Formats a float as PostgreSQL does: in fixed notation if it has at most `digits_max` digits before the decimal point.
+fn float_text(number: impl Display + LowerExp, digits_max: i32) -> String {
+    let scientific = format!("{number:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else {
+        return scientific.replace("inf", "Infinity");
+    };
+    match exponent.parse::<i32>() {
+        Ok(exponent) if !(-4..digits_max).contains(&exponent) => {
+            format!("{mantissa}e{exponent:+03}")
         }
-    } else {
-        format!("{exact:e}")
+        _ => number.to_string(),
     }
+}
+
+/// Works like [`to_text`], but a finite float always has a decimal point or an exponent, as in `1.0` and `1e20`.
+pub(crate) fn to_text_with_point(value: &Value) -> Result<String, Error> {
+    let (number, plain, fixed, scientific) = match *value {
+        Value::Float(own) => (own.into(), 1e-6..1e13, own.to_string(), format!("{own:e}")),
+        Value::Double(own) => (own, 1e-5..1e16, own.to_string(), format!("{own:e}")),
+        _ => return to_text(value),
+    };
+    Ok(
+        if number.is_finite() && number != 0.0 && !plain.contains(&number.abs()) {
+            scientific
+        } else if number.is_finite() && !fixed.contains('.') {
+            fixed + ".0"
+        } else {
+            fixed
+        },
+    )
 }
 
 fn instant(micros: i64, data_type: DataType) -> Result<NaiveDateTime, Error> {
@@ -378,10 +392,7 @@ fn time_text(micros: i64) -> Result<String, Error> {
 }
 
 /// Converts a float to the shortest decimal that round-trips to it.
-pub(crate) fn decimal_of_float(
-    number: &impl std::fmt::LowerExp,
-    target: DataType,
-) -> Result<Decimal, Error> {
+pub(crate) fn decimal_of_float(number: &impl LowerExp, target: DataType) -> Result<Decimal, Error> {
     format!("{number:e}")
         .parse()
         .map_err(|_| Error::OutOfRange { data_type: target })

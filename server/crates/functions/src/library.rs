@@ -208,6 +208,13 @@ impl Function {
         self.parameters == [Kind::Any] && self.name().contains("json")
     }
 
+    /// Returns whether the result depends on a timestamp's time zone, so that an instant such as NOW() is passed with one.
+    #[must_use]
+    pub fn needs_time_zone(&self) -> bool {
+        self.name() == "timezone"
+            || (self.name().contains("json") && self.parameters.contains(&Kind::Any))
+    }
+
     pub(crate) fn accepts_count(&self, count: usize) -> bool {
         count + self.optional >= self.parameters.len()
             && (self.is_variadic || count <= self.parameters.len())

@@ -17,6 +17,8 @@ pub enum Ty {
     Known(DataType),
     /// An array of this element type, whose value is JSON.
     Array(DataType),
+    /// An interval, whose value is packed into BYTES.
+    Interval,
 }
 
 impl Ty {
@@ -24,6 +26,7 @@ impl Ty {
         match self {
             Self::Known(data_type) => Some(data_type),
             Self::Array(_) => Some(DataType::Json),
+            Self::Interval => Some(DataType::Bytes),
             Self::Null | Self::Unknown => None,
         }
     }
@@ -66,7 +69,7 @@ impl Ty {
         match self {
             Self::Null | Self::Unknown => true,
             Self::Known(data_type) => is_text(data_type),
-            Self::Array(_) => false,
+            Self::Array(_) | Self::Interval => false,
         }
     }
 }

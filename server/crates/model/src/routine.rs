@@ -15,7 +15,7 @@ pub struct RoutineDef {
     pub id: TableId,
     pub kind: RoutineKind,
     pub arguments: Vec<RoutineArgument>,
-    /// `Void` for a procedure.
+    /// `Void` for a procedure without OUT arguments.
     pub returns: ReturnType,
     pub language: Language,
     pub security: Security,
@@ -30,11 +30,18 @@ pub struct RoutineDef {
     /// The roles with GRANT EXECUTE. Each includes the roles above it.
     pub grantees: BTreeSet<Role>,
     pub created_at: Timestamp,
+    /// Whether it has an OUT argument, FOREACH, or a type that is an array, an interval or a vector without a size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_extended: bool,
 }
 
 impl RoutineDef {
     /// The first cluster level that has routines and triggers.
     pub const LEVEL: u32 = 13;
+
+    /// The first cluster level and storage format that have [extended](Self::is_extended) routines.
+    pub const EXTENDED_LEVEL: u32 = 17;
+    pub const EXTENDED_FORMAT: u32 = 20;
     pub const BODY_BYTES_MAX: usize = 64 << 10;
 
     /// Returns the namespace in which the body's unqualified names resolve.
@@ -43,19 +50,51 @@ impl RoutineDef {
         self.search_path.as_ref().unwrap_or(&self.id.namespace)
     }
 
-    /// Returns whether an argument or a result column has the enum type `id`.
+    /// Returns whether an argument or a result column has the enum type `id`, or is an array of it.
     #[must_use]
     pub fn uses_enum(&self, id: &TableId) -> bool {
-        let is_used = |own: &ValueType| matches!(own, ValueType::Enum(own) if own == id);
-        self.arguments.iter().any(|one| is_used(&one.value_type))
-            || match &self.returns {
-                ReturnType::One(ResultRow::Scalar(own))
-                | ReturnType::Set(ResultRow::Scalar(own)) => is_used(own),
-                ReturnType::Set(ResultRow::Columns(list)) => {
-                    list.iter().any(|(_, own)| is_used(own))
-                }
-                _ => false,
+        self.value_types().any(|own| own.enum_id() == Some(id))
+    }
+
+    /// Returns whether the arguments or the result make the routine [extended](Self::is_extended).
+    #[must_use]
+    pub fn has_extended_signature(&self) -> bool {
+        self.has_outputs() || self.value_types().any(ValueType::is_extended)
+    }
+
+    /// Returns whether OUT or INOUT arguments form the result.
+    #[must_use]
+    pub fn has_outputs(&self) -> bool {
+        self.arguments
+            .iter()
+            .any(|one| one.mode != ArgumentMode::In)
+    }
+
+    /// Returns whether a call lists this argument. As in PostgreSQL, only the call of a procedure lists OUT arguments.
+    #[must_use]
+    pub fn takes(&self, argument: &RoutineArgument) -> bool {
+        argument.mode != ArgumentMode::Out || self.kind == RoutineKind::Procedure
+    }
+
+    /// Returns the IN and INOUT arguments, whose types identify the routine.
+    pub fn inputs(&self) -> impl Iterator<Item = &RoutineArgument> {
+        self.arguments
+            .iter()
+            .filter(|one| one.mode != ArgumentMode::Out)
+    }
+
+    fn value_types(&self) -> impl Iterator<Item = &ValueType> {
+        let results = match &self.returns {
+            ReturnType::One(ResultRow::Scalar(own)) | ReturnType::Set(ResultRow::Scalar(own)) => {
+                vec![own]
             }
+            ReturnType::Set(ResultRow::Columns(list)) => list.iter().map(|(_, own)| own).collect(),
+            _ => Vec::new(),
+        };
+        self.arguments
+            .iter()
+            .map(|one| &one.value_type)
+            .chain(results)
     }
 
     /// Returns the table whose rows the routine returns.
@@ -101,6 +140,33 @@ pub struct RoutineArgument {
     pub value_type: ValueType,
     /// The SQL text of the default.
     pub default: Option<String>,
+    #[serde(default, skip_serializing_if = "ArgumentMode::is_in")]
+    pub mode: ArgumentMode,
+}
+
+/// The direction in which an argument passes its value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArgumentMode {
+    #[default]
+    In,
+    Out,
+    InOut,
+}
+
+impl ArgumentMode {
+    #[must_use]
+    pub const fn is_in(&self) -> bool {
+        matches!(self, Self::In)
+    }
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::In => "IN",
+            Self::Out => "OUT",
+            Self::InOut => "INOUT",
+        }
+    }
 }
 
 /// The type of an argument or a result. As in PostgreSQL, it has no length, precision or scale.
@@ -110,6 +176,27 @@ pub enum ValueType {
     /// A decimal that keeps the scale of its value.
     Numeric,
     Enum(TableId),
+    Interval,
+    /// A vector of any dimension.
+    Vector,
+    /// An array with one dimension, whose elements have one of the first three types.
+    Array(Box<Self>),
+}
+
+impl ValueType {
+    /// Returns whether the type makes a routine [extended](RoutineDef::is_extended).
+    #[must_use]
+    pub const fn is_extended(&self) -> bool {
+        matches!(self, Self::Interval | Self::Vector | Self::Array(_))
+    }
+
+    fn enum_id(&self) -> Option<&TableId> {
+        match self {
+            Self::Enum(id) => Some(id),
+            Self::Array(element) => element.enum_id(),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for ValueType {
@@ -118,6 +205,9 @@ impl fmt::Display for ValueType {
             Self::Fixed(data_type) => write!(f, "{data_type}"),
             Self::Numeric => f.write_str("NUMERIC"),
             Self::Enum(id) => f.write_str(&id.to_sql()),
+            Self::Interval => f.write_str("INTERVAL"),
+            Self::Vector => f.write_str("VECTOR"),
+            Self::Array(element) => write!(f, "{element}[]"),
         }
     }
 }
@@ -139,6 +229,6 @@ pub enum ResultRow {
     Scalar(ValueType),
     /// The current columns of a table.
     Table(TableId),
-    /// The list of `RETURNS TABLE (…)`.
+    /// The list of `RETURNS TABLE (…)`, or the OUT arguments.
     Columns(Vec<(String, ValueType)>),
 }

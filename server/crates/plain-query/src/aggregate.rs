@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use kalam_functions::cast::{OnFailure, cast};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_sql::expr_tree::{Arithmetic, Ty, apply_arithmetic};
+use kalam_sql::expr_tree::{Arithmetic, Origin, SqlType, Ty, apply_arithmetic};
 use kalam_sql::{Error, fold};
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
@@ -44,6 +44,7 @@ pub(super) struct AggregateSyntax<'a> {
 }
 
 /// The state of an aggregate over the values so far.
+#[derive(Clone)]
 pub(super) struct Accumulator {
     function: Aggregate,
     result: Value,
@@ -51,19 +52,28 @@ pub(super) struct Accumulator {
 }
 
 impl<'a> AggregateSyntax<'a> {
+    /// Reads a call without OVER.
     pub fn of(expr: &'a ast::Expr) -> Option<Self> {
+        match expr {
+            ast::Expr::Function(call) if call.over.is_none() => Self::of_call(call),
+            _ => None,
+        }
+    }
+
+    /// Reads a call, apart from its OVER clause.
+    pub fn of_call(call: &'a ast::Function) -> Option<Self> {
         use FunctionArg::Unnamed;
         use FunctionArgExpr::{Expr, Wildcard};
-        let ast::Expr::Function(ast::Function {
+        let ast::Function {
             name,
             uses_odbc_syntax: false,
             parameters: FunctionArguments::None,
             args: FunctionArguments::List(list),
             filter,
             null_treatment: None,
-            over: None,
+            over: _,
             within_group,
-        }) = expr
+        } = call
         else {
             return None;
         };
@@ -123,25 +133,34 @@ impl Aggregate {
     }
 
     /// Returns the result type, or `None` if the aggregate needs the planner.
-    pub fn result_type(self, argument: DataType) -> Option<DataType> {
+    pub fn result_type(self, argument: &SqlType) -> Option<SqlType> {
         use DataType as D;
-        match (self, argument) {
-            (Self::ArrayAgg, _) => Some(D::Json),
-            (Self::Count, _) => Some(D::BigInt),
-            (Self::Sum, D::Decimal { precision, scale }) => Some(D::Decimal {
+        let (own, origin) = match (self, argument) {
+            (Self::Count, _) => return Some(SqlType::Stored(D::BigInt, Origin::BigInt)),
+            (Self::ArrayAgg, _) => return Some(SqlType::Stored(D::Json, Origin::Plain)),
+            (_, SqlType::Stored(own, origin)) => (*own, *origin),
+            (_, SqlType::Char) | (Self::StringAgg, SqlType::Enum(_)) => (D::Text, Origin::Plain),
+            _ => return None,
+        };
+        let data_type = match (self, own) {
+            (Self::Sum, D::BigInt) if origin == Origin::BigInt => {
+                return Some(SqlType::Stored(own, Origin::Extracted));
+            }
+            (Self::Sum, D::Decimal { precision, scale }) => D::Decimal {
                 precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),
                 scale,
-            }),
-            (Self::Sum | Self::Avg, D::Float | D::Double) => Some(D::Double),
-            (Self::Sum, _) => is_integer(argument).then_some(D::BigInt),
-            (Self::Avg, _) => is_integer(argument).then_some(D::Double),
-            (Self::Min | Self::Max, D::Json | D::Uuid | D::Embedding(_)) => None,
+            },
+            (Self::Sum | Self::Avg, D::Float | D::Double) => D::Double,
+            (Self::Sum, _) if is_integer(own) => D::BigInt,
+            (Self::Avg, _) if is_integer(own) => D::Double,
+            (Self::Min | Self::Max, D::Json | D::Uuid | D::Embedding(_)) => return None,
             (Self::Min | Self::Max, _)
             | (Self::BoolAnd | Self::BoolOr, D::Boolean)
             | (Self::StringAgg, D::Text)
-            | (Self::JsonAgg(_), D::Json) => Some(argument),
-            (Self::BoolAnd | Self::BoolOr | Self::StringAgg | Self::JsonAgg(_), _) => None,
-        }
+            | (Self::JsonAgg(_), D::Json) => own,
+            _ => return None,
+        };
+        Some(SqlType::computed(data_type, origin))
     }
 }
 

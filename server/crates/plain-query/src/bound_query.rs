@@ -8,6 +8,7 @@ mod first_table;
 mod group_and_sort;
 mod joins;
 mod subqueries;
+mod windows;
 
 use std::borrow::Cow;
 

@@ -7,16 +7,19 @@ mod derived_tables;
 mod expressions;
 mod finish_block;
 mod from_clause;
+mod grouping;
 mod join_order;
 mod names;
+mod result_columns;
 mod select_list;
 mod set_functions;
+mod window_calls;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kalam_link_core::DataType;
-use kalam_model::{EnumType, Field, IndexDef, TableDef, ViewDef};
+use kalam_model::{IndexDef, TableDef, ViewDef};
 use kalam_sql::Limit;
 use kalam_sql::expr_tree::shorten;
 use kalam_sql::query_shape::{QueryParts, QueryShape, plain_alias, plain_select};
@@ -24,9 +27,10 @@ use kalam_sql::statement::TableRef;
 use kalam_sql::text_search_call::TextSearchCall;
 use sqlparser::ast::{self, LimitClause, SetExpr};
 
-use super::{Block, PlainQuery};
+use super::{Block, PlainQuery, Relation, Source};
 use expressions::Operand;
 use names::BlockNames;
+use result_columns::{Naming, Output};
 
 /// The maximum number of blocks. A CTE or a view is compiled once for each reference, so their number could grow
 /// exponentially.
@@ -39,14 +43,12 @@ const COMPILED_NODES_MAX: usize = 10_000;
 /// level of nested results.
 const NESTING_MAX: usize = 16;
 
-/// The queries that a compilation accepts.
+/// The order in which the tables of an inner join are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shapes {
-    /// One table, which may be joined to single rows by primary key, and then be sorted or aggregated into one row. The
-    /// compiler validates such a query, and gives its fields the same names and flags as the planner does.
-    Simple,
-    /// Also other joins, subqueries, views, UNION, grouping and DISTINCT. The planner must validate such a query, and supply its fields.
-    All,
+pub enum JoinOrder {
+    /// The order in which keys and indexes lead to the fewest rows.
+    Cheapest,
+    Written,
 }
 
 /// A table with its indexes, which determine the join order.
@@ -76,7 +78,7 @@ pub struct Obstacle {
 
 /// The state of compiling one statement.
 struct Compiler<'a, 't> {
-    shapes: Shapes,
+    join_order: JoinOrder,
     lookup: &'a mut dyn FnMut(&TableRef) -> Option<PlainRelation<'t>>,
     search: Option<TextSearchCall<'a>>,
     /// The CTEs in scope, innermost last.
@@ -91,11 +93,10 @@ struct Compiler<'a, 't> {
     columns: Vec<Arc<[usize]>>,
     nodes: usize,
     blocks: usize,
+    /// The number of references to tables and views.
+    relations: usize,
     obstacle: Option<Obstacle>,
-    /// The enum type of the column or subquery that has just been resolved, which its expression takes.
-    operand_enum: Option<Arc<EnumType>>,
-    /// Whether the column that has just been resolved is CHAR(n).
-    is_operand_char: bool,
+    has_client_values: bool,
 }
 
 /// A common table expression.
@@ -110,11 +111,15 @@ struct Cte {
 struct PendingBlock<'t> {
     block: Block,
     names: BlockNames<'t>,
-    outputs: Vec<(Field, Operand)>,
+    outputs: Vec<Output>,
     /// The names of the outputs whose values the enclosing block lists. They guide the join order.
     listed_outputs: Vec<String>,
-    /// Whether the clause that is being compiled may call aggregates.
-    allows_aggregates: bool,
+    allowed_calls: Calls,
+    /// The definitions of the WINDOW clause.
+    windows: Vec<ast::NamedWindowDefinition>,
+    is_limited: bool,
+    /// Whether an output without an alias is named after its text, as in the result and in a view.
+    has_written_names: bool,
     /// Whether the outputs become result columns unchanged.
     is_result: bool,
     /// Whether the next aggregate or subquery is a whole result column. Only there can `array_agg` appear, because its value
@@ -122,22 +127,31 @@ struct PendingBlock<'t> {
     is_at_result_column: bool,
 }
 
+/// The functions of several rows that a clause may call. Each variant includes those before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Calls {
+    #[default]
+    None,
+    Aggregates,
+    Windows,
+}
+
 impl PlainQuery {
     /// Compiles a query. `lookup` is called once for each reference to a table or a view.
     pub fn compile<'t>(
         query: &ast::Query,
-        shapes: Shapes,
+        join_order: JoinOrder,
         lookup: &mut dyn FnMut(&TableRef) -> Option<PlainRelation<'t>>,
     ) -> Result<Self, Obstacle> {
-        let obstacle = |feature| Obstacle { feature, sql: None };
-        let search = match shapes {
-            Shapes::Simple => QueryShape::allowing_search(query).map(|shape| shape.search),
-            Shapes::All => Some(None),
-        };
+        let search = QueryShape::allowing_search(query).and_then(|shape| shape.search);
         let mut compiler = Compiler {
-            shapes,
+            join_order: if search.is_some() {
+                JoinOrder::Written
+            } else {
+                join_order
+            },
             lookup,
-            search: search.ok_or_else(|| obstacle(CLAUSE))?,
+            search,
             ctes: Vec::new(),
             view: None,
             enclosing: Vec::new(),
@@ -146,27 +160,22 @@ impl PlainQuery {
             columns: Vec::new(),
             nodes: 0,
             blocks: 1,
+            relations: 0,
             obstacle: None,
-            operand_enum: None,
-            is_operand_char: false,
+            has_client_values: false,
         };
-        compiler.current.block.may_scan = true;
-        compiler.current.is_result = true;
-        let root = compiler.query(query).and_then(|()| {
-            let root = std::mem::take(&mut compiler.current);
-            compiler.finish(root)
-        });
-        let Some(PendingBlock { block, outputs, .. }) = root else {
-            return Err(compiler.obstacle.unwrap_or_else(|| obstacle(CLAUSE)));
+        let Some(PendingBlock { block, outputs, .. }) = compiler.root(query) else {
+            return Err(compiler.obstacle.unwrap_or(Obstacle {
+                feature: CLAUSE,
+                sql: None,
+            }));
         };
-        if compiler.tables.is_empty() {
-            return Err(obstacle("queries without a table"));
-        }
         Ok(Self {
-            fields: outputs.into_iter().map(|(field, _)| field).collect(),
+            fields: outputs.into_iter().map(|output| output.field).collect(),
+            is_simple: compiler.is_simple(&block),
+            has_client_values: compiler.has_client_values,
             columns: compiler.columns,
             nodes: compiler.nodes,
-            shapes,
             blocks: compiler.blocks,
             root: block,
         })
@@ -177,9 +186,56 @@ impl PlainQuery {
 const CLAUSE: &str = "one of the clauses";
 
 impl<'t> Compiler<'_, 't> {
-    /// Marks a feature that a simple query cannot have.
-    fn beyond_simple(&self) -> Option<()> {
-        (self.shapes == Shapes::All).then_some(())
+    /// Compiles the outermost block.
+    fn root(&mut self, query: &ast::Query) -> Option<PendingBlock<'t>> {
+        let is_search = self.search.is_some();
+        self.current.block.may_scan = true;
+        (self.current.is_result, self.current.has_written_names) = (true, true);
+        self.query(query)?;
+        self.convert_results()?;
+        let root = std::mem::take(&mut self.current);
+        let root = self.finish(root)?;
+        let is_valid = !is_search || self.is_simple(&root.block);
+        self.blame("text_search in a complex query", None, |_| {
+            is_valid.then_some(())
+        })?;
+        // The planner may be unable to run a correlated subquery, and so to name the columns.
+        let has_names = root
+            .outputs
+            .iter()
+            .all(|output| output.naming == Naming::Certain)
+            || root.block.has_correlated_subquery();
+        self.blame("a result column with a generated name", None, |_| {
+            has_names.then_some(root)
+        })
+    }
+
+    /// See [`PlainQuery::is_simple`].
+    fn is_simple(&self, block: &Block) -> bool {
+        let is_keyed = |(index, source): (usize, &Source)| {
+            source.relation == Relation::Table(index) && (index == 0 || source.is_joined_by_key())
+        };
+        self.blocks == 1
+            && block.sources.iter().enumerate().all(is_keyed)
+            && block
+                .grouping
+                .as_ref()
+                .is_none_or(|grouping| grouping.keys.is_empty())
+            && block.windows.is_empty()
+            && block.distinct.is_empty()
+    }
+
+    /// Runs `compile` for an argument or a clause that may contain only some of the calls that are allowed around it.
+    fn allowing<T>(
+        &mut self,
+        calls: Calls,
+        compile: impl FnOnce(&mut Self) -> Option<T>,
+    ) -> Option<T> {
+        let around = self.current.allowed_calls;
+        self.current.allowed_calls = around.min(calls);
+        let compiled = compile(self)?;
+        self.current.allowed_calls = around;
+        Some(compiled)
     }
 
     /// Runs `compile`. If it fails, `feature` is the obstacle, unless a part of it has already been blamed.
@@ -190,8 +246,7 @@ impl<'t> Compiler<'_, 't> {
         compile: impl FnOnce(&mut Self) -> Option<T>,
     ) -> Option<T> {
         let compiled = compile(self);
-        // Another attempt follows a failure to compile a simple query.
-        if compiled.is_none() && self.obstacle.is_none() && self.shapes == Shapes::All {
+        if compiled.is_none() && self.obstacle.is_none() {
             let sql = sql.map(|sql| shorten(&sql.to_string()));
             self.obstacle = Some(Obstacle { feature, sql });
         }
@@ -204,7 +259,6 @@ impl<'t> Compiler<'_, 't> {
         inner: PendingBlock<'t>,
         compile: impl FnOnce(&mut Self) -> Option<()>,
     ) -> Option<PendingBlock<'t>> {
-        self.beyond_simple()?;
         self.blocks += 1;
         let is_small = self.enclosing.len() < NESTING_MAX
             && self.blocks <= BLOCKS_MAX
@@ -227,9 +281,17 @@ impl<'t> Compiler<'_, 't> {
         let outer_ctes = self.ctes.len();
         if let Some(with) = query.with {
             self.blame("recursive CTEs", None, |_| (!with.recursive).then_some(()))?;
+            self.blame("this many subqueries", None, |_| {
+                (with.cte_tables.len() <= BLOCKS_MAX).then_some(())
+            })?;
             for cte in &with.cte_tables {
+                let name = plain_alias(&cte.alias)?;
+                (self.ctes[outer_ctes..]
+                    .iter()
+                    .all(|other| other.name != name))
+                .then_some(())?;
                 self.ctes.push(Cte {
-                    name: plain_alias(&cte.alias)?,
+                    name,
                     query: Rc::new((*cte.query).clone()),
                     is_used: false,
                 });
@@ -237,6 +299,8 @@ impl<'t> Compiler<'_, 't> {
         }
         if let SetExpr::Select(select) = query.body {
             let groups = plain_select(select)?;
+            self.current.is_limited = query.limit.is_some();
+            self.current.windows.clone_from(&select.named_window);
             self.sources_and_filter(select)?;
             self.select_list(select, groups, query.order_by)?;
         } else {
@@ -266,32 +330,28 @@ impl<'t> Compiler<'_, 't> {
         else {
             return None;
         };
-        if self.current.block.grouping.is_some() {
-            self.beyond_simple()?;
-        }
         if let Some(limit) = limit {
-            self.current.block.limit = Some(self.row_count(limit)?);
+            self.current.block.limit = Some(row_count(limit)?);
         }
         if let Some(offset) = offset {
-            self.current.block.offset = Some(self.row_count(&offset.value)?);
+            self.current.block.offset = Some(row_count(&offset.value)?);
         }
         limit_by.is_empty().then_some(())
     }
+}
 
-    fn row_count(&self, mut count: &ast::Expr) -> Option<Limit> {
-        if let ast::Expr::Cast {
-            expr, data_type, ..
-        } = count
-            && matches!(
-                kalam_sql::cast_type(data_type),
-                Ok(DataType::Int | DataType::BigInt)
-            )
-        {
-            self.beyond_simple()?;
-            count = expr;
-        }
-        Limit::read(count).ok()?
+fn row_count(mut count: &ast::Expr) -> Option<Limit> {
+    if let ast::Expr::Cast {
+        expr, data_type, ..
+    } = count
+        && matches!(
+            kalam_sql::cast_type(data_type),
+            Ok(DataType::Int | DataType::BigInt)
+        )
+    {
+        count = expr;
     }
+    Limit::read(count).ok()?
 }
 
 impl Block {

@@ -2,6 +2,7 @@
 //!
 //! A plain query is a tree of *blocks*, one for each SELECT. A block joins its sources with nested loops, and filters,
 //! groups, sorts and limits the rows. A source is a table, a set-returning function, another block or a UNION of blocks.
+//! The compiler resolves all names and types, validates the query, and describes its result columns.
 //!
 //! ```text
 //! AST ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
@@ -12,12 +13,13 @@
 mod aggregate;
 mod bound_query;
 mod compile;
+mod window;
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use kalam_link_core::DataType;
-use kalam_model::{EnumType, Field, OrderColumn};
+use kalam_model::{Field, OrderColumn};
 use kalam_sql::Limit;
 use kalam_sql::expr_tree::{Comparison, Function, Node, TypedNode};
 use kalam_sql::query_shape::JoinKind;
@@ -25,21 +27,25 @@ use kalam_sql::set_function::Elements;
 use sqlparser::ast;
 
 pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
-pub use compile::{Obstacle, PlainRelation, PlainTable, Shapes};
+pub use compile::{JoinOrder, Obstacle, PlainRelation, PlainTable};
 
 use aggregate::Aggregate;
+use window::WindowCall;
 
 /// A plain query, compiled for one version of its tables. It contains no user, time or parameter value, so it can be
 /// cached (I8).
 #[derive(Debug)]
 pub struct PlainQuery {
-    /// The result columns. With [`Shapes::All`], only their types are reliable.
     pub fields: Vec<Field>,
     /// The columns to read from each table, in ascending order. The tables are in the order in which they were looked up.
     pub columns: Vec<Arc<[usize]>>,
     /// The total number of expression nodes, which estimates the cost per row.
     pub nodes: usize,
-    pub shapes: Shapes,
+    /// Whether the query reads one table, joins it to single rows by primary key, and has no subquery, window function, GROUP BY
+    /// or DISTINCT. Its work is then proportional to the rows that it reads.
+    pub is_simple: bool,
+    /// Whether a result column is in a form that only suits a client: an encoded `array_agg`, or a decimal that became a DOUBLE.
+    pub has_client_values: bool,
     /// The number of blocks, which share the budget for scanning text.
     blocks: usize,
     root: Block,
@@ -48,8 +54,8 @@ pub struct PlainQuery {
 /// One SELECT.
 ///
 /// Its *working row* consists of the columns of all sources, followed by the *computed columns*: the results of
-/// subqueries, aggregates, sort expressions and the select list of a merged block. Expressions only read those, and so
-/// never wait for storage.
+/// subqueries, aggregates, window functions, sort expressions and the select list of a merged block. Expressions only
+/// read those, and so never wait for storage.
 ///
 /// Its *outer row* has the values that are the same for all working rows: the columns of enclosing blocks, and the
 /// results of uncorrelated subqueries.
@@ -61,8 +67,6 @@ struct Block {
     computed: Vec<ComputedValue>,
     /// The columns of each set-returning function in FROM.
     functions: Vec<Vec<FunctionColumn>>,
-    /// The position of `row_number() OVER ()` in the working row.
-    row_number: Option<usize>,
     /// The sources, in join order. There is at least one.
     sources: Vec<Source>,
     /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
@@ -78,6 +82,7 @@ struct Block {
     /// The conditions that read computed columns. The others belong to a source.
     filter: Vec<ExprId>,
     grouping: Option<Grouping>,
+    windows: Vec<WindowCall>,
     order: Vec<OrderColumn>,
     /// The computed columns of `order`.
     order_values: Vec<(usize, ExprId)>,
@@ -99,8 +104,6 @@ struct CompiledExpr {
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
     is_condition: bool,
-    is_interval: bool,
-    enum_type: Option<Arc<EnumType>>,
 }
 
 /// An item in FROM.
@@ -195,11 +198,12 @@ pub enum Stage {
 struct Grouping {
     /// Without keys, there is one group, even if it has no rows.
     keys: Vec<ExprId>,
-    aggregates: Vec<AggregateCall>,
+    /// Each call, with the position of its result in the working row.
+    aggregates: Vec<(AggregateCall, usize)>,
     having: Vec<ExprId>,
 }
 
-/// An aggregate, and the position of its result in the working row.
+/// A call of an aggregate.
 #[derive(Debug)]
 struct AggregateCall {
     function: Aggregate,
@@ -213,7 +217,6 @@ struct AggregateCall {
     /// The values by which `order` sorts the rows.
     order_values: Vec<ExprId>,
     filter: Vec<ExprId>,
-    position: usize,
 }
 
 impl PlainQuery {
@@ -235,6 +238,12 @@ impl PlainQuery {
         block.grouping.is_none() && block.outputs.iter().all(is_column)
     }
 
+    /// Returns whether the result has one row for each joined row that matches.
+    #[must_use]
+    pub const fn keeps_every_row(&self) -> bool {
+        !self.root.combines_rows()
+    }
+
     /// Returns whether a subquery runs for each row of an enclosing block.
     #[must_use]
     pub fn is_correlated(&self) -> bool {
@@ -245,6 +254,16 @@ impl PlainQuery {
 impl Block {
     fn root(&self, id: ExprId) -> &TypedNode {
         &self.exprs[id.0].root
+    }
+
+    /// Returns whether a result row can depend on several working rows, so that LIMIT does not bound the rows to read.
+    const fn combines_rows(&self) -> bool {
+        self.grouping.is_some() || !self.windows.is_empty() || !self.distinct.is_empty()
+    }
+
+    /// Returns the index of the last source among the first `count` that has a full join.
+    fn last_full_join(&self, count: usize) -> Option<usize> {
+        (self.sources[..count].iter()).rposition(|source| source.kind == JoinKind::Full)
     }
 
     /// Returns the table to which a position of the working row belongs, and the position of its first column.
@@ -302,6 +321,12 @@ impl AggregateCall {
 }
 
 impl Source {
+    /// Returns whether its rows without a match are kept too. All preceding rows then reach it in one batch.
+    #[must_use]
+    pub fn has_full_join(&self) -> bool {
+        self.kind == JoinKind::Full
+    }
+
     /// Returns whether its matching rows are looked up by key.
     #[must_use]
     pub const fn is_joined_by_key(&self) -> bool {

@@ -15,12 +15,15 @@ use std::sync::atomic::Ordering;
 use futures::{StreamExt as _, stream};
 use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
+use kalam_model::Field;
+use kalam_plain_query::PlainQuery;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_planner::{Error, QueryStream};
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
+use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 use cached_result::CacheableQuery;
@@ -67,7 +70,7 @@ async fn run_cached(
     {
         return Ok(result);
     }
-    let (result, is_costly) = match plan.result(env, read_view, query).await? {
+    let (result, is_costly) = match plan.result(env, read_view).await? {
         Ok((result, rows_read)) => (
             result::try_reserve_unsent(result, &env.state.unsent)?,
             rows_read >= env.state.limits.result_cache_rows_min,
@@ -102,7 +105,10 @@ pub async fn batches(
             .map(|row| arrow_conversion::row_bytes(row))
             .sum::<usize>()
     };
-    let fallback = match plan.values(env, &read_view, query).await? {
+    let fallback = match plan
+        .values(env, &read_view, PlainQuery::has_only_columns)
+        .await?
+    {
         Ok(rows) if bytes(&rows) <= UNCOUNTED_BYTES_MAX => {
             let (schema, batch) = arrow_conversion::batch_of(plan.fields(), &rows)?;
             let stream = stream::iter((!rows.is_empty()).then_some(Ok(batch))).boxed();
@@ -116,6 +122,12 @@ pub async fn batches(
         Err(fallback) => fallback,
     };
     (plan.fall_back(env, &read_view, query, fallback, ResultConsumer::Client)).await
+}
+
+/// Returns the result columns of a query, unless only the planner can describe it.
+pub fn compiled_fields(env: &StatementEnv<'_>, query: &ast::Query) -> Option<Vec<Field>> {
+    let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
+    Some(plan.query_for(env.caller)?.fields.clone())
 }
 
 /// Runs a query to completion and encodes its rows.

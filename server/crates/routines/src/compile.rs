@@ -14,8 +14,8 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_link_core::DataType;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
-use kalam_model::routine::{Language, ResultRow, ReturnType, ValueType};
-use kalam_model::{Namespace, RoutineDef, TableDef, TableId, TriggerDef};
+use kalam_model::routine::{ArgumentMode, Language, ResultRow, ReturnType, ValueType};
+use kalam_model::{ColumnType, DeclaredType, Namespace, RoutineDef, TableDef, TableId, TriggerDef};
 use kalam_planner::Error;
 use kalam_sql::parse::call::{Call, CallForm, parse_unchecked};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema, ast};
@@ -165,7 +165,7 @@ struct Compiler<'a> {
     /// The line of the current statement.
     line: u64,
     depth: usize,
-    /// The variables of `RETURNS TABLE`.
+    /// The OUT arguments, or the variables of `RETURNS TABLE`.
     output_variables: Vec<Slot>,
 }
 
@@ -232,10 +232,20 @@ impl<'a> Compiler<'a> {
         });
         self.program.defaults = defaults.collect::<Result<_, _>>()?;
         self.scope().label = Some(def.id.name.to_string());
-        for (argument, number) in def.arguments.iter().zip(1..) {
+        let mut numbers = 1..;
+        for argument in &def.arguments {
             let name = argument.name.clone().unwrap_or_default();
             let slot = self.declare_scalar(self.typed_column(&name, &argument.value_type)?);
-            self.scope().names.push((format!("${number}"), slot));
+            if def.language == Language::Sql && argument.mode == ArgumentMode::Out {
+                // The last statement has the result, so the argument is not a variable.
+                self.scope().names.pop();
+                continue;
+            }
+            self.scope()
+                .names
+                .extend(numbers.next().map(|number| (format!("${number}"), slot)));
+            self.output_variables
+                .extend((!argument.mode.is_in()).then_some(slot));
         }
         let row = match &def.returns {
             ReturnType::Void => return Ok(()),
@@ -255,7 +265,11 @@ impl<'a> Compiler<'a> {
         };
         let columns: Columns = match row {
             ResultRow::Scalar(value_type) => {
-                Arc::new([self.typed_column(&def.id.name, value_type)?])
+                let output = def.arguments.iter().find(|one| !one.mode.is_in());
+                let name = output
+                    .and_then(|one| one.name.as_deref())
+                    .unwrap_or(&def.id.name);
+                Arc::new([self.typed_column(name, value_type)?])
             }
             ResultRow::Table(table) => self.columns_of(table)?,
             ResultRow::Columns(list) => list
@@ -263,7 +277,10 @@ impl<'a> Compiler<'a> {
                 .map(|(name, value_type)| self.typed_column(name, value_type))
                 .collect::<Result<_, _>>()?,
         };
-        if matches!(row, ResultRow::Columns(_)) && def.language == Language::PlPgSql {
+        if matches!(row, ResultRow::Columns(_))
+            && !def.has_outputs()
+            && def.language == Language::PlPgSql
+        {
             for column in &*columns {
                 let slot = self.declare_scalar(column.clone());
                 self.output_variables.push(slot);
@@ -278,11 +295,30 @@ impl<'a> Compiler<'a> {
     }
 
     fn typed_column(&self, name: &str, value_type: &ValueType) -> Result<Column, kalam_sql::Error> {
-        let mut column = Column::new(name, Some(value_type.clone()));
-        if let ValueType::Enum(id) = value_type {
-            column.enum_type = Some(self.catalog.resolve_enum(id, &self.program.namespace)?);
-        }
-        Ok(column)
+        let declared = match value_type {
+            ValueType::Fixed(_) | ValueType::Numeric => None,
+            ValueType::Enum(id) => Some(DeclaredType::Enum(
+                self.catalog.resolve_enum(id, &self.program.namespace)?,
+            )),
+            ValueType::Interval => Some(DeclaredType::Interval),
+            ValueType::Vector => Some(DeclaredType::Vector),
+            ValueType::Array(element) => {
+                let data_type = match **element {
+                    ValueType::Fixed(data_type) => data_type,
+                    ValueType::Numeric => kalam_sql::unconstrained_decimal(None, None),
+                    _ => DataType::Text,
+                };
+                let declared = self.typed_column(name, element)?.declared;
+                Some(DeclaredType::array_of(ColumnType {
+                    declared,
+                    ..data_type.into()
+                }))
+            }
+        };
+        Ok(Column {
+            declared,
+            ..Column::new(name, Some(value_type.clone()))
+        })
     }
 
     fn declare_trigger_variables(&mut self) {

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use kalam_functions::cast::to_text;
 use kalam_link_core::{DataType, Decimal, Value, quote};
-use kalam_model::{EnumType, TableId};
+use kalam_model::{DeclaredType, TableId};
 use kalam_planner::Error;
 use kalam_sql::enum_names::inline_cast;
 use kalam_sql::statement::CteWrites;
@@ -127,8 +127,8 @@ pub struct Inputs {
     pub values: Vec<Value>,
     /// The hole and the type of each value.
     pub types: Vec<(usize, InputType)>,
-    /// The position and the type of each value that is an enum.
-    enums: Vec<(usize, Arc<EnumType>)>,
+    /// The position and the type of each value that has a declared type.
+    declared: Vec<(usize, DeclaredType)>,
     /// The holes whose value is the result of their [`ArrayRead`], each with the text that it replaces.
     pub(crate) array_reads: Vec<(usize, Range<usize>)>,
 }
@@ -136,7 +136,7 @@ pub struct Inputs {
 /// A fragment for one combination of input types.
 pub struct Binding {
     types: Vec<(usize, InputType)>,
-    enums: Vec<(usize, Arc<EnumType>)>,
+    declared: Vec<(usize, DeclaredType)>,
     array_reads: Vec<(usize, Range<usize>)>,
     /// The expression on the input values, unless the fragment needs a query.
     pub expr: Option<Expr>,
@@ -175,23 +175,41 @@ impl Inputs {
         self.values.push(Value::Null);
     }
 
-    /// Gives the last value the enum or array type of its column, if that has one.
+    /// Gives the last value the declared type of its column, if that has one.
     pub fn note_declared(&mut self, column: &Column) {
         let index = self.values.len() - 1;
         self.types[index].1.element = column.element();
-        let of = column
-            .enum_type
-            .as_ref()
-            .or_else(|| column.array.as_ref()?.enum_type());
-        self.enums.extend(of.map(|of| (index, Arc::clone(of))));
+        self.declared
+            .extend(column.declared.clone().map(|declared| (index, declared)));
+        if !self.types[index].1.is_pending {
+            self.size_vector(index);
+        }
+    }
+
+    /// Gives a vector the type of its dimension, so that it can be compared with an EMBEDDING, and can use its index.
+    fn size_vector(&mut self, index: usize) {
+        if !self.declared.contains(&(index, DeclaredType::Vector)) {
+            return;
+        }
+        if let Value::Json(text) = &self.values[index]
+            && let Ok(numbers) = kalam_sql::parse_vector(text)
+        {
+            self.values[index] = Value::Embedding(numbers);
+        }
+        self.types[index].1.data_type = self.values[index].data_type();
     }
 
     fn with_declared_cast(&self, index: usize, operand: String) -> String {
-        let of = self.enums.iter().find(|(own, _)| *own == index);
-        match (of, self.types[index].1.element) {
-            (Some((_, of)), None) => inline_cast(&operand, of, ""),
-            (Some((_, of)), Some(_)) => format!("({})", inline_cast(&operand, of, "[]")),
-            (None, Some(element)) => format!("(CAST({operand} AS {element}[]))"),
+        let Some((_, declared)) = self.declared.iter().find(|(own, _)| *own == index) else {
+            return operand;
+        };
+        match (declared.enum_type(), declared.element()) {
+            (Some(of), None) => inline_cast(&operand, of, ""),
+            (Some(of), Some(_)) => format!("({})", inline_cast(&operand, of, "[]")),
+            (None, Some(element)) => format!("(CAST({operand} AS {}[]))", element.data_type),
+            (None, None) if *declared == DeclaredType::Interval => {
+                format!("CAST({operand} AS INTERVAL)")
+            }
             (None, None) => operand,
         }
     }
@@ -200,6 +218,7 @@ impl Inputs {
         let input = &mut self.types[index].1;
         (input.data_type, input.is_pending) = (operand_type(&value).or(input.data_type), false);
         self.values[index] = value;
+        self.size_vector(index);
     }
 }
 
@@ -242,14 +261,14 @@ impl Fragment {
     pub fn bind(&self, inputs: &Inputs) -> Arc<Binding> {
         if let Some(known) = self.bindings.read().iter().find(|known| {
             known.types == inputs.types
-                && known.enums == inputs.enums
+                && known.declared == inputs.declared
                 && known.array_reads == inputs.array_reads
         }) {
             return Arc::clone(known);
         }
         let binding = Arc::new(Binding {
             types: inputs.types.clone(),
-            enums: inputs.enums.clone(),
+            declared: inputs.declared.clone(),
             array_reads: inputs.array_reads.clone(),
             expr: self.compile(inputs),
             prepared: OnceLock::new(),

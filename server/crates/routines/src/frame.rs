@@ -161,6 +161,14 @@ impl<'a> Frame<'a> {
         Ok(())
     }
 
+    /// Returns the type of a variable or of a field.
+    pub fn column_of(&self, target: &Target) -> Result<&Column, Error> {
+        match &target.field {
+            Some(name) => Ok(self.field(target.slot, name)?.1),
+            None => Ok(&self.program.variables[target.slot].column),
+        }
+    }
+
     /// Assigns a row to one record, or its values to several targets. Missing values are NULL.
     pub fn assign_row(
         &mut self,
@@ -175,10 +183,13 @@ impl<'a> Frame<'a> {
             return self.assign(target, Datum::Record(Arc::clone(columns), row));
         }
         row.resize(targets.len(), Value::Null);
-        targets
-            .iter()
-            .zip(row)
-            .try_for_each(|(target, value)| self.assign(target, Datum::Scalar(value)))
+        for (index, (target, mut value)) in targets.iter().zip(row).enumerate() {
+            if let element @ Some(_) = columns.get(index).and_then(Column::element) {
+                value = self.column_of(target)?.adapt_array(value, element)?;
+            }
+            self.assign(target, Datum::Scalar(value))?;
+        }
+        Ok(())
     }
 
     /// Returns the value of a scalar variable or of a field, with its type.

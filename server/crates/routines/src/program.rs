@@ -47,7 +47,7 @@ pub struct Program {
     /// Whether TG_TABLE_SCHEMA is `public` for a table of the default namespace.
     pub reports_public: bool,
     pub variables: Vec<Variable>,
-    /// The default of each argument.
+    /// The default of each argument, including the OUT arguments.
     pub defaults: Vec<Option<Fragment>>,
     /// Each instruction with its 1-based line in the body.
     pub instructions: Vec<(u64, Instruction)>,
@@ -92,6 +92,8 @@ pub struct Uses {
     pub calls: BTreeSet<TableId>,
     /// Whether it calls a built-in function such as `random()`.
     pub is_volatile: bool,
+    /// Whether the body makes its routine [extended](kalam_model::routine::RoutineDef::is_extended).
+    pub is_extended: bool,
 }
 
 /// A variable, or a field of a record, that is assigned.
@@ -104,6 +106,8 @@ pub struct Target {
 pub enum Instruction {
     /// Assigns a value, or NULL.
     Assign(Target, Option<Fragment>),
+    /// Assigns the second value to the element of an array whose position is the first.
+    AssignElement(Target, Box<[Fragment; 2]>),
     Run(Fragment, Destination),
     /// Runs DDL in a DO block.
     Define(String),
@@ -114,6 +118,8 @@ pub enum Instruction {
         bounds: Box<[Fragment; 3]>,
         is_reverse: bool,
     },
+    /// Opens a cursor over the elements of an array for the next instruction.
+    OpenArray(Fragment),
     /// Assigns the next row of the cursor that the previous instruction has opened, or jumps to `end`.
     Fetch {
         targets: Vec<Target>,

@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use kalam_functions::array;
 use kalam_functions::cast::{OnFailure, cast, completed_time, is_castable, local_date};
+use kalam_functions::library::Interval;
 use kalam_functions::library::enums::find_label;
 use kalam_link_core::cell::append_cell;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
-use kalam_model::{ColumnType, DeclaredType, EnumType, Field, TableDef};
+use kalam_model::{ColumnType, DeclaredType, Field, TableDef};
 use kalam_planner::Error;
+use kalam_sql::array_operation::literal_of;
 use kalam_sql::{bytea, unconstrained_decimal};
 
 use crate::conditions::error;
@@ -22,9 +25,8 @@ pub struct Column {
     pub value_type: Option<ValueType>,
     /// The complete type of a table's column or of a declaration, whose rules an assignment follows.
     pub column_type: Option<ColumnType>,
-    pub enum_type: Option<Arc<EnumType>>,
-    /// The type of a one-dimensional array, whose `value_type` is JSON.
-    pub array: Option<DeclaredType>,
+    /// The type of an enum or an interval, which are stored as TEXT, or of an array or a vector, which are stored as JSON.
+    pub declared: Option<DeclaredType>,
 }
 
 /// The columns that the records of one source share.
@@ -52,8 +54,7 @@ impl Column {
             name: name.into(),
             value_type,
             column_type: None,
-            enum_type: None,
-            array: None,
+            declared: None,
         }
     }
 
@@ -64,16 +65,14 @@ impl Column {
     pub fn of_table(table: &TableDef) -> Columns {
         Columns::from_iter(table.visible_columns().iter().map(|column| Self {
             column_type: Some(column.column_type()),
-            enum_type: scalar_enum(column.declared.as_ref()),
-            array: flat_array(column.declared.as_ref()),
+            declared: variable_type(column.declared.as_ref()),
             ..Self::typed(&column.name, column.data_type)
         }))
     }
 
     pub fn of_fields(fields: &[Field]) -> Columns {
         Columns::from_iter(fields.iter().map(|field| Self {
-            enum_type: scalar_enum(field.declared.as_ref()),
-            array: flat_array(field.declared.as_ref()),
+            declared: variable_type(field.declared.as_ref()),
             ..Self::typed(&field.name, field.data_type)
         }))
     }
@@ -83,7 +82,8 @@ impl Column {
         self.value_type
             .as_ref()
             .map(|value_type| match *value_type {
-                ValueType::Enum(_) => DataType::Text,
+                ValueType::Enum(_) | ValueType::Interval => DataType::Text,
+                ValueType::Array(_) | ValueType::Vector => DataType::Json,
                 ValueType::Fixed(data_type) => data_type,
                 ValueType::Numeric => decimal(0),
             })
@@ -91,13 +91,41 @@ impl Column {
 
     /// Returns the element type of an array.
     pub fn element(&self) -> Option<DataType> {
-        Some(self.array.as_ref()?.element()?.data_type)
+        Some(self.declared.as_ref()?.element()?.data_type)
+    }
+
+    /// Prepares a value for [`convert`](Self::convert). If it has an `element` type, it is an array, whose stored form
+    /// only suits that type.
+    pub fn adapt_array(&self, value: Value, element: Option<DataType>) -> Result<Value, Error> {
+        let (Value::Json(json), Some(own)) = (&value, element) else {
+            return Ok(value);
+        };
+        if self.element() == element
+            || (self.element().is_none() && self.data_type() != Some(DataType::Text))
+        {
+            return Ok(value);
+        }
+        let items = array::decode(json, own)?;
+        let items = items
+            .iter()
+            .map(literal_of)
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(Value::Text(format!("{{{}}}", items.join(","))))
+    }
+
+    /// Returns the column for the elements of an array.
+    pub fn element_column(&self) -> Option<Self> {
+        let element = self.declared.as_ref()?.element()?;
+        Some(Self {
+            declared: variable_type(element.declared.as_ref()),
+            ..Self::typed("", element.data_type)
+        })
     }
 
     /// Converts a value for assignment. As in PL/pgSQL, types without a cast are converted through text.
     pub fn convert(&self, mut value: Value) -> Result<Value, Error> {
-        if let Some(array) = &self.array {
-            let column = ColumnType::declared(DataType::Json, array.clone()).column(&self.name);
+        if let Some(list @ (DeclaredType::Array(_) | DeclaredType::Vector)) = &self.declared {
+            let column = ColumnType::declared(DataType::Json, list.clone()).column(&self.name);
             return Ok(kalam_sql::coerce(value, &column)?);
         }
         let (Some(own), Some(wanted)) = (value.data_type(), &self.value_type) else {
@@ -105,7 +133,8 @@ impl Column {
         };
         let target = match (wanted, &value) {
             (ValueType::Fixed(target), _) => *target,
-            (ValueType::Enum(_), _) => DataType::Text,
+            (ValueType::Enum(_) | ValueType::Interval, _) => DataType::Text,
+            (ValueType::Array(_) | ValueType::Vector, _) => DataType::Json,
             (ValueType::Numeric, Value::Decimal(_)) => own,
             (ValueType::Numeric, _) => match text_of(&value)?.trim().parse() {
                 Ok(exact) => return Ok(Value::Decimal(exact)),
@@ -113,7 +142,16 @@ impl Column {
             },
         };
         if own != target {
-            if !is_castable(own, target) || (target == DataType::Text && own != DataType::Boolean) {
+            // PostgreSQL has no cast from a number to a date, and reads 20150717 as a date without hyphens.
+            if let (Value::Int(_) | Value::BigInt(_), DataType::Date) = (&value, target) {
+                let digits = text_of(&value)?;
+                value = Value::Text(match digits.len() {
+                    8 => format!("{}-{}-{}", &digits[..4], &digits[4..6], &digits[6..]),
+                    _ => digits,
+                });
+            } else if !is_castable(own, target)
+                || (target == DataType::Text && own != DataType::Boolean)
+            {
                 value = Value::Text(text_of(&value)?);
             }
             value = completed_time(&value, target)
@@ -124,8 +162,18 @@ impl Column {
                 (value, _) => cast(Cow::Owned(value), target, OnFailure::Error)?,
             };
         }
-        if let (Value::Text(text), Some(of)) = (&value, &self.enum_type) {
-            find_label(of, text)?;
+        match (&mut value, &self.declared) {
+            (Value::Text(text), Some(DeclaredType::Enum(of))) => drop(find_label(of, text)?),
+            (Value::Text(text), Some(DeclaredType::Interval)) => {
+                let invalid = || {
+                    error(
+                        "invalid_datetime_format",
+                        format!("`{text:.60}` is not an interval"),
+                    )
+                };
+                *text = Interval::parse(text).ok_or_else(invalid)?.to_string();
+            }
+            _ => {}
         }
         Ok(match &self.column_type {
             Some(own) => kalam_sql::coerce(value, &own.column(&self.name))?,
@@ -209,20 +257,15 @@ impl Rows {
                 _ => None,
             });
             let data_type = match column.value_type {
-                Some(ValueType::Fixed(data_type)) => data_type,
                 Some(ValueType::Numeric) => decimal(scales.max().unwrap_or(0)),
-                Some(ValueType::Enum(_)) | None => DataType::Text,
+                _ => column.data_type().unwrap_or(DataType::Text),
             };
             Field {
                 name: column.name.clone(),
                 data_type,
                 index,
                 flags: Vec::new(),
-                declared: column
-                    .enum_type
-                    .clone()
-                    .map(DeclaredType::Enum)
-                    .or_else(|| column.array.clone()),
+                declared: column.declared.clone(),
             }
         };
         self.columns.iter().enumerate().map(field).collect()
@@ -252,16 +295,19 @@ pub fn not_a_record() -> Error {
     )
 }
 
-fn flat_array(declared: Option<&DeclaredType>) -> Option<DeclaredType> {
-    let is_nested = matches!(declared?.element()?.declared, Some(DeclaredType::Array(_)));
-    declared.filter(|_| !is_nested).cloned()
-}
-
-fn scalar_enum(declared: Option<&DeclaredType>) -> Option<Arc<EnumType>> {
-    declared
-        .filter(|own| own.element().is_none())?
-        .enum_type()
-        .cloned()
+/// Returns a declared type if it changes the meaning of a variable in an expression.
+fn variable_type(declared: Option<&DeclaredType>) -> Option<DeclaredType> {
+    match declared? {
+        DeclaredType::Array(element)
+            if matches!(element.declared, Some(DeclaredType::Array(_))) =>
+        {
+            None
+        }
+        own @ (DeclaredType::Array(_) | DeclaredType::Enum(_) | DeclaredType::Interval) => {
+            Some(own.clone())
+        }
+        _ => None,
+    }
 }
 
 const fn decimal(scale: u8) -> DataType {

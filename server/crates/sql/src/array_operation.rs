@@ -280,7 +280,6 @@ pub fn text_of(value: &Value) -> Result<String, Error> {
     Ok(match value {
         Value::Null => String::new(),
         Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
-        Value::Float(_) | Value::Double(_) => to_text(value)?.trim_end_matches(".0").to_owned(),
         Value::Timestamp(micros) => timestamp_in_text(*micros)?,
         Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
         Value::Bytes(bytes) => bytea::format(bytes),
@@ -288,7 +287,8 @@ pub fn text_of(value: &Value) -> Result<String, Error> {
     })
 }
 
-fn literal_of(element: &Value) -> Result<String, Error> {
+/// Formats a value as an element of an array literal.
+pub fn literal_of(element: &Value) -> Result<String, Error> {
     let text = text_of(element)?;
     let is_special = |own: char| own.is_ascii_whitespace() || "{},\"\\".contains(own);
     Ok(if element.is_null() {

@@ -10,11 +10,11 @@ use kalam_model::{ConstraintRule, TableDef};
 use sqlparser::ast::{self, Ident};
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Node, compile};
+use crate::expr::{ColumnScope, Node, compile_stored};
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
 use crate::token_reader::{fold, quoted};
-use crate::walk;
+use crate::{row_comparison, walk};
 
 /// The condition of a CHECK constraint, compiled for one version of its table.
 #[derive(Clone, Debug)]
@@ -23,8 +23,11 @@ pub struct CheckCondition(Predicate);
 impl CheckCondition {
     /// Validates a condition for `table`, and returns its stored form.
     pub fn define(condition: &ast::Expr, table: &TableDef) -> Result<ConstraintRule, Error> {
+        // Older nodes cannot evaluate a row comparison, so the stored text compares its values.
+        let condition = &row_comparison::expanded(condition).map_err(explain)?;
         let scope = ColumnScope::Table { table, alias: None };
-        let compiled = compile(condition, &scope).map_err(explain)?;
+        let compiled =
+            compile_stored(condition, &scope, ExpressionRules::Revised).map_err(explain)?;
         let (mut columns, mut reads_seq) = (BTreeSet::new(), false);
         compiled.root.visit(&mut |node| match node {
             Node::Column(position) => columns.extend([table.columns[*position].id]),

@@ -1,9 +1,10 @@
 //! Compiles column defaults, which the catalog stores as SQL text.
 
 use kalam_model::ColumnDef;
+use kalam_model::topic::ExpressionRules;
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Expr, compile};
+use crate::expr::{ColumnScope, Expr, compile_stored};
 
 /// Compiles the default of `column`, if it has one. Evaluate it with [`Expr::assign`] and `RowValues::NONE`.
 ///
@@ -12,9 +13,10 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     let Some(text) = column.default.as_ref().filter(|_| !column.is_serial()) else {
         return Ok(None);
     };
-    compile(
+    compile_stored(
         &crate::parse_expr(text)?,
         &ColumnScope::TypesOf(std::slice::from_ref(column)),
+        ExpressionRules::Revised,
     )
     .map(Some)
 }

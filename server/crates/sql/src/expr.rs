@@ -3,15 +3,13 @@
 //! They are used for VALUES, DEFAULT, SET, RETURNING and plain queries. An expression that is not fully supported here
 //! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
-use std::sync::Arc;
-
 use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
 use kalam_functions::coerce::coerce;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::topic::ExpressionRules;
-use kalam_model::{ColumnDef, EnumType, TableDef, Timestamp};
+use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::error::Error;
@@ -36,13 +34,16 @@ mod json_operands;
 pub(crate) mod literal;
 pub(crate) mod operand_types;
 mod operators;
-mod origin;
+pub(crate) mod origin;
 pub(crate) mod shared_call;
+pub(crate) mod sql_type;
+mod stored_floats;
 mod vector_operators;
 
 pub(crate) use kalam_functions::cast::OnFailure;
 pub(crate) use kalam_functions::decimal_arithmetic::Arithmetic;
 pub(crate) use kalam_functions::result_types::Ty;
+use sql_type::SqlType;
 
 /// The columns that an expression may reference.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +59,7 @@ pub enum ColumnScope<'a> {
         alias: Option<&'a str>,
     },
     /// The columns, aggregates and subqueries that a plain query has resolved.
-    Resolved(&'a ResolvedOperands),
+    Resolved(&'a [ResolvedOperand]),
     /// The columns of one table, and `excluded.c` for the row that ON CONFLICT prevented from being inserted.
     TableAndExcluded {
         table: &'a TableDef,
@@ -66,14 +67,14 @@ pub enum ColumnScope<'a> {
     },
 }
 
-/// The subexpressions whose meaning depends on the surrounding query, each with the node that reads its value. The second
-/// list has the types of those that are enums, and the third has the CHAR(n) columns.
+/// A subexpression whose meaning depends on the surrounding query, such as a column or an aggregate.
 #[derive(Debug)]
-pub struct ResolvedOperands(
-    pub Vec<(ast::Expr, TypedNode)>,
-    pub Vec<(ast::Expr, Arc<EnumType>)>,
-    pub Vec<ast::Expr>,
-);
+pub struct ResolvedOperand {
+    pub ast: ast::Expr,
+    /// The node that reads its value.
+    pub value: TypedNode,
+    pub sql_type: SqlType,
+}
 
 /// The row that an expression is evaluated against.
 #[derive(Clone, Copy, Debug, Default)]
@@ -141,10 +142,7 @@ pub struct Expr {
     uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
-    /// Whether the result is JSON, even if its type is TEXT.
-    pub holds_json: bool,
-    /// The enum type of the result, or of its elements.
-    pub enum_type: Option<Arc<EnumType>>,
+    pub sql_type: SqlType,
 }
 
 /// A summary of the features that occur anywhere in an expression.
@@ -154,8 +152,6 @@ pub(crate) struct Usage {
     pub user: bool,
     /// Whether a table name stands for its whole row.
     pub whole_row: bool,
-    /// Whether the result is the text of an interval.
-    pub returns_interval: bool,
     /// Whether an [extended function](crate::extended_functions) is used.
     pub extended: bool,
     /// Whether the meaning depends on the [`ExpressionRules`].
@@ -166,9 +162,25 @@ pub(crate) struct Usage {
     pub declared_decimals: usize,
 }
 
-/// Compiles `ast`. On [`Error::NeedsPlanner`], the caller should fall back to DataFusion. Other errors are user errors.
+/// Compiles an expression of a statement. An interval becomes its text. On [`Error::NeedsPlanner`], the caller should fall
+/// back to DataFusion. Other errors are user errors.
 pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_with(ast, scope, ExpressionRules::Revised)
+    compile_operand(ast, scope)?.with_interval_as_text(ast)
+}
+
+/// Works like [`compile`] for a value that other expressions read, so an interval stays one.
+pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+    compile::compile_root(ast, scope, None)
+}
+
+/// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form
+/// that they lack.
+pub(crate) fn compile_stored(
+    ast: &ast::Expr,
+    scope: &ColumnScope<'_>,
+    rules: ExpressionRules,
+) -> Result<Expr, Error> {
+    compile::compile_root(ast, scope, Some(rules))?.with_interval_as_text(ast)
 }
 
 impl Expr {
@@ -202,13 +214,15 @@ impl Expr {
 
     /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.
     #[must_use]
-    pub const fn output_type(&self) -> Option<DataType> {
-        match self.data_type() {
-            Some(DataType::Decimal { .. }) if self.uses.declared_decimals == 0 => {
-                Some(DataType::Double)
-            }
-            other => other,
+    pub fn output_type(&self) -> Option<DataType> {
+        self.data_type().map(|_| self.sql_type.in_result().0)
+    }
+
+    fn with_interval_as_text(mut self, ast: &ast::Expr) -> Result<Self, Error> {
+        if self.sql_type == SqlType::Interval {
+            self.root = self.sql_type.to_result(self.root, ast)?;
         }
+        Ok(self)
     }
 
     /// Evaluates the expression as a filter, in which NULL counts as false.
@@ -329,17 +343,6 @@ impl Expr {
         self.uses.unportable
     }
 
-    #[must_use]
-    pub const fn returns_interval(&self) -> bool {
-        self.uses.returns_interval
-    }
-
-    /// Returns the element type, if the result is an array.
-    #[must_use]
-    pub const fn element_type(&self) -> Option<DataType> {
-        self.root.ty.element()
-    }
-
     /// Returns the result type, or `None` if the result is NULL or its type depends on a parameter.
     #[must_use]
     pub const fn data_type(&self) -> Option<DataType> {
@@ -348,7 +351,7 @@ impl Expr {
 }
 
 /// A node of an expression tree, with its type.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct TypedNode {
     pub node: Node,
     pub ty: Ty,
@@ -393,7 +396,8 @@ impl TypedNode {
     }
 
     /// Returns the child nodes in source order.
-    pub(crate) fn children(&self) -> Vec<&Self> {
+    #[must_use]
+    pub fn children(&self) -> Vec<&Self> {
         match &self.node {
             Node::Constant(_)
             | Node::Parameter { .. }
@@ -434,7 +438,7 @@ impl TypedNode {
 }
 
 /// An operation in an expression tree. Negated forms (NOT IN, IS NOT NULL, …) are wrapped in [`Node::Not`].
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Node {
     Constant(Value),
     /// A parameter. `data_type` is the type of the other operand, which determines how the parameter is decoded.

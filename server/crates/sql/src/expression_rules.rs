@@ -4,8 +4,7 @@ use kalam_model::topic::ExpressionRules;
 use kalam_model::{Policy, TableDef};
 
 use crate::error::Error;
-use crate::expr::compile::compile_with;
-use crate::expr::{ColumnScope, Expr};
+use crate::expr::{ColumnScope, Expr, compile_stored};
 use crate::extended_functions::defaults_and_checks;
 use crate::parse::{parse_expr, parse_expr_with};
 
@@ -32,7 +31,7 @@ pub fn table_needs_revised_rules(table: &TableDef) -> bool {
 
 fn compile(sql: &str, table: &TableDef, rules: ExpressionRules) -> Result<Expr, Error> {
     let scope = ColumnScope::Table { table, alias: None };
-    compile_with(&parse_expr_with(sql, rules)?, &scope, rules)
+    compile_stored(&parse_expr_with(sql, rules)?, &scope, rules)
 }
 
 #[cfg(test)]
@@ -62,6 +61,19 @@ mod tests {
             "{sql}"
         );
         results
+    }
+
+    #[test]
+    fn i2_a_source_keeps_the_results_that_statements_have_corrected() {
+        for sql in [
+            "CAST(length(span)::FLOAT8 AS TEXT) = '8.0'",
+            "1e20 || '' = '1e20'",
+            "concat(1::REAL, length(span)::REAL) = '1.08.0'",
+            "CASE WHEN span = '' THEN span ELSE 1e0 END = '1.0'",
+            "('[1]'::JSON || '2') LIKE '[1]2'",
+        ] {
+            assert_eq!(results(sql), [Some(true); 2], "{sql}");
+        }
     }
 
     #[test]

@@ -2,11 +2,12 @@
 //! gained with cluster level 3 and storage format 8. An older server cannot evaluate such an expression.
 //! The text search functions likewise need level 5 and format 10.
 
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{ConstraintRule, Policy, TableDef};
 use sqlparser::ast;
 
 use crate::column_defaults::compile_default;
-use crate::expr::{ColumnScope, compile};
+use crate::expr::{ColumnScope, compile_stored};
 use crate::functions::text_search;
 use crate::parse::parse_expr;
 use crate::scalar_functions::simple_call;
@@ -16,7 +17,8 @@ use crate::walk;
 #[must_use]
 pub fn condition_is_extended(condition: &str, table: &TableDef) -> bool {
     let scope = ColumnScope::Table { table, alias: None };
-    let compiled = parse_expr(condition).and_then(|ast| compile(&ast, &scope));
+    let compiled = parse_expr(condition)
+        .and_then(|ast| compile_stored(&ast, &scope, ExpressionRules::Revised));
     compiled.is_ok_and(|expr| expr.is_extended())
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_functions::scan_budget::ScanBudget;
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{
     ColumnDef, ColumnId, DataType, DeclaredIndex, IndexCondition, IndexDef, IndexMethod, TableDef,
     Value,
@@ -17,7 +18,7 @@ use crate::check_constraint::{identifier, rewrite_columns};
 use crate::column_restrictions::RestrictionExtractor;
 use crate::error::Error;
 use crate::eval::compare::compare;
-use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
+use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile_stored};
 use crate::parse::index::{CreateIndex, IndexedName, is_plain};
 use crate::parse::parse_expr;
 use crate::primary_key_filter::conjuncts;
@@ -92,7 +93,11 @@ impl ConflictTarget {
         table: &TableDef,
         alias: Option<&str>,
     ) -> Result<Option<Self>, Error> {
-        let compiled = |ast: &ast::Expr| match compile(ast, &ColumnScope::Table { table, alias }) {
+        let compiled = |ast: &ast::Expr| match compile_stored(
+            ast,
+            &ColumnScope::Table { table, alias },
+            ExpressionRules::Revised,
+        ) {
             Err(Error::NeedsPlanner(_)) => Ok(None),
             other => other.map(|expr| Some(expr.root)),
         };
@@ -251,7 +256,11 @@ fn unique(
     }
     let compiled = |sql: &str| {
         let scope = ColumnScope::Table { table, alias: None };
-        Some(compile(&parse_expr(sql).ok()?, &scope).ok()?.root)
+        Some(
+            compile_stored(&parse_expr(sql).ok()?, &scope, ExpressionRules::Revised)
+                .ok()?
+                .root,
+        )
     };
     let mut columns = Vec::new();
     for key in &declared.keys {

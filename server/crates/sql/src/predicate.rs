@@ -18,9 +18,10 @@ use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::expr::bind_parameters::Binder;
-use crate::expr::compile::compile_with;
 use crate::expr::shared_call::compile_patterns;
-use crate::expr::{ColumnScope, Comparison, Expr, Node, RowValues, TypedNode, compile};
+use crate::expr::{
+    ColumnScope, Comparison, Expr, Node, RowValues, TypedNode, compile, compile_stored,
+};
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
 
@@ -48,28 +49,35 @@ impl Predicate {
         params: &[Json],
         user: &UserId,
     ) -> Result<Self, Error> {
-        Self::bind_at(filter, table, alias, params, user, None)
+        let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
+        let binder = Binder {
+            params,
+            user,
+            now: None,
+            ast: filter,
+        };
+        Self::bind_compiled(compiled, binder, ExpressionRules::Revised)
     }
 
-    /// Like [`bind`](Self::bind), but the filter may also use the time if `now` is given.
-    pub fn bind_at(
+    /// Like [`bind`](Self::bind), for the filter of a policy. It may also use the time if `now` is given.
+    pub fn bind_policy(
         filter: &ast::Expr,
         table: &TableDef,
         alias: Option<&str>,
-        params: &[Json],
         user: &UserId,
         now: Option<Timestamp>,
     ) -> Result<Self, Error> {
-        let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
+        let rules = ExpressionRules::Revised;
+        let compiled = compile_stored(filter, &ColumnScope::Table { table, alias }, rules)?;
         Self::bind_compiled(
             compiled,
             Binder {
-                params,
+                params: &[],
                 user,
                 now,
                 ast: filter,
             },
-            ExpressionRules::Revised,
+            rules,
         )
     }
 
@@ -102,7 +110,7 @@ impl Predicate {
     ) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
         let mut depends_on_statement = false;
-        let compiled = compile_with(filter, &scope, rules)?;
+        let compiled = compile_stored(filter, &scope, rules)?;
         compiled.root.visit(&mut |node| {
             depends_on_statement |= matches!(
                 node,

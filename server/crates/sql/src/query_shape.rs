@@ -9,9 +9,6 @@ use crate::statement::TableRef;
 use crate::text_search_call::{TEXT_SEARCH, TextSearchCall};
 use crate::token_reader::fold;
 
-/// The maximum length of an expression's text that is used as its column name.
-pub const NAME_CHARS_MAX: usize = 120;
-
 /// A query that consists only of tables, a projection, a filter, an order and a limit.
 pub struct QueryShape<'a> {
     /// The tables and their aliases.
@@ -27,6 +24,8 @@ pub enum JoinKind {
     Inner,
     /// The row is padded with NULLs.
     Left,
+    /// The rows of both sides are padded with NULLs.
+    Full,
 }
 
 /// The clauses of a query that a plain query can have.
@@ -51,9 +50,10 @@ impl<'a> QueryShape<'a> {
             return None;
         };
         let groups = plain_select(select)?;
-        let ([from], [], None, None, None) = (
+        let ([from], [], [], None, None, None) = (
             select.from.as_slice(),
             groups,
+            &select.named_window[..],
             &query.with,
             &select.distinct,
             &select.having,
@@ -63,7 +63,9 @@ impl<'a> QueryShape<'a> {
         let search = TextSearchCall::of(&from.relation);
         let mut tables = vec![plain_table(&from.relation, search.as_ref())?];
         for join in &from.joins {
-            plain_join(join)?.1?;
+            plain_join(join)
+                .filter(|(kind, _)| *kind != JoinKind::Full)?
+                .1?;
             tables.push(plain_table(&join.relation, None)?);
         }
         Some(Self { tables, search })
@@ -137,7 +139,7 @@ pub fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
         distribute_by,
         sort_by,
         having: _,
-        named_window,
+        named_window: _,
         qualify: None,
         window_before_qualify: _,
         value_table_mode: None,
@@ -152,8 +154,7 @@ pub fn plain_select(select: &ast::Select) -> Option<&[ast::Expr]> {
         && modifiers.is_empty()
         && cluster_by.is_empty()
         && distribute_by.is_empty()
-        && sort_by.is_empty()
-        && named_window.is_empty();
+        && sort_by.is_empty();
     plain.then_some(groups)
 }
 
@@ -172,6 +173,7 @@ pub fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Expr>)> {
     match join_operator {
         J::Join(On(on)) | J::Inner(On(on)) => Some((JoinKind::Inner, Some(on))),
         J::Left(On(on)) | J::LeftOuter(On(on)) => Some((JoinKind::Left, Some(on))),
+        J::FullOuter(On(on)) => Some((JoinKind::Full, Some(on))),
         J::CrossJoin(JoinConstraint::None) => Some((JoinKind::Inner, None)),
         _ => None,
     }

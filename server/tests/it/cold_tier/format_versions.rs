@@ -2,6 +2,7 @@
 //! by the `content*.sql` files next to them.
 
 mod char_and_auto_policies;
+mod extended_routines;
 mod failed_messages;
 mod integrity;
 mod postgres_schemas;

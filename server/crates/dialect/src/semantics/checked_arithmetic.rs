@@ -30,6 +30,7 @@ use super::functions::scalar_function::Kernel as _;
 use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
+use super::text_casts;
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::udf::{all_scalars, shaped_like};
@@ -144,13 +145,17 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         Expr::ScalarFunction(call) if let Some(choice) = choose_by_length(&call, schema) => {
             Ok(Transformed::yes(choice))
         }
-        other => bounded_call(other).transform_data(|other| match cast_as_call(other, schema) {
-            Transformed {
-                data,
-                transformed: false,
-                ..
-            } => Ok(canonical_call(data, schema)),
-            call => Ok(call),
+        other => bounded_call(other).transform_data(|other| {
+            match cast_as_call(other, schema)
+                .transform_data(|other| Ok(text_casts::cast_as_call(other, schema)))?
+            {
+                Transformed {
+                    data,
+                    transformed: false,
+                    ..
+                } => Ok(canonical_call(data, schema)),
+                call => Ok(call),
+            }
         }),
     }
 }

@@ -244,11 +244,16 @@ fn cast(input: &mut Expr, target: &Field, schema: &DFSchema) -> Result<Option<Ex
         declared_type(target).filter(|_| target.metadata().contains_key(DECLARED_METADATA));
     let own = input.get_type(schema)?;
     let is_nested = matches!(&own, ArrowType::List(item) if item.data_type().is_nested());
-    match declared
-        .as_ref()
-        .and_then(|own| own.element())
-        .filter(|_| !is_nested)
+    let element = declared.as_ref().and_then(|own| own.element());
+    // Arrow would convert each inner array to one string.
+    if matches!(&own, ArrowType::List(item) if item.data_type().is_list())
+        && element.is_some_and(|own| own.data_type == DataType::Text)
     {
+        return not_impl_err!(
+            "a cast of an array with several dimensions to TEXT[] is not supported"
+        );
+    }
+    match element.filter(|_| !is_nested) {
         Some(element) => Ok(Some(as_array(input, element, schema))),
         None if own.is_list() => Ok(None),
         None => not_impl_err!("a cast to this array type is not supported"),

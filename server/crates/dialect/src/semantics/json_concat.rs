@@ -15,7 +15,7 @@ use super::uuid_json_casts::validating_cast;
 use crate::common::wire_types::wire_type;
 
 /// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must hold JSON. The
-/// other may also be a literal or a bound parameter that holds an object or an array.
+/// other may also be a literal or a bound parameter that holds valid JSON.
 pub(super) fn json_concat(
     binary: &mut BinaryExpr,
     holds_json: [bool; 2],
@@ -29,8 +29,8 @@ pub(super) fn json_concat(
         holds_json[0] || is_json(left, schema) || is_json_column_with_default(left, schema);
     let concatenates = match (left_is_json, holds_json[1] || is_json(right, schema)) {
         (true, true) => true,
-        (true, false) => is_container(right),
-        (false, true) => is_container(left),
+        (true, false) => is_json_literal(right),
+        (false, true) => is_json_literal(left),
         (false, false) => false,
     };
     concatenates.then(|| {
@@ -52,9 +52,9 @@ fn is_json_column_with_default(expr: &Expr, schema: &DFSchema) -> bool {
         && matches!(&call.args[..], [column @ Expr::Column(_), _, ..] if is_json(column, schema)))
 }
 
-fn is_container(expr: &Expr) -> bool {
+fn is_json_literal(expr: &Expr) -> bool {
     let text = expr.as_literal().and_then(|value| value.try_as_str()?);
-    text.is_some_and(kalam_sql::is_json_container)
+    text.is_some_and(|text| kalam_sql::check_json(text).is_ok())
 }
 
 /// The function that merges two JSON values.

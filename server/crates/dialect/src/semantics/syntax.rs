@@ -39,6 +39,7 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
 };
 use kalam_model::hidden_key::ROW_ID;
+use kalam_sql::column_names::contains_subquery;
 use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
@@ -85,6 +86,7 @@ pub fn rewrite_names<R: RelationLookup>(
     relations: &R,
 ) -> Result<(Query, SeqColumn), R::Error> {
     name_subqueries(&mut query);
+    generated_names::name_json_keys(&mut query);
     generated_names::disambiguate_columns(&mut query);
     generated_names::name_columns(&mut query.body);
     let seq = if mentions_seq(&query) {
@@ -145,7 +147,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
     ) -> Result<(), R::Error> {
         match body {
             SetExpr::Select(select) => self.rewrite(select, order_by),
-            SetExpr::Values(values) if generated_names::contains_subquery(values) => {
+            SetExpr::Values(values) if contains_subquery(values) => {
                 *body = SetExpr::Query(values_to_union(values)?);
                 Ok(())
             }

@@ -116,6 +116,10 @@ impl Engine {
             RoutineDef::LEVEL,
             "a routine, a trigger or this form of policy",
         )?;
+        if change.routines.iter().any(|routine| routine.is_extended) {
+            let feature = "a routine with an OUT argument, FOREACH, an array, an interval or a vector without a size";
+            self.require_level(RoutineDef::EXTENDED_LEVEL, feature)?;
+        }
         for table in &change.tables {
             self.check_level_of(table)?;
         }

@@ -385,6 +385,7 @@ impl Random {
 
 pub fn trigger_function(name: &str, body: &str) -> RoutineDef {
     RoutineDef {
+        is_extended: false,
         id: TableId::new(Namespace::default_namespace(), name).unwrap(),
         kind: RoutineKind::Function,
         arguments: Vec::new(),

@@ -70,12 +70,15 @@ pub(crate) async fn columns(
     statement: &Statement,
 ) -> Result<Vec<Field>, Error> {
     match statement {
-        Statement::Select(query) => {
-            env.state
-                .planner
-                .logical_fields(env.caller, query, &env.context())
-                .await
-        }
+        Statement::Select(query) => match kalam_query::read::compiled_fields(env, query) {
+            Some(fields) => Ok(fields),
+            None => {
+                env.state
+                    .planner
+                    .logical_fields(env.caller, query, &env.context())
+                    .await
+            }
+        },
         Statement::CteWrites(writes) => {
             let (mut returned, mut fields) = (Vec::new(), Vec::new());
             for part in &writes.parts {

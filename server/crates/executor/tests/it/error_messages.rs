@@ -131,7 +131,7 @@ async fn errors_name_the_mistake() {
             Some("use CREATE OR REPLACE, or DROP and CREATE"),
         ),
         (
-            "SELECT rank() OVER () FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",
+            "SELECT random() FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",
             Unsupported,
             "this use of an outer column in a LATERAL or correlated subquery is not supported",
             Some(

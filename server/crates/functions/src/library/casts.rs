@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use kalam_link_core::{DataType, Value};
 
 use super::Kind::{Any, Bytes, Text, Timestamp};
-use super::signature::{BYTES, DATE, INTERVAL, Returns};
+use super::signature::{BYTES, DATE, INTERVAL, Returns, TEXT};
 use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
-use crate::cast::{OnFailure, cast, invalid};
+use crate::cast::{OnFailure, cast, invalid, to_text_with_point};
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::{unconstrained_decimal, with_exponent};
 use crate::error::Error;
@@ -32,6 +32,12 @@ pub static BASIC_INTERVAL: Function = Function::new("basic_interval", &[Text], I
     interval
         .map(Datum::Interval)
         .ok_or_else(|| call.unsupported())
+});
+
+/// The conversion of a float to a string in a stored expression, which writes 1 as `1.0`.
+pub static FLOAT_WITH_POINT: Function = Function::new("float_with_point", &[Any], TEXT, |call| {
+    let number = call.arguments[0].clone().into_value(Type::Unknown)?;
+    to_text_with_point(&number).map(Datum::text)
 });
 
 fn to_bytea<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {

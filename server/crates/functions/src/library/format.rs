@@ -1,7 +1,6 @@
 //! Functions that build a string from values of any type: `format`, `concat_ws` and the quoting functions.
 
 use std::borrow::Cow;
-use std::fmt::{Display, LowerExp};
 
 use kalam_link_core::quote;
 
@@ -55,31 +54,17 @@ pub(super) fn output_text<'a>(datum: &'a Datum<'a>) -> Result<Option<Cow<'a, str
         Datum::Null => return Ok(None),
         Datum::Text(text) | Datum::Json(text) => return Ok(Some(Cow::Borrowed(text))),
         Datum::Boolean(flag) => (if *flag { "t" } else { "f" }).to_owned(),
-        Datum::Float(number) => float_text(*number, 6),
-        Datum::Double(number) => float_text(*number, 15),
         Datum::Bytes(bytes) => crate::bytea::format(bytes),
         Datum::Timestamp(micros) => timestamp_in_text(*micros)?,
         Datum::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
         Datum::Time(micros) => timestamp_in_text(*micros)?.split_off("1970-01-01 ".len()),
         Datum::Interval(interval) => interval.to_string(),
-        Datum::Integer(_) | Datum::Decimal(_) | Datum::Date(_) => {
-            to_text(&datum.clone().into_value(Type::Unknown)?)?
-        }
+        Datum::Integer(_)
+        | Datum::Float(_)
+        | Datum::Double(_)
+        | Datum::Decimal(_)
+        | Datum::Date(_) => to_text(&datum.clone().into_value(Type::Unknown)?)?,
     })))
-}
-
-/// Formats a float in fixed notation if it has at most `digits_max` digits before the decimal point.
-fn float_text(number: impl Display + LowerExp, digits_max: i32) -> String {
-    let scientific = format!("{number:e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        return scientific.replace("inf", "Infinity");
-    };
-    match exponent.parse::<i32>() {
-        Ok(exponent) if !(-4..digits_max).contains(&exponent) => {
-            format!("{mantissa}e{exponent:+03}")
-        }
-        _ => number.to_string(),
-    }
 }
 
 fn concatenate<'a>(

@@ -12,7 +12,7 @@ pub use time_patterns::{TimeParts, TimePattern};
 
 use super::calendar::to_date_time;
 use super::{Call, Datum, Interval, Type};
-use crate::cast::to_text;
+use crate::cast::to_text_with_point;
 use crate::error::Error;
 
 /// The maximum length of a pattern. It also limits the output, which is at most a few times as long as the pattern.
@@ -45,7 +45,7 @@ pub(super) fn to_char<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     call.spend(pattern.len() * PARSING_COST)?;
     let parts = match *value {
         Datum::Integer(_) | Datum::Float(_) | Datum::Double(_) | Datum::Decimal(_) => {
-            let number = to_text(&value.clone().into_value(Type::Unknown)?)?;
+            let number = to_text_with_point(&value.clone().into_value(Type::Unknown)?)?;
             return Ok(Datum::text(NumberPattern::parse(pattern)?.write(&number)));
         }
         _ if is_strftime(pattern) => return strftime(call, pattern),

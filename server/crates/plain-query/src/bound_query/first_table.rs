@@ -63,9 +63,7 @@ impl BoundQuery<'_> {
                 (RowOrder::Columns(vec![order]), 1)
             }
             Some((Aggregate::Max, Node::Seq)) => (RowOrder::NewestFirst, 1),
-            _ if grouping.is_some() || !self.block.distinct.is_empty() => {
-                (RowOrder::OldestFirst, usize::MAX)
-            }
+            _ if self.block.combines_rows() => (RowOrder::OldestFirst, usize::MAX),
             _ if self.is_counted => (RowOrder::Any, self.end),
             _ => (self.row_order(), self.end),
         };
@@ -78,7 +76,7 @@ impl BoundQuery<'_> {
 
     /// Returns the function and the argument, if the block computes one aggregate over all its rows.
     fn only_aggregate(&self, grouping: &Grouping) -> Option<(Aggregate, &Node)> {
-        let ([call], []) = (&grouping.aggregates[..], &grouping.keys[..]) else {
+        let ([(call, _)], []) = (&grouping.aggregates[..], &grouping.keys[..]) else {
             return None;
         };
         (call.filter.is_empty()).then(|| (call.function, &self.exprs[call.argument.0].node))
@@ -170,7 +168,11 @@ impl BoundQuery<'_> {
             .chain(table.key_indexes().map(|column| (column, false)));
         let is_ranked = (self.block.order.iter().zip(ranked))
             .all(|(term, ranked)| (term.column, term.is_descending) == ranked);
-        if is_ranked { self.end } else { usize::MAX }
+        if is_ranked && !self.block.combines_rows() {
+            self.end
+        } else {
+            usize::MAX
+        }
     }
 
     /// Returns whether the block may discard rows of its first table.
@@ -189,7 +191,7 @@ impl BoundQuery<'_> {
         let block = self.block;
         if self.has_conditions()
             || self.offset > 0
-            || block.grouping.is_some()
+            || block.combines_rows()
             || !block.order.is_empty()
         {
             return None;

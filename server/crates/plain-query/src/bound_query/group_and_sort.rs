@@ -51,7 +51,7 @@ impl BoundQuery<'_> {
             keys => self.assign_groups(keys, rows)?,
         };
         let mut results = Vec::with_capacity(grouping.aggregates.len());
-        for call in &grouping.aggregates {
+        for (call, _) in &grouping.aggregates {
             results.push(self.aggregate(call, &rows, count)?.into_iter());
         }
         if rows.is_empty() && count == 1 {
@@ -60,27 +60,21 @@ impl BoundQuery<'_> {
         let mut grouped = first_rows(rows);
         for (_, row) in &mut grouped {
             row.0.resize(self.block.width, Value::Null);
-            for (call, results) in grouping.aggregates.iter().zip(&mut results) {
-                row.0[call.position] = results.next().map_or(Value::Null, Accumulator::finish);
+            for ((_, position), results) in grouping.aggregates.iter().zip(&mut results) {
+                row.0[*position] = results.next().map_or(Value::Null, Accumulator::finish);
             }
         }
         Ok(grouped)
     }
 
-    /// Computes `row_number() OVER ()`.
-    pub fn number_rows(&self, rows: &mut Rows) {
-        if let Some(position) = self.block.row_number {
-            for (number, (_, row)) in (1..).zip(rows) {
-                self.store(row, position, Value::BigInt(number));
-            }
-        }
-    }
-
-    /// Applies HAVING, ORDER BY, DISTINCT, OFFSET and LIMIT. Without ORDER BY, the order of the rows is preserved.
+    /// Applies HAVING, the window functions, ORDER BY, DISTINCT, OFFSET and LIMIT. Rows that nothing sorts keep their order.
     pub fn sort_and_limit(&self, mut rows: Rows) -> Result<Rows, Error> {
         let block = self.block;
         if let Some(grouping) = &block.grouping {
             self.retain(&grouping.having, &mut rows)?;
+        }
+        if !block.windows.is_empty() {
+            rows = self.compute_windows(rows)?;
         }
         // Equal rows are interchangeable, so they need not be sorted.
         let is_distinct_first = block.distinct == block.outputs;
@@ -205,25 +199,38 @@ impl BoundQuery<'_> {
         let mut accumulators = Vec::from_iter((0..count).map(|_| Accumulator::new(call.function)));
         let mut seen = BTreeSet::new();
         for (group, seq, row) in input {
-            let eval = |id: ExprId| self.eval(&self.exprs[id.0], *seq, row);
             let value = match call.function {
                 Aggregate::ArrayAgg => Cow::Owned(self.array_cell(call, *seq, row)?),
-                _ => eval(call.argument)?,
+                _ => self.eval(&self.exprs[call.argument.0], *seq, row)?,
             };
-            let separator = call.separator.map(eval).transpose()?;
-            let separator = match separator.as_deref() {
-                Some(Value::Text(text)) => text,
-                _ => "",
-            };
-            // A constant is free to evaluate, but is copied into the result.
-            self.budget.spend(value.heap_bytes() + separator.len())?;
-            if !call.is_distinct
-                || seen.insert((*group, GroupKey(vec![value.clone().into_owned()])))
+            if !call.is_distinct || seen.insert((*group, GroupKey(vec![self.copy(value.clone())?])))
             {
-                accumulators[*group].add(&value, separator)?;
+                self.accumulate(call, &value, (*seq, row), &mut accumulators[*group])?;
             }
         }
         Ok(accumulators)
+    }
+
+    /// Adds the value that a row contributes to an aggregate.
+    #[inline]
+    pub(super) fn accumulate(
+        &self,
+        call: &AggregateCall,
+        value: &Value,
+        (seq, row): (SeqId, &Row),
+        accumulator: &mut Accumulator,
+    ) -> Result<(), Error> {
+        let separator = call
+            .separator
+            .map(|id| self.eval(&self.exprs[id.0], seq, row))
+            .transpose()?;
+        let separator = match separator.as_deref() {
+            Some(Value::Text(text)) => text,
+            _ => "",
+        };
+        // A constant is free to evaluate, but is copied into the result.
+        self.budget.spend(value.heap_bytes() + separator.len())?;
+        accumulator.add(value, separator)
     }
 
     /// Returns the wire form of the element, or of the inner array, that a row adds to `array_agg`.
@@ -265,7 +272,7 @@ fn first_rows(rows: Vec<GroupedRow>) -> Rows {
     first
 }
 
-fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {
+pub(super) fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {
     let mut orders = order.iter().map(|term| term.compare(a, b));
     (orders.find(|order| order.is_ne())).unwrap_or(Ordering::Equal)
 }

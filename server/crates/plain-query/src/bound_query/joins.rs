@@ -76,8 +76,9 @@ impl BoundQuery<'_> {
             }
         };
         add(&own.on);
-        // A row that a later condition discards still keeps a left join from padding.
-        if own.kind == JoinKind::Inner {
+        // A row that a later condition discards still keeps a left join, or a later full join, from padding.
+        let last_full = self.block.last_full_join(self.block.sources.len());
+        if own.kind == JoinKind::Inner && last_full < Some(source) {
             (self.block.sources[source..].iter()).for_each(|later| add(&later.filter));
             add(&self.block.filter);
         }
@@ -101,6 +102,39 @@ impl BoundQuery<'_> {
             KeyPart::NeedsScan => Err(needs_planner("the key")),
         };
         self.join_keys[source - 1].iter().map(part).collect()
+    }
+
+    /// Returns the rows that a full join adds for the rows of its subquery that match none of `rows`.
+    pub fn unmatched_rows(
+        &self,
+        source: usize,
+        subquery: usize,
+        rows: &Rows,
+    ) -> Result<Rows, Error> {
+        let (own, candidates) = (&self.block.sources[source], self.subquery_rows(subquery));
+        let mut is_matched = vec![false; candidates.len()];
+        for (seq, row) in rows {
+            let mut joined = row.clone();
+            for index in self.subquery_candidates(source, subquery, *seq, row) {
+                self.budget.spend(candidates[index].memory_bytes())?;
+                joined.0.truncate(own.columns.start);
+                joined.0.extend_from_slice(&candidates[index].0);
+                is_matched[index] |= self.holds(&own.on, *seq, &joined)?;
+            }
+        }
+        let mut unmatched = Vec::new();
+        for (candidate, _) in candidates
+            .iter()
+            .zip(is_matched)
+            .filter(|(_, is_matched)| !is_matched)
+        {
+            let padding = std::iter::repeat_n(Value::Null, own.columns.start);
+            let row = Row(padding.chain(candidate.0.iter().cloned()).collect());
+            self.budget.spend(row.memory_bytes())?;
+            unmatched.push((SeqId::ZERO, row));
+        }
+        self.retain(&own.filter, &mut unmatched)?;
+        Ok(unmatched)
     }
 
     /// Joins `row` to each of a source's `candidates` that matches it, and appends the results to `joined`. Their memory is
@@ -138,7 +172,7 @@ impl BoundQuery<'_> {
             }
             row.0.truncate(source.columns.start);
         }
-        if source.kind == JoinKind::Left && !has_match {
+        if source.kind != JoinKind::Inner && !has_match {
             row.0.resize(source.columns.end, Value::Null);
             if self.holds(&source.filter, seq, &row)? {
                 keep(row)?;

@@ -1,6 +1,7 @@
 //! Passes outer values to a block's subqueries, and keeps their results. A subquery is identified by its index in the block.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Restriction, Row, TableDef};
@@ -76,7 +77,7 @@ impl<'a> BoundQuery<'a> {
             .unwrap_or_default()
     }
 
-    /// Returns the rows of a subquery that may match `row`. `source` is the subquery's position in the join order.
+    /// Returns the indexes of a subquery's rows that may match `row`. `source` is the subquery's position in the join order.
     #[must_use]
     pub fn subquery_candidates(
         &self,
@@ -84,7 +85,7 @@ impl<'a> BoundQuery<'a> {
         subquery: usize,
         seq: SeqId,
         row: &Row,
-    ) -> &[Row] {
+    ) -> Range<usize> {
         let rows = self.subquery_rows(subquery);
         match (
             &self.block.sources[source].key[..],
@@ -93,10 +94,10 @@ impl<'a> BoundQuery<'a> {
             ([(column, _)], Ok(Some(key))) => {
                 let start = rows.partition_point(|own| order(&own.0[*column], &key[0]).is_lt());
                 let end = rows.partition_point(|own| order(&own.0[*column], &key[0]).is_le());
-                &rows[start..end]
+                start..end
             }
-            (_, Ok(None)) => &[],
-            _ => rows,
+            (_, Ok(None)) => 0..0,
+            _ => 0..rows.len(),
         }
     }
 

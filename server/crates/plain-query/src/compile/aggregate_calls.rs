@@ -2,39 +2,29 @@
 
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Value};
-use kalam_sql::expr_tree::{Node, Ty, TypedNode, constant, simple_call};
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr};
+use kalam_model::{ColumnType, DeclaredType, Field};
+use kalam_sql::expr_tree::{Node, Origin, SqlType, simple_call};
+use sqlparser::ast::{self, SelectItem, SetExpr};
 
-use super::select_list::{TERMS_MAX, order_column};
-use super::{Compiler, Operand};
+use super::expressions::BoundValue;
+use super::select_list::{few, order_column};
+use super::{Calls, Compiler, Operand};
 use crate::aggregate::{Aggregate, AggregateSyntax};
 use crate::{AggregateCall, ExprId};
 
 impl Compiler<'_, '_> {
-    /// Returns the node that reads an aggregate's result, and whether that is a computed number.
-    pub(super) fn aggregate(&mut self, syntax: &AggregateSyntax<'_>) -> Option<(TypedNode, bool)> {
-        use Aggregate as A;
-        std::mem::take(&mut self.current.allows_aggregates).then_some(())?;
+    /// Compiles a call without OVER.
+    pub(super) fn aggregate(&mut self, syntax: &AggregateSyntax<'_>) -> Option<BoundValue> {
+        (self.current.allowed_calls >= Calls::Aggregates).then_some(())?;
         let captures = self.current.block.captures.len();
         let is_result = std::mem::take(&mut self.current.is_at_result_column);
-        let (argument, elements) = match syntax.function {
-            A::ArrayAgg => self.array_argument(syntax.argument.filter(|_| is_result)?)?,
-            _ => (self.aggregate_argument(syntax)?, Vec::new()),
-        };
-        if matches!(syntax.function, A::Min | A::Max)
-            && self.current.block.exprs[argument.id.0].enum_type.is_some()
-        {
-            return None;
-        }
-        let mut call = self.aggregate_call(syntax, argument)?;
-        call.elements = elements;
-        let data_type = syntax.function.result_type(argument.data_type)?;
-        let is_simple = matches!(syntax.function, A::Count | A::Min | A::Max)
-            || (syntax.function == A::Sum && data_type != DataType::Double);
-        if !is_simple || syntax.is_distinct || syntax.filter.is_some() {
-            self.beyond_simple()?;
-        }
-        self.current.allows_aggregates = true;
+        let (call, sql_type, column) =
+            self.allowing(Calls::None, |this| match syntax.function {
+                Aggregate::ArrayAgg => this.array_call(Some(syntax).filter(|_| is_result)?),
+                _ => this
+                    .aggregate_call(syntax)
+                    .map(|(call, sql_type)| (call, sql_type, None)),
+            })?;
         let block = &mut self.current.block;
         // An aggregate that reads only the columns of an outer query belongs to that query.
         let is_own = |node: &Node| matches!(node, Node::Column(_) | Node::Seq);
@@ -43,97 +33,124 @@ impl Compiler<'_, '_> {
         {
             return None;
         }
-        call.position = block.add_column();
-        let result = TypedNode {
-            node: Node::Column(call.position),
-            ty: Ty::Known(data_type),
-        };
-        block.grouping.get_or_insert_default().aggregates.push(call);
-        let is_computed_number = match syntax.function {
-            A::Min | A::Max => argument.is_computed_number,
-            A::Sum | A::Avg => true,
-            A::Count | A::BoolAnd | A::BoolOr | A::StringAgg | A::JsonAgg(_) | A::ArrayAgg => false,
-        };
-        Some((result, is_computed_number))
+        let position = block.add_column();
+        block
+            .grouping
+            .get_or_insert_default()
+            .aggregates
+            .push((call, position));
+        Some(BoundValue {
+            column,
+            ..BoundValue::new(Node::Column(position), sql_type)
+        })
     }
 
-    /// Compiles the argument of `array_agg`. For `ARRAY[…]`, returns its first element and all its elements.
-    fn array_argument(&mut self, argument: &ast::Expr) -> Option<(Operand, Vec<ExprId>)> {
-        let ast::Expr::Array(array) = argument else {
-            return Some((self.array_element(argument)?, Vec::new()));
-        };
-        let elements = array.elem.iter().map(|element| self.array_element(element));
-        let elements = elements.collect::<Option<Vec<_>>>()?;
-        let first = *elements.first()?;
-        let id = |element: &Operand| (element.data_type == first.data_type).then_some(element.id);
-        Some((first, elements.iter().map(id).collect::<Option<_>>()?))
-    }
-
-    /// Compiles an element that certainly has the same type in the planner.
-    fn array_element(&mut self, element: &ast::Expr) -> Option<Operand> {
-        let value = self.value(element)?;
-        let is_certain = matches!(value.data_type, DataType::Text | DataType::Bytes)
-            || (self.current.block.root(value.id).is_column()
-                && is_integer(value.data_type)
-                && !value.is_computed_number);
-        (is_certain && value.is_storable()).then_some(value)
-    }
-
-    fn aggregate_argument(&mut self, syntax: &AggregateSyntax<'_>) -> Option<Operand> {
-        let value = match (syntax.argument, syntax.function) {
-            (None, _) => Operand {
-                id: (self.current.block).add_expr(constant(Value::Boolean(true)), None),
-                data_type: DataType::Boolean,
-                holds_json: false,
-                is_interval: false,
-                is_computed_number: false,
-            },
-            (Some(argument), Aggregate::JsonAgg(conversion)) => {
-                self.value(&call(conversion, argument))?
-            }
-            (Some(argument), _) => {
-                // The planner rejects two aggregates that differ only in a cast.
-                if matches!(argument, ast::Expr::Cast { .. }) {
-                    self.beyond_simple()?;
-                }
-                self.value(argument)?
-            }
-        };
-        (value.is_storable() && (!syntax.is_distinct || value.is_groupable())).then_some(value)
-    }
-
-    /// Compiles the clauses of a call. Its position is not known yet.
-    fn aggregate_call(
+    /// Compiles the argument and the clauses of any aggregate but `array_agg`. Also returns the result type.
+    pub(super) fn aggregate_call(
         &mut self,
         syntax: &AggregateSyntax<'_>,
-        argument: Operand,
+    ) -> Option<(AggregateCall, SqlType)> {
+        let argument = match (syntax.argument, syntax.function) {
+            (None, _) => {
+                let boolean = SqlType::computed(DataType::Boolean, Origin::Plain);
+                let counted = BoundValue::new(Node::Constant(Value::Boolean(true)), boolean);
+                self.current.block.add_operand(counted)
+            }
+            (Some(argument), Aggregate::JsonAgg(conversion)) => {
+                let call =
+                    kalam_sql::call(ast::Ident::new(conversion).into(), vec![argument.clone()]);
+                self.value(&ast::Expr::Function(call))?
+            }
+            (Some(argument), Aggregate::Count)
+                if let Some(row) = self.current.names.whole_row(argument) =>
+            {
+                self.current.block.add_operand(row)
+            }
+            (Some(argument), _) => self.value(argument)?,
+        };
+        let own = &argument.sql_type;
+        (!own.is_literal_decimal() && (!syntax.is_distinct || own.is_groupable())).then_some(())?;
+        Some((
+            self.with_clauses(syntax, argument.id)?,
+            syntax.function.result_type(own)?,
+        ))
+    }
+
+    /// Compiles `array_agg`, whose argument may be `ARRAY[…]`. Also returns its type and its result column.
+    fn array_call(
+        &mut self,
+        syntax: &AggregateSyntax<'_>,
+    ) -> Option<(AggregateCall, SqlType, Option<Field>)> {
+        let (written, is_nested) = match syntax.argument? {
+            ast::Expr::Array(array) => (&array.elem[..], true),
+            only => (std::slice::from_ref(only), false),
+        };
+        let elements = written.iter().map(|element| self.array_element(element));
+        let elements = elements.collect::<Option<Vec<_>>>()?;
+        let (first, data_type) = elements.first()?;
+        let mut call = self.with_clauses(syntax, first.id)?;
+        let mut declared = DeclaredType::array_of(*data_type);
+        if is_nested {
+            let id =
+                |(element, own): &(Operand, DataType)| (own == data_type).then_some(element.id);
+            call.elements = elements.iter().map(id).collect::<Option<_>>()?;
+            declared = DeclaredType::array_of(ColumnType::declared(DataType::Json, declared));
+        }
+        self.has_client_values = true;
+        let field = Field {
+            name: String::new(),
+            data_type: DataType::Json,
+            index: 0,
+            flags: Vec::new(),
+            declared: Some(declared),
+        };
+        Some((
+            call,
+            syntax.function.result_type(&first.sql_type)?,
+            Some(field),
+        ))
+    }
+
+    /// Compiles an element that certainly has the same type in the planner, and returns it with that type.
+    fn array_element(&mut self, element: &ast::Expr) -> Option<(Operand, DataType)> {
+        let value = self.value(element)?;
+        let data_type = match value.sql_type {
+            SqlType::Char | SqlType::Enum(_) => DataType::Text,
+            SqlType::Stored(own @ (DataType::Text | DataType::Bytes), _) => own,
+            SqlType::Stored(own, _) if is_integer(own) && value.column.is_some() => own,
+            _ => return None,
+        };
+        Some((value, data_type))
+    }
+
+    fn with_clauses(
+        &mut self,
+        syntax: &AggregateSyntax<'_>,
+        argument: ExprId,
     ) -> Option<AggregateCall> {
         let mut separator = None;
         if let Some(text) = syntax.separator {
-            let Operand { id, data_type, .. } = self.value(text)?;
+            let id = self.value(text)?.id;
+            let root = self.current.block.root(id);
             // The planner supports only a constant.
-            let is_supported =
-                data_type == DataType::Text && !self.current.block.root(id).reads_row();
-            separator = Some(is_supported.then_some(id)?);
+            separator =
+                Some((root.ty.known() == Some(DataType::Text) && !root.reads_row()).then_some(id)?);
         }
         let (mut order, mut order_values) = (Vec::new(), Vec::new());
-        for term in Some(syntax.order_by).filter(|terms| terms.len() <= TERMS_MAX)? {
+        for term in few(syntax.order_by)? {
             order.push(order_column(term, order.len())?);
-            let value = self
-                .term_value(&term.expr)
-                .filter(|own| own.is_sortable())?;
-            order_values.push(self.sort_key(value.id, &term.expr)?);
+            let value = self.term_value(&term.expr)?;
+            order_values.push(self.current.block.sort_key(&value, &term.expr)?);
         }
         Some(AggregateCall {
             function: syntax.function,
-            argument: argument.id,
+            argument,
             elements: Vec::new(),
             separator,
             is_distinct: syntax.is_distinct,
             order,
             order_values,
             filter: (syntax.filter).map_or(Some(Vec::new()), |filter| self.condition(filter))?,
-            position: 0,
         })
     }
 }
@@ -162,23 +179,4 @@ fn is_json_aggregate(expr: &ast::Expr) -> bool {
         _ => AggregateSyntax::of(expr)
             .is_some_and(|call| matches!(call.function, Aggregate::JsonAgg(_))),
     }
-}
-
-fn call(name: &str, argument: &ast::Expr) -> ast::Expr {
-    ast::Expr::Function(ast::Function {
-        name: vec![ast::Ident::new(name)].into(),
-        uses_odbc_syntax: false,
-        parameters: FunctionArguments::None,
-        args: FunctionArguments::List(ast::FunctionArgumentList {
-            duplicate_treatment: None,
-            args: vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(
-                argument.clone(),
-            ))],
-            clauses: Vec::new(),
-        }),
-        filter: None,
-        null_treatment: None,
-        over: None,
-        within_group: Vec::new(),
-    })
 }

@@ -7,13 +7,13 @@ use std::mem::{replace, take};
 use std::rc::Rc;
 
 use kalam_link_core::Value;
-use kalam_model::{Field, ViewDef};
+use kalam_model::ViewDef;
 use kalam_sql::expr_tree::{Node, constant};
 use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::names::{SourceColumn, SourceNames, full_name};
-use super::{Compiler, Operand, PendingBlock};
+use super::{Compiler, Naming, Output, PendingBlock};
 use crate::{Formula, Relation, SubqueryKind};
 
 /// A query in FROM.
@@ -64,13 +64,14 @@ impl<'t> Compiler<'_, 't> {
         }
     }
 
-    fn view(&mut self, view: &'t ViewDef, inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
+    fn view(&mut self, view: &'t ViewDef, mut inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
+        inner.has_written_names = true;
         let outer = (take(&mut self.ctes), self.view.replace(view));
         let compile = |this: &mut Self| this.query(&*kalam_sql::parse_query(&view.query).ok()?);
         let mut inner = self.inner_block(inner, compile)?;
         (self.ctes, self.view) = outer;
-        for ((field, _), name) in inner.outputs.iter_mut().zip(&view.columns) {
-            field.name.clone_from(name);
+        for (output, name) in inner.outputs.iter_mut().zip(&view.columns) {
+            (output.field.name, output.naming) = (name.clone(), Naming::Certain);
         }
         Some(inner)
     }
@@ -94,17 +95,16 @@ impl<'t> Compiler<'_, 't> {
         for operand in &operands {
             let (parts, mut inner) = (QueryParts::of_operand(operand)?, PendingBlock::default());
             inner.block.may_scan = self.current.block.may_scan;
+            inner.has_written_names = self.current.has_written_names;
             let inner = self.inner_block(inner, |this| this.query_parts(parts))?;
             let own = self.add_source_subquery(inner)?;
             if columns.is_empty() {
                 columns = own;
                 continue;
             }
-            let data_type = |column: &SourceColumn| column.field.data_type;
-            (columns.iter().map(data_type).eq(own.iter().map(data_type))).then_some(())?;
+            (columns.len() == own.len()).then_some(())?;
             for (column, other) in columns.iter_mut().zip(own) {
-                column.is_computed_number |= other.is_computed_number;
-                column.field.set_enum_type(other.field.enum_type());
+                column.unite(&other)?;
             }
         }
         let (current, relation) = (&mut self.current, Relation::Union(operands.len()));
@@ -112,18 +112,16 @@ impl<'t> Compiler<'_, 't> {
         current.names.visible = 0..1;
         current.wildcard(&[])?;
         if is_distinct {
-            self.distinct_outputs()?;
+            self.distinct_outputs(&[])?;
         }
-        self.order_by(query.order_by, &[])
+        self.order_by(query.order_by, &[]).map(drop)
     }
 
     /// Adds a block to the subqueries of the current one, and returns its columns.
     fn add_source_subquery(&mut self, inner: PendingBlock<'t>) -> Option<Vec<SourceColumn>> {
         let PendingBlock { block, outputs, .. } = self.finish(inner)?;
         (self.current.block).add_subquery(block, SubqueryKind::Source);
-        let column = |(field, output): (Field, Operand)| {
-            source_column(Node::Column(field.index), field, output)
-        };
+        let column = |output: Output| source_column(Node::Column(output.field.index), output);
         outputs.into_iter().map(column).collect()
     }
 }
@@ -137,6 +135,9 @@ impl<'t> PendingBlock<'t> {
         kind: JoinKind,
     ) -> Option<()> {
         let (index, width) = (self.names.sources.len(), columns.len());
+        for earlier in &mut self.names.sources {
+            earlier.is_optional |= kind == JoinKind::Full;
+        }
         self.names.add(derived_names(qualifier, columns, kind))?;
         self.place_source(index, relation, width, kind);
         Some(())
@@ -149,9 +150,7 @@ impl<'t> PendingBlock<'t> {
         let has_computed_columns = block.sources.last().map(|last| last.columns.end)
             != Some(block.width)
             || !block.outputs.iter().all(|id| block.root(*id).is_column());
-        block.grouping.is_none()
-            && block.row_number.is_none()
-            && block.distinct.is_empty()
+        !block.combines_rows()
             && block.order.is_empty()
             && !block.is_limited()
             && (is_only_source || (!has_computed_columns && block.width > 0))
@@ -171,26 +170,49 @@ impl<'t> PendingBlock<'t> {
             *value = replaced.captures[position].1.clone();
         }
         let mut columns = Vec::with_capacity(outputs.len());
-        for (field, output) in outputs {
-            let root = &mut block.exprs[output.id.0].root;
+        for output in outputs {
+            let id = output.value.id;
+            let root = &mut block.exprs[id.0].root;
             let node = if root.is_column() {
                 // The column is read only if this block refers to it.
                 replace(root, constant(Value::Null)).node
             } else {
-                Node::Column(block.add_computed(Formula::Expr(output.id)))
+                Node::Column(block.add_computed(Formula::Expr(id)))
             };
-            columns.push(source_column(node, field, output)?);
+            columns.push(source_column(node, output)?);
         }
         self.names
             .add(derived_names(qualifier, columns, JoinKind::Inner))
     }
 }
 
-fn source_column(node: Node, field: Field, output: Operand) -> Option<SourceColumn> {
-    output.is_storable().then_some(SourceColumn {
+impl SourceColumn {
+    /// Widens a column of a UNION, so that it also describes the values of another operand.
+    fn unite(&mut self, other: &Self) -> Option<()> {
+        self.sql_type = self.sql_type.union(&other.sql_type)?;
+        let field = &mut self.field;
+        field.flags.retain(|flag| other.field.flags.contains(flag));
+        if field.declared != other.field.declared {
+            field.declared = self.sql_type.in_result().1;
+        }
+        (field.data_type == other.field.data_type).then_some(())
+    }
+}
+
+fn source_column(
+    node: Node,
+    Output {
         field,
+        value,
+        naming,
+    }: Output,
+) -> Option<SourceColumn> {
+    // The planner's type of such a decimal depends on where it is used.
+    (!value.sql_type.is_literal_decimal()).then_some(SourceColumn {
+        field,
+        naming,
         node,
-        is_computed_number: output.is_computed_number,
+        sql_type: value.sql_type,
     })
 }
 
@@ -204,7 +226,7 @@ fn derived_names<'t>(
         qualifier,
         columns,
         offset: 0,
-        is_optional: kind == JoinKind::Left,
+        is_optional: kind != JoinKind::Inner,
         is_scalar: false,
     }
 }

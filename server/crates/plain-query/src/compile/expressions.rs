@@ -1,52 +1,68 @@
-//! Compiles the expressions of a block. Their aggregates and subqueries become computed columns.
+//! Compiles the expressions of a block. Their aggregates, window functions and subqueries become computed columns.
 
 use std::ops::ControlFlow;
 
-use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
+use kalam_functions::library;
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::DataType;
+use kalam_model::Field;
 use kalam_sql::expr_tree::{
-    Arithmetic, Node, OnFailure, ResolvedOperands, Ty, TypedNode, cast_to, conjuncts,
-    enum_position, negate,
+    Node, Origin, ResolvedOperand, SqlType, TypedNode, compile_operand, conjuncts, negate,
+    simple_call,
 };
-use kalam_sql::{ColumnScope, compile, walk};
+use kalam_sql::{ColumnScope, walk};
 use sqlparser::ast::{self, Visitor};
 
 use super::aggregate_calls::is_json_aggregate_or_default;
 use super::names::reference;
-use super::set_functions::is_row_number;
-use super::{Compiler, PendingBlock};
+use super::{Calls, Compiler, Output, PendingBlock};
 use crate::aggregate::AggregateSyntax;
 use crate::{Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind};
 
 const EXPRESSION: &str = "one of the expressions";
 
-/// A compiled expression whose type is certain, with the properties that limit its use.
-#[derive(Clone, Copy)]
+/// A value whose names are resolved.
+pub(super) struct BoundValue {
+    pub node: TypedNode,
+    pub sql_type: SqlType,
+    /// The column whose values it has, which gives a result column its flags and its declared type.
+    pub column: Option<Field>,
+}
+
+/// A [`BoundValue`] that has been added to the expressions of a block.
+#[derive(Clone)]
 pub(super) struct Operand {
     pub id: ExprId,
-    pub data_type: DataType,
-    /// Whether it is JSON, even if its type is TEXT.
-    pub holds_json: bool,
-    /// Whether it is an interval in the form that clients receive, whose order is not that of the intervals.
-    pub is_interval: bool,
-    /// Whether it may be a decimal in PostgreSQL, as a sum is. The planner divides and rounds such a number as a decimal,
-    /// which the evaluator can do only within the expression that computes the number.
-    pub is_computed_number: bool,
+    pub sql_type: SqlType,
+    pub column: Option<Field>,
+}
+
+impl BoundValue {
+    pub const fn new(node: Node, sql_type: SqlType) -> Self {
+        Self {
+            node: TypedNode {
+                node,
+                ty: sql_type.ty(),
+            },
+            sql_type,
+            column: None,
+        }
+    }
 }
 
 impl Operand {
-    pub const fn is_sortable(self) -> bool {
-        !self.holds_json && !self.is_interval && !matches!(self.data_type, DataType::Embedding(_))
-    }
-
-    /// Returns whether equal values are identical, so that any of them can stand for its group.
-    pub const fn is_groupable(self) -> bool {
-        self.is_sortable() && !matches!(self.data_type, DataType::Float | DataType::Double)
-    }
-
-    /// Returns whether its type tells another expression how to treat it.
-    pub fn is_storable(self) -> bool {
-        !self.is_interval && (!self.holds_json || self.data_type.value_type() == DataType::Json)
+    /// Returns a computed column that has one of the operand's values, or NULL.
+    pub fn selected_by(self, node: Node) -> Option<BoundValue> {
+        let column = self.column.map(|column| Field {
+            name: String::new(),
+            flags: Vec::new(),
+            ..column
+        });
+        // The planner's type of such a decimal depends on where it is used.
+        (!self.sql_type.is_literal_decimal()).then(|| BoundValue {
+            column,
+            ..BoundValue::new(node, self.sql_type)
+        })
     }
 }
 
@@ -56,10 +72,28 @@ impl Block {
             ast: ast.filter(|_| !root.is_column()).cloned().map(Box::new),
             root,
             is_condition: false,
-            is_interval: false,
-            enum_type: None,
         });
         ExprId(self.exprs.len() - 1)
+    }
+
+    /// Adds a value that has no parameters.
+    pub(super) fn add_operand(&mut self, value: BoundValue) -> Operand {
+        Operand {
+            id: self.add_expr(value.node, None),
+            sql_type: value.sql_type,
+            column: value.column,
+        }
+    }
+
+    /// Returns the expression by which a value is sorted, such as the position of an enum's label.
+    pub(super) fn sort_key(&mut self, value: &Operand, ast: &ast::Expr) -> Option<ExprId> {
+        value.sql_type.is_sortable().then_some(())?;
+        Some(
+            match value.sql_type.sort_key(self.root(value.id), ast).ok()? {
+                Some(key) => self.add_expr(key, Some(ast)),
+                None => value.id,
+            },
+        )
     }
 
     /// Adds a subquery, and returns its index.
@@ -106,7 +140,7 @@ impl Compiler<'_, '_> {
     pub(super) fn condition(&mut self, condition: &ast::Expr) -> Option<Vec<ExprId>> {
         let compile = |ast: &ast::Expr| {
             self.blame(EXPRESSION, Some(ast), |this| {
-                let (id, ..) = this.expr(ast)?;
+                let id = this.expr(ast)?.id;
                 let compiled = &mut this.current.block.exprs[id.0];
                 compiled.is_condition = true;
                 compiled.root.ty.may_be_boolean().then_some(id)
@@ -115,86 +149,55 @@ impl Compiler<'_, '_> {
         conjuncts(condition).into_iter().map(compile).collect()
     }
 
-    /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
-    /// where the result is used.
+    /// Compiles an expression whose type is certain.
     pub(super) fn value(&mut self, ast: &ast::Expr) -> Option<Operand> {
-        self.blame(EXPRESSION, Some(ast), |this| this.operand(ast))
-    }
-
-    fn operand(&mut self, ast: &ast::Expr) -> Option<Operand> {
-        let (id, holds_json, reads_computed_number) = self.expr(ast)?;
-        let root = &mut self.current.block.exprs[id.0].root;
-        // Other choices between JSON and a string have the type TEXT.
-        if holds_json
-            && root.ty.known() == Some(DataType::Text)
-            && is_json_aggregate_or_default(ast)
-        {
-            *root = cast_to(root.clone(), DataType::Json, OnFailure::Error, ast).ok()?;
-        }
-        let data_type = root.ty.known();
-        let data_type = data_type.filter(|own| root.is_column() || !is_decimal(*own))?;
-        let computes_number = !root.is_column()
-            && (!is_integer(data_type) || root.contains(&|node| matches!(node, Node::Shared(_))));
-        Some(Operand {
-            id,
-            data_type,
-            holds_json,
-            is_interval: self.current.block.exprs[id.0].is_interval,
-            is_computed_number: is_numeric(data_type) && (reads_computed_number || computes_number),
+        self.blame(EXPRESSION, Some(ast), |this| {
+            let mut value = this.expr(ast)?;
+            let root = &mut this.current.block.exprs[value.id.0].root;
+            // Clients receive other choices between JSON values as TEXT.
+            if value.sql_type == SqlType::JsonText && is_json_aggregate_or_default(ast) {
+                *root = value.sql_type.to_json_argument(root.clone(), ast).ok()?;
+                value.sql_type = SqlType::computed(DataType::Json, Origin::Plain);
+            }
+            root.ty.known().map(|_| value)
         })
     }
 
-    /// Returns the expression by which a value is sorted, which for an enum is its position.
-    pub(super) fn sort_key(&mut self, value: ExprId, ast: &ast::Expr) -> Option<ExprId> {
-        let compiled = &self.current.block.exprs[value.0];
-        let Some(of) = &compiled.enum_type else {
-            return Some(value);
-        };
-        // A live query learns from the planner that its clients cannot sort the rows.
-        self.beyond_simple()?;
-        let position = enum_position(compiled.root.clone(), of, ast).ok()?;
-        Some(self.current.block.add_expr(position, Some(ast)))
-    }
-
-    /// Compiles any expression. Also returns whether it holds JSON, and whether it reads a computed number.
-    pub(super) fn expr(&mut self, ast: &ast::Expr) -> Option<(ExprId, bool, bool)> {
-        let (mut resolved, mut reads_computed_number) = (Vec::new(), false);
-        let (mut enums, mut chars) = (Vec::new(), Vec::new());
-        for operand in unresolved_operands(ast) {
-            let (value, is_computed_number) = match reference(&operand) {
-                Some(parts) => self.column(&parts).or_else(|| {
-                    self.beyond_simple()?;
-                    Some((self.current.names.whole_row(&operand)?, false))
-                })?,
-                None => self.computed_column(&operand)?,
-            };
-            reads_computed_number |= is_computed_number;
-            enums.extend(self.operand_enum.take().map(|of| (operand.clone(), of)));
-            if std::mem::take(&mut self.is_operand_char) && reference(&operand).is_some() {
-                chars.push(operand.clone());
-            }
-            resolved.push((operand, value));
+    /// Compiles any expression.
+    pub(super) fn expr(&mut self, mut ast: &ast::Expr) -> Option<Operand> {
+        while let ast::Expr::Nested(inner) = ast {
+            ast = inner;
         }
-        let expr = compile(
-            ast,
-            &ColumnScope::Resolved(&ResolvedOperands(resolved, enums, chars)),
-        )
-        .ok()?;
-        if expr.is_volatile()
-            || expr.root.contains(&planner_rejects)
-            || (reads_computed_number && expr.root.contains(&may_divide_or_round))
-        {
+        // The planner has other types for such a list than for an array column.
+        if let ast::Expr::Array(_) = ast {
             return None;
         }
-        let is_interval = expr.returns_interval();
-        let id = self.current.block.add_expr(expr.root, Some(ast));
-        self.current.block.exprs[id.0].is_interval = is_interval;
-        self.current.block.exprs[id.0].enum_type = expr.enum_type;
-        Some((id, expr.holds_json, reads_computed_number))
+        if is_operand(ast) {
+            let value = self.operand(ast)?;
+            return Some(self.current.block.add_operand(value));
+        }
+        let mut resolved = Vec::new();
+        for (ast, may_be_row) in unresolved_operands(ast) {
+            let whole_row = may_be_row
+                .then(|| self.current.names.whole_row(&ast))
+                .flatten();
+            let BoundValue { node, sql_type, .. } = whole_row.or_else(|| self.operand(&ast))?;
+            resolved.push(ResolvedOperand {
+                ast,
+                value: node,
+                sql_type,
+            });
+        }
+        let expr = compile_operand(ast, &ColumnScope::Resolved(&resolved)).ok()?;
+        (!expr.is_volatile()).then(|| Operand {
+            id: self.current.block.add_expr(expr.root, Some(ast)),
+            sql_type: expr.sql_type,
+            column: None,
+        })
     }
 
-    /// Compiles a subquery or an aggregate. Returns the node that reads it, and whether it is a computed number.
-    fn computed_column(&mut self, ast: &ast::Expr) -> Option<(TypedNode, bool)> {
+    /// Resolves a column, or compiles a subquery, an aggregate or a window function.
+    fn operand(&mut self, ast: &ast::Expr) -> Option<BoundValue> {
         let (query, kind, is_negated) = match ast {
             ast::Expr::Subquery(query) => (query, SubqueryKind::Scalar, false),
             ast::Expr::Exists { subquery, negated } => (subquery, SubqueryKind::Exists, *negated),
@@ -203,18 +206,23 @@ impl Compiler<'_, '_> {
                 subquery,
                 negated,
             } => {
-                let operand = self.value(expr).filter(|operand| operand.is_groupable())?;
+                // Subqueries run before the window functions.
+                let operand = self.allowing(Calls::Aggregates, |this| this.value(expr))?;
+                operand.sql_type.is_groupable().then_some(())?;
                 (subquery, SubqueryKind::In(operand.id), *negated)
             }
-            _ if is_row_number(ast) => return Some((self.row_number()?, false)),
-            _ => return self.aggregate(&AggregateSyntax::of(ast)?),
+            ast::Expr::Function(call) if call.over.is_some() => return self.window_call(call),
+            ast::Expr::Function(call) => return self.aggregate(&AggregateSyntax::of_call(call)?),
+            _ => return self.column(&reference(ast)?),
         };
-        let (value, is_computed_number) = self.subquery(query, kind)?;
-        let value = if is_negated { negate(value) } else { value };
-        Some((value, is_computed_number))
+        let mut value = self.subquery(query, kind)?;
+        if is_negated {
+            value.node = negate(value.node);
+        }
+        Some(value)
     }
 
-    fn subquery(&mut self, query: &ast::Query, kind: SubqueryKind) -> Option<(TypedNode, bool)> {
+    fn subquery(&mut self, query: &ast::Query, kind: SubqueryKind) -> Option<BoundValue> {
         let mut inner = PendingBlock::default();
         // For IN, the planner may look up the subquery's rows by the values of the outer query.
         inner.block.may_scan = !matches!(kind, SubqueryKind::In(_));
@@ -222,56 +230,68 @@ impl Compiler<'_, '_> {
         let inner = self.inner_block(inner, |this| this.query(query))?;
         let inner = self.finish(inner)?;
         let block = &mut self.current.block;
-        let (data_type, is_computed_number) = match (kind, &inner.outputs[..]) {
-            (SubqueryKind::Exists, _) => (DataType::Boolean, false),
-            (SubqueryKind::Scalar, [(_, output)]) if output.is_storable() => {
-                self.operand_enum = inner.outputs[0].0.enum_type().cloned();
-                (output.data_type, output.is_computed_number)
-            }
-            (SubqueryKind::In(operand), [(_, output)]) if output.is_groupable() => {
-                let types = [block.root(operand).ty.known()?, output.data_type];
-                let are_comparable = types[0] == types[1] || types.into_iter().all(is_integer);
-                are_comparable.then_some((DataType::Boolean, false))?
+        let node = block.add_subquery_value(inner.block, kind);
+        match (kind, &inner.outputs[..]) {
+            (SubqueryKind::Exists, _) => {}
+            (SubqueryKind::Scalar, [only]) => return only.value.clone().selected_by(node),
+            (SubqueryKind::In(operand), [Output { value, .. }])
+                if value.sql_type.is_groupable() =>
+            {
+                let types = [
+                    block.root(operand).ty.known()?,
+                    value.sql_type.ty().known()?,
+                ];
+                (types[0] == types[1] || types.into_iter().all(is_integer)).then_some(())?;
             }
             _ => return None,
-        };
-        let node = block.add_subquery_value(inner.block, kind);
-        let ty = match kind {
-            SubqueryKind::Scalar => {
-                Ty::of_declared(data_type, inner.outputs[0].0.declared.as_ref())
-            }
-            _ => Ty::Known(data_type),
-        };
-        Some((TypedNode { node, ty }, is_computed_number))
+        }
+        Some(BoundValue::new(
+            node,
+            SqlType::computed(DataType::Boolean, Origin::Plain),
+        ))
     }
 }
 
-/// Returns the distinct column references, aggregates and subqueries of an expression, apart from those inside the last
-/// two.
-fn unresolved_operands(ast: &ast::Expr) -> Vec<ast::Expr> {
+/// Returns whether the meaning of an expression depends on the surrounding query.
+fn is_operand(expr: &ast::Expr) -> bool {
+    use ast::Expr as E;
+    match expr {
+        E::Identifier(_) | E::CompoundIdentifier(_) => true,
+        E::Subquery(_) | E::Exists { .. } | E::InSubquery { .. } => true,
+        E::Function(call) => call.over.is_some() || AggregateSyntax::of_call(call).is_some(),
+        _ => false,
+    }
+}
+
+/// Returns the distinct [operands](is_operand) of an expression, apart from those inside other operands. Each comes with
+/// whether it is only passed to functions that accept a whole row.
+fn unresolved_operands(ast: &ast::Expr) -> Vec<(ast::Expr, bool)> {
     #[derive(Default)]
     struct Operands {
-        found: Vec<ast::Expr>,
+        found: Vec<(ast::Expr, bool)>,
         /// The depth inside the operand that was found last.
         depth: usize,
+        /// Whether the next expression is the argument of a function that accepts a whole row.
+        is_at_row: bool,
     }
+
     impl Visitor for Operands {
         type Break = ();
 
         fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
-            use ast::Expr as E;
-            let is_operand = || match expr {
-                E::Identifier(_) | E::CompoundIdentifier(_) => true,
-                E::Subquery(_) | E::Exists { .. } | E::InSubquery { .. } => true,
-                _ => AggregateSyntax::of(expr).is_some() || is_row_number(expr),
-            };
+            let is_at_row = std::mem::take(&mut self.is_at_row);
             if self.depth > 0 {
                 self.depth += 1;
-            } else if is_operand() {
+            } else if is_operand(expr) {
                 self.depth = 1;
-                if !self.found.contains(expr) {
-                    self.found.push(expr.clone());
+                match self.found.iter_mut().find(|(own, _)| own == expr) {
+                    Some((_, may_be_row)) => *may_be_row &= is_at_row,
+                    None => self.found.push((expr.clone(), is_at_row)),
                 }
+            } else if let ast::Expr::Function(call) = expr
+                && let Some((name, _)) = simple_call(call)
+            {
+                self.is_at_row = library::find(&name).is_some_and(library::Function::takes_rows);
             }
             if self.found.len() > OPERANDS_MAX {
                 return ControlFlow::Break(());
@@ -284,25 +304,10 @@ fn unresolved_operands(ast: &ast::Expr) -> Vec<ast::Expr> {
             ControlFlow::Continue(())
         }
     }
+
     /// Each node is compared with each operand. The compiler rejects the operands that are left out.
     const OPERANDS_MAX: usize = 128;
     let mut operands = Operands::default();
     let _ = walk::visit(ast, &mut operands);
     operands.found
-}
-
-/// Returns whether the planner would reject a node. It is then rejected here too, so that a query does not start
-/// failing once its table is large enough to need the planner.
-fn planner_rejects(node: &Node) -> bool {
-    matches!(node, Node::Like { operands, escape, .. }
-        if *escape != '\\' && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. }))
-}
-
-fn may_divide_or_round(node: &Node) -> bool {
-    match node {
-        Node::Shared(call) => !call.function.takes_rows(),
-        Node::Cast { target, .. } => *target != DataType::Json,
-        Node::Arithmetic { operator, .. } => *operator == Arithmetic::Divide,
-        _ => false,
-    }
 }

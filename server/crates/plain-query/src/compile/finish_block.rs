@@ -6,38 +6,37 @@ use std::collections::BTreeSet;
 use kalam_model::{OrderColumn, TableKind};
 use kalam_sql::expr_tree::{Node, TypedNode};
 
-use super::{Compiler, PendingBlock, Shapes};
+use super::{Compiler, PendingBlock, grouping};
 use crate::{Block, ExprId, Formula, Relation, Source, Stage, SubqueryKind};
 
 impl<'t> Compiler<'_, 't> {
     pub(super) fn finish(&mut self, mut pending: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
+        self.blame("a column that is not grouped", None, |this| {
+            grouping::is_valid(&pending.block, &this.tables).then_some(())
+        })?;
         pending.break_ties();
-        self.choose_join_keys(&mut pending)?;
+        self.choose_join_keys(&mut pending.block);
         let block = &mut pending.block;
-        (block.row_number.is_none() || block.grouping.is_none()).then_some(())?;
         block.schedule_values();
         self.list_columns(block);
         // The planner may look up the rows of the first table by the values of a subquery.
         block.may_scan &= block.filter.is_empty();
-        self.blame("a subquery that reads an ungrouped column", None, |this| {
-            this.reads_only_grouped_columns(block).then_some(())
-        })?;
         // The planner can use a vector index.
-        let is_nearest = self.shapes == Shapes::All
-            && block.nearest_column().is_some()
+        let is_nearest = block.nearest_column().is_some()
+            && !self.is_simple(block)
             && !block.filters_table_by_function();
         self.blame("a vector search in a nested query", None, |_| {
             (!is_nearest).then_some(pending)
         })
     }
 
-    fn choose_join_keys(&self, pending: &mut PendingBlock<'t>) -> Option<()> {
+    fn choose_join_keys(&self, block: &mut Block) {
         let Block {
             sources,
             exprs,
             subqueries,
             ..
-        } = &mut pending.block;
+        } = block;
         for source in &mut sources[1..] {
             let keys: Vec<Vec<_>> = match source.relation {
                 Relation::Table(table) if self.tables[table].def.kind != TableKind::Stream => {
@@ -59,11 +58,9 @@ impl<'t> Compiler<'_, 't> {
                 source.key_values(|id| &exprs[id.0].root).is_some()
             };
             if !keys.into_iter().any(is_known) {
-                self.beyond_simple()?;
                 source.key.clear();
             }
         }
-        Some(())
     }
 
     /// Records the columns that a block reads from its tables, and counts its expression nodes.
@@ -92,32 +89,6 @@ impl<'t> Compiler<'_, 't> {
                 self.columns[table] = own.collect();
             }
         }
-    }
-
-    /// Returns whether the subqueries that run after grouping read only values that are constant in a group. The planner
-    /// checks this for other expressions, but for a subquery only when it rewrites the subquery as a join.
-    fn reads_only_grouped_columns(&self, block: &Block) -> bool {
-        let Some(grouping) = &block.grouping else {
-            return true;
-        };
-        let is_key = |position| (grouping.keys.iter()).any(|id| block.root(*id).is_at(position));
-        let has_grouped_key = |(table, start): (usize, usize)| {
-            let def = self.tables[table].def;
-            def.kind != TableKind::Stream && def.key_indexes().all(|column| is_key(start + column))
-        };
-        let is_constant = |value: &TypedNode| match value.node {
-            Node::Column(position) => {
-                is_key(position) || block.table_at(position).is_some_and(has_grouped_key)
-            }
-            Node::Seq => block.table_at(0).is_some_and(has_grouped_key),
-            _ => true,
-        };
-        (block.computed.iter()).all(|value| match (value.formula, value.stage) {
-            (Formula::Subquery(index), Some(Stage::Sort | Stage::Output)) => {
-                block.captured_by(index).all(is_constant)
-            }
-            _ => true,
-        })
     }
 }
 
@@ -152,7 +123,7 @@ impl Block {
     }
 
     /// Returns the nodes that read the outer values of a subquery.
-    fn captured_by(&self, subquery: usize) -> impl Iterator<Item = &TypedNode> {
+    pub(super) fn captured_by(&self, subquery: usize) -> impl Iterator<Item = &TypedNode> {
         (self.subqueries[subquery].block.captures.iter()).map(|(_, value)| value)
     }
 
@@ -163,9 +134,15 @@ impl Block {
         }
         let (mut grouped, mut sorted) = (Vec::new(), self.distinct.clone());
         sorted.extend(self.order_values.iter().map(|(_, value)| *value));
+        sorted.extend(self.windows.iter().flat_map(|call| call.inputs()));
         if let Some(grouping) = &self.grouping {
             grouped.extend(&grouping.keys);
-            grouped.extend(grouping.aggregates.iter().flat_map(|call| call.inputs()));
+            grouped.extend(
+                grouping
+                    .aggregates
+                    .iter()
+                    .flat_map(|(call, _)| call.inputs()),
+            );
             sorted.extend(&grouping.having);
         }
         for (stage, exprs) in [

@@ -4,17 +4,17 @@ use std::ops::Range;
 
 use kalam_link_core::value::FieldFlag;
 use kalam_model::{Field, TableDef};
-use kalam_sql::expr_tree::{Node, conjuncts};
+use kalam_sql::expr_tree::conjuncts;
 use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
 use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::text_search_call::with_score_column;
-use kalam_sql::walk;
+use kalam_sql::{RELATIONS_MAX, walk};
 use sqlparser::ast::{self, TableFactor};
 
 use super::derived_tables::Derived;
-use super::join_order::{join_order, listed_columns, listed_in_projection};
+use super::join_order::{is_good_as_written, join_order, listed_columns, listed_in_projection};
 use super::names::{SourceColumn, SourceNames, full_name};
-use super::{Compiler, Cte, PendingBlock, PlainRelation, Shapes};
+use super::{Compiler, Cte, JoinOrder, PendingBlock, PlainRelation};
 use crate::{Block, ExprId, Relation, Source};
 
 /// The maximum number of sources whose order is chosen, which takes quadratic time.
@@ -29,6 +29,8 @@ struct FromItem<'q> {
     on: Option<&'q ast::Expr>,
     /// The condition of the join instead of `on`, if it has a subquery.
     on_with_subquery: Option<&'q ast::Expr>,
+    /// Whether all its rows are read first, as a full join needs for its own item and for the first.
+    is_buffered: bool,
     /// The items that the condition can refer to. A comma hides the earlier ones.
     visible: Range<usize>,
 }
@@ -39,8 +41,8 @@ enum Target<'q, 't> {
     Table(usize),
     Derived(Derived<'q, 't>),
     Function(SetFunctionCall<'q>),
-    /// The item's rows that satisfy a join condition with a subquery.
-    Filtered(&'q ast::Expr),
+    /// The item as a subquery, which checks the join's condition if that has a subquery.
+    Wrapped,
 }
 
 impl<'q> FromItem<'q> {
@@ -62,6 +64,7 @@ impl<'q> FromItem<'q> {
             kind,
             on: on.filter(|_| on_with_subquery.is_none()),
             on_with_subquery,
+            is_buffered: kind == JoinKind::Full,
             visible,
         }
     }
@@ -76,8 +79,15 @@ impl<'t> Compiler<'_, 't> {
             for join in &from.joins {
                 let constraint =
                     self.blame("one of the joins", Some(join), |_| plain_join(join))?;
-                let visible = start..items.len() + 1;
-                items.push(FromItem::new(&join.relation, constraint, visible));
+                let item = FromItem::new(&join.relation, constraint, start..items.len() + 1);
+                if item.is_buffered {
+                    let is_supported = start == 0 && item.on_with_subquery.is_none();
+                    self.blame("one of the joins", Some(join), |_| {
+                        is_supported.then_some(())
+                    })?;
+                    items[0].is_buffered = true;
+                }
+                items.push(item);
             }
         }
         self.join_and_filter(&items, select.selection.as_ref(), &select.projection)
@@ -97,8 +107,11 @@ impl<'t> Compiler<'_, 't> {
             let Some(on) = item.on else { continue };
             self.current.names.visible = item.visible.clone();
             let on = self.condition(on)?;
-            if item.kind == JoinKind::Inner && self.shapes == Shapes::All {
-                filter.extend(on);
+            if item.kind == JoinKind::Inner {
+                filter.extend(
+                    on.into_iter()
+                        .map(|condition| (condition, merged + index + 1)),
+                );
             } else {
                 // Such a source has kept its written position.
                 self.current.block.sources[merged + index].on = on;
@@ -106,10 +119,15 @@ impl<'t> Compiler<'_, 't> {
         }
         self.current.names.visible = 0..items.len();
         if let Some(selection) = selection {
-            filter.extend(self.condition(selection)?);
+            let count = self.current.block.sources.len();
+            filter.extend(
+                self.condition(selection)?
+                    .into_iter()
+                    .map(|condition| (condition, count)),
+            );
         }
-        for condition in filter {
-            self.current.block.place_condition(condition, self.shapes);
+        for (condition, joined) in filter {
+            self.current.block.place_condition(condition, joined);
         }
         Some(())
     }
@@ -130,17 +148,35 @@ impl<'t> Compiler<'_, 't> {
         let listed = listed_in_projection(projection, &self.current.listed_outputs);
         let mut movable = Vec::new();
         for (item, (target, alias)) in items.iter().zip(&targets).take(MOVABLE_SOURCES_MAX) {
-            let (Target::Table(table), JoinKind::Inner, Shapes::All) =
-                (target, item.kind, self.shapes)
-            else {
+            let (Target::Table(table), JoinKind::Inner) = (target, item.kind) else {
                 break;
             };
             movable.push((*table, self.add_table(*table, alias.clone(), item.kind)?));
         }
         self.current.names.visible = 0..movable.len();
-        let conditions = items[..movable.len()].iter().filter_map(|item| item.on);
-        let conditions = conditions.chain(filter).flat_map(conjuncts);
-        for index in join_order(&self.current.names, conditions, &listed) {
+        let (names, on) = (
+            &self.current.names,
+            Vec::from_iter(items[..movable.len()].iter().map(|item| item.on)),
+        );
+        let is_root = self.enclosing.is_empty();
+        let order = match self.join_order {
+            JoinOrder::Cheapest
+                if !(is_root
+                    && is_good_as_written(names, &on, filter, self.current.is_limited)) =>
+            {
+                join_order(
+                    names,
+                    on.iter()
+                        .flatten()
+                        .copied()
+                        .chain(filter)
+                        .flat_map(conjuncts),
+                    &listed,
+                )
+            }
+            _ => Vec::from_iter(0..movable.len()),
+        };
+        for index in order {
             let (table, width) = movable[index];
             (self.current).place_source(index, Relation::Table(table), width, JoinKind::Inner);
         }
@@ -167,12 +203,12 @@ impl<'t> Compiler<'_, 't> {
                     inner = self.derived_table(&derived, inner)?;
                     qualifier
                 }
-                Target::Filtered(condition) => {
-                    inner = self.filtered(item, condition)?;
+                Target::Wrapped => {
+                    inner = self.wrapped(item)?;
                     inner.names.sources.first()?.qualifier.clone()
                 }
             };
-            if index == 0 && inner.can_merge(items.len() == 1) {
+            if index == 0 && !item.is_buffered && inner.can_merge(items.len() == 1) {
                 self.current.merge(inner, qualifier)?;
             } else {
                 self.add_block(inner, qualifier, item.kind)?;
@@ -186,14 +222,17 @@ impl<'t> Compiler<'_, 't> {
 
     /// Returns the object that an item reads, and the item's alias.
     fn resolve<'q>(&mut self, item: &FromItem<'q>) -> Option<(Target<'q, 't>, Option<String>)> {
+        if item.is_buffered {
+            return Some((Target::Wrapped, None));
+        }
         if let Some(call) = SetFunctionCall::of(item.factor) {
             return item
                 .on_with_subquery
                 .is_none()
                 .then_some((Target::Function(call), None));
         }
-        if let Some(condition) = item.on_with_subquery {
-            return Some((Target::Filtered(condition), None));
+        if item.on_with_subquery.is_some() {
+            return Some((Target::Wrapped, None));
         }
         if let TableFactor::Derived {
             lateral,
@@ -222,6 +261,9 @@ impl<'t> Compiler<'_, 't> {
         if let Some(view) = self.view {
             (name.namespace).get_or_insert_with(|| view.id.namespace.to_string());
         }
+        self.relations += 1;
+        // The planner reports this limit.
+        (self.relations <= RELATIONS_MAX).then_some(())?;
         let target = match (self.lookup)(&name)? {
             PlainRelation::View(view) => Target::Derived(Derived::View(view)),
             PlainRelation::Table(table) => {
@@ -233,17 +275,23 @@ impl<'t> Compiler<'_, 't> {
         Some((target, alias))
     }
 
-    /// Compiles `JOIN item ON condition` as `JOIN LATERAL (SELECT * FROM item WHERE condition)`. A subquery that reads only
-    /// the preceding sources then narrows the item's keys.
-    fn filtered(&mut self, item: &FromItem<'_>, condition: &ast::Expr) -> Option<PendingBlock<'t>> {
-        // The preceding sources could hide a column of an enclosing block from such a subquery.
-        if matches!(item.factor, TableFactor::Derived { lateral: false, .. }) {
-            self.enclosing.is_empty().then_some(())?;
+    /// Compiles an item as `(SELECT * FROM item)`. A join condition with a subquery becomes its filter, and makes it lateral.
+    /// A subquery that reads only the preceding sources then narrows the item's keys.
+    fn wrapped(&mut self, item: &FromItem<'_>) -> Option<PendingBlock<'t>> {
+        let mut inner = PendingBlock::default();
+        if item.is_buffered {
+            inner.block.may_scan = self.current.block.may_scan;
+            self.current.names.visible = 0..0;
+        } else {
+            // The preceding sources could hide a column of an enclosing block from such a subquery.
+            if matches!(item.factor, TableFactor::Derived { lateral: false, .. }) {
+                self.enclosing.is_empty().then_some(())?;
+            }
+            self.current.names.visible = item.visible.start..item.visible.end - 1;
         }
-        self.current.names.visible = item.visible.start..item.visible.end - 1;
-        self.inner_block(PendingBlock::default(), |this| {
+        self.inner_block(inner, |this| {
             let alone = FromItem::new(item.factor, (JoinKind::Inner, None), 0..1);
-            this.join_and_filter(&[alone], Some(condition), &[])?;
+            this.join_and_filter(&[alone], item.on_with_subquery, &[])?;
             this.current.wildcard(&[])
         })
     }
@@ -252,12 +300,12 @@ impl<'t> Compiler<'_, 't> {
     fn add_table(&mut self, index: usize, alias: Option<String>, kind: JoinKind) -> Option<usize> {
         let (table, mut scored) = (self.tables[index], None);
         if let Some(call) = self.search.take() {
-            let (query, ..) = self.expr(call.query)?;
+            let query = self.expr(call.query)?.id;
             self.current.block.search = Some((table.def.column_index(&call.column)?, query));
             scored = Some(with_score_column(table.def));
         }
         let def = scored.as_ref().unwrap_or(table.def);
-        let column = |index, name: &String| source_column(def, index, name, kind);
+        let column = |index, name: &String| source_column(def, index, name);
         let columns = match self.view.and_then(|view| view.binding(&def.id)) {
             None => Vec::from_iter(
                 (0..)
@@ -287,23 +335,19 @@ impl<'t> Compiler<'_, 't> {
     }
 }
 
-fn source_column(table: &TableDef, index: usize, name: &str, kind: JoinKind) -> SourceColumn {
+fn source_column(table: &TableDef, index: usize, name: &str) -> SourceColumn {
     let column = &table.columns[index];
     let flags = [
         table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
-        (!column.nullable && kind == JoinKind::Inner).then_some(FieldFlag::NotNull),
+        (!column.nullable).then_some(FieldFlag::NotNull),
     ];
-    SourceColumn {
-        field: Field {
-            name: name.to_owned(),
-            data_type: column.data_type,
-            index,
-            flags: flags.into_iter().flatten().collect(),
-            declared: column.declared.clone().filter(|own| own.is_in_results()),
-        },
-        node: Node::Column(index),
-        is_computed_number: false,
-    }
+    SourceColumn::new(Field {
+        name: name.to_owned(),
+        data_type: column.data_type,
+        index,
+        flags: flags.into_iter().flatten().collect(),
+        declared: column.declared.clone().filter(|own| own.is_in_results()),
+    })
 }
 
 impl PendingBlock<'_> {
@@ -333,17 +377,17 @@ impl Block {
         self.width += width;
     }
 
-    /// Assigns a condition to the last source that it reads. In a simple query, only a written ON can join by key.
-    fn place_condition(&mut self, condition: ExprId, shapes: Shapes) {
+    /// Assigns a condition to the last source that it reads. It is written after the first `joined` sources, and so must also
+    /// see the rows that their full joins add.
+    fn place_condition(&mut self, condition: ExprId, joined: usize) {
         let last = self.root(condition).positions().into_iter().max();
         let is_read = |source: &Source| last < Some(source.columns.end);
         let Some(index) = self.sources.iter().position(is_read) else {
             return self.filter.push(condition);
         };
+        let index = index.max(self.last_full_join(joined).unwrap_or(0));
         match &mut self.sources[index] {
-            source if index > 0 && source.kind == JoinKind::Inner && shapes == Shapes::All => {
-                source.on.push(condition);
-            }
+            source if index > 0 && source.kind == JoinKind::Inner => source.on.push(condition),
             source => source.filter.push(condition),
         }
     }

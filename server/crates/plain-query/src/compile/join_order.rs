@@ -39,27 +39,34 @@ pub(super) fn join_order<'q>(
     if names.visible.len() < 2 {
         return names.visible.clone().collect();
     }
-    let written = conjuncts.flat_map(listed_sides);
-    let written = written.filter_map(|(side, value)| equality(names, &reference(side)?, value));
     let passed = listed.iter().filter_map(|name| equality(names, name, None));
-    let equalities = Vec::from_iter(written.chain(passed));
+    let mut equalities = equalities(names, conjuncts);
+    equalities.extend(passed);
     let mut order = Vec::new();
     loop {
-        let reach = |table: usize| {
-            let is_known = |column: usize| {
-                (equalities.iter()).any(|equality| {
-                    (equality.table, equality.column) == (table, column)
-                        && equality.needs.iter().all(|other| order.contains(other))
-                })
-            };
-            (names.sources[table].table).map(|table| best_reach(table, is_known))
-        };
         let remaining = names.visible.clone().filter(|table| !order.contains(table));
-        match remaining.min_by_key(|table| Reverse(reach(*table))) {
+        match remaining.min_by_key(|table| Reverse(reach(names, &equalities, *table, &order))) {
             Some(next) => order.push(next),
             None => return order,
         }
     }
+}
+
+/// Returns whether the condition in `on` gives the whole key of each table after the first, and the first need not be
+/// scanned to its end. Such a join can follow the order of the first table's index.
+pub(super) fn is_good_as_written(
+    names: &BlockNames<'_>,
+    on: &[Option<&ast::Expr>],
+    filter: Option<&ast::Expr>,
+    is_limited: bool,
+) -> bool {
+    let reach_by = |condition: Option<&ast::Expr>, table: usize| {
+        let equalities = equalities(names, condition.into_iter().flat_map(conjuncts));
+        reach(names, &equalities, table, &Vec::from_iter(0..table))
+    };
+    on.len() < 2
+        || (1..on.len()).all(|table| reach_by(on[table], table) == Some(Reach::Key))
+            && (is_limited || reach_by(filter, 0) > Some(Reach::Scan))
 }
 
 /// Returns the column references in a select list that the outputs with these names stand for.
@@ -116,6 +123,32 @@ fn listed_sides(conjunct: &ast::Expr) -> Vec<(&ast::Expr, Option<&ast::Expr>)> {
         }
         _ => Vec::new(),
     }
+}
+
+fn equalities<'q>(
+    names: &BlockNames<'_>,
+    conjuncts: impl Iterator<Item = &'q ast::Expr>,
+) -> Vec<Equality> {
+    let sides = conjuncts.flat_map(listed_sides);
+    sides
+        .filter_map(|(side, value)| equality(names, &reference(side)?, value))
+        .collect()
+}
+
+/// Returns the best way to find the rows of a table, once those of the `joined` tables are known.
+fn reach(
+    names: &BlockNames<'_>,
+    equalities: &[Equality],
+    table: usize,
+    joined: &[usize],
+) -> Option<Reach> {
+    let is_known = |column: usize| {
+        equalities.iter().any(|equality| {
+            (equality.table, equality.column) == (table, column)
+                && equality.needs.iter().all(|other| joined.contains(other))
+        })
+    };
+    (names.sources[table].table).map(|table| best_reach(table, is_known))
 }
 
 fn equality(

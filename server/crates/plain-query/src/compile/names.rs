@@ -2,16 +2,18 @@
 
 use std::ops::Range;
 
-use kalam_link_core::Value;
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{DataType, Value};
 use kalam_model::hidden_key::ROW_ID;
-use kalam_model::{DeclaredType, Field, TableId};
+use kalam_model::{Field, TableId};
 use kalam_sql::expr_tree::{
-    Node, SEQ, SEQ_COLUMN, Ty, TypedNode, boolean, constant, json_row, negate,
+    Node, Origin, SEQ, SqlType, TypedNode, boolean, constant, json_row, negate,
 };
 use kalam_sql::fold;
 use sqlparser::ast;
 
-use super::{Compiler, PlainTable};
+use super::expressions::BoundValue;
+use super::{Compiler, Naming, PlainTable};
 
 /// The names that the FROM clause of a block defines.
 #[derive(Default)]
@@ -33,7 +35,7 @@ pub(super) struct SourceNames<'t> {
     pub columns: Vec<SourceColumn>,
     /// The position of its first column in the working row.
     pub offset: usize,
-    /// Whether a left join can pad it with NULLs.
+    /// Whether an outer join can pad it with NULLs.
     pub is_optional: bool,
     /// Whether its name also stands for its only column, as that of a function does.
     pub is_scalar: bool,
@@ -42,12 +44,11 @@ pub(super) struct SourceNames<'t> {
 /// A column of a source.
 #[derive(Clone)]
 pub(super) struct SourceColumn {
-    /// The name is empty if the planner generates it.
     pub field: Field,
+    pub naming: Naming,
     /// The node that reads it, if the source's offset is 0.
     pub node: Node,
-    /// See [`Operand::is_computed_number`](super::Operand::is_computed_number).
-    pub is_computed_number: bool,
+    pub sql_type: SqlType,
 }
 
 /// The outcome of looking for a name in one block.
@@ -85,7 +86,7 @@ impl<'t> BlockNames<'t> {
         let Some((name, qualifier)) = parts.split_last() else {
             return Lookup::Uncertain;
         };
-        let (mut found, mut may_be_generated) = (Vec::new(), false);
+        let mut found = Vec::new();
         for index in self.visible.clone() {
             let source = &self.sources[index];
             if !source.qualifier.ends_with(qualifier) {
@@ -98,9 +99,13 @@ impl<'t> BlockNames<'t> {
                     _ => Lookup::Uncertain,
                 });
             }
-            for (column, SourceColumn { field, .. }) in source.columns.iter().enumerate() {
-                may_be_generated |= field.name.is_empty();
-                found.extend((field.name == *name).then_some(Lookup::Column(index, column)));
+            for (column, own) in source.columns.iter().enumerate() {
+                if own.field.name == *name {
+                    found.push(match own.naming {
+                        Naming::Certain => Lookup::Column(index, column),
+                        Naming::Generated(_) => Lookup::Uncertain,
+                    });
+                }
             }
         }
         if found.is_empty() {
@@ -117,76 +122,86 @@ impl<'t> BlockNames<'t> {
         }
         match found.pop() {
             Some(only) if found.is_empty() => only,
-            None if !may_be_generated => Lookup::Missing,
-            _ => Lookup::Uncertain,
+            Some(_) => Lookup::Uncertain,
+            None => Lookup::Missing,
         }
     }
 
-    /// Returns the column at a position of the working row, unless it is computed.
-    pub fn column_at(&self, position: usize) -> Option<&SourceColumn> {
-        self.sources.iter().find_map(|source| {
-            let own = position.checked_sub(source.offset)?;
-            (source.columns.iter())
-                .find(|column| matches!(column.node, Node::Column(at) if at == own))
-        })
-    }
-
-    /// Returns the JSON object that the name of a source stands for, as in `json_agg(t)`. The planner rejects the name in
-    /// other contexts.
-    pub fn whole_row(&self, ast: &ast::Expr) -> Option<TypedNode> {
+    /// Returns the JSON object that the name of a source stands for, as in `json_agg(t)`.
+    pub fn whole_row(&self, ast: &ast::Expr) -> Option<BoundValue> {
         let name = reference(ast).filter(|name| matches!(self.find(name), Lookup::Missing))?;
         let source = (self.sources[self.visible.clone()].iter())
             .find(|source| name.len() == 1 && source.qualifier.ends_with(&name))?;
-        let columns = source.columns.iter().enumerate();
-        let columns = (columns
-            .filter(|(_, column)| ![SEQ, ROW_ID].contains(&column.field.name.as_str())))
-        .map(|(index, column)| (column.field.name.clone(), source.node(index)));
-        let object = json_row(columns.clone(), ast).ok()?;
-        if !source.is_optional {
-            return Some(object);
+        let (mut members, mut is_set) = (Vec::new(), Vec::new());
+        for (index, column) in source.columns.iter().enumerate() {
+            let key = match &column.naming {
+                Naming::Generated(key) => key,
+                Naming::Certain => &column.field.name,
+            };
+            if ![SEQ, ROW_ID].contains(&key.as_str()) {
+                let BoundValue { node, sql_type, .. } = source.read(index);
+                is_set.push(negate(boolean(Node::IsNull(Box::new(node.clone())))));
+                members.push((key.clone(), sql_type.to_json_argument(node, ast).ok()?));
+            }
         }
-        let is_set = columns.map(|(_, value)| negate(boolean(Node::IsNull(Box::new(value)))));
-        Some(TypedNode {
-            ty: object.ty,
-            node: Node::Case {
+        let mut object = json_row(members.into_iter(), ast).ok()?;
+        if source.is_optional {
+            object.node = Node::Case {
                 operand: None,
-                branches: vec![(boolean(Node::Or(is_set.collect())), object)],
+                branches: vec![(boolean(Node::Or(is_set)), object.clone())],
                 otherwise: Box::new(constant(Value::Null)),
-            },
-        })
+            };
+        }
+        Some(BoundValue::new(
+            object.node,
+            SqlType::computed(DataType::Json, Origin::Plain),
+        ))
+    }
+}
+
+impl SourceColumn {
+    /// Creates the column of a table or a function.
+    pub fn new(field: Field) -> Self {
+        Self {
+            naming: Naming::Certain,
+            node: Node::Column(field.index),
+            sql_type: SqlType::of_column(field.data_type, field.declared.as_ref()),
+            field,
+        }
     }
 }
 
 impl SourceNames<'_> {
-    /// Returns the node that reads a column.
-    pub fn node(&self, column: usize) -> TypedNode {
-        let SourceColumn { field, node, .. } = &self.columns[column];
-        TypedNode {
-            node: match node {
-                Node::Column(position) => Node::Column(self.offset + position),
-                other => other.clone(),
-            },
-            ty: Ty::of_declared(field.data_type, field.declared.as_ref()),
+    pub fn read(&self, column: usize) -> BoundValue {
+        let SourceColumn {
+            field,
+            node,
+            sql_type,
+            ..
+        } = &self.columns[column];
+        let node = match node {
+            Node::Column(position) => Node::Column(self.offset + position),
+            other => other.clone(),
+        };
+        let mut field = field.clone();
+        field
+            .flags
+            .retain(|flag| !self.is_optional || *flag != FieldFlag::NotNull);
+        BoundValue {
+            column: Some(field),
+            ..BoundValue::new(node, sql_type.clone())
         }
     }
 }
 
 impl Compiler<'_, '_> {
-    /// Returns the node that reads a column, and whether the column is a computed number. A column of an enclosing block is
-    /// passed down through the outer row of every block in between.
-    pub(super) fn column(&mut self, parts: &[String]) -> Option<(TypedNode, bool)> {
+    /// Resolves a column. A column of an enclosing block is passed down through the outer row of every block in between.
+    pub(super) fn column(&mut self, parts: &[String]) -> Option<BoundValue> {
         let (mut names, mut level) = (&self.current.names, self.enclosing.len());
-        let (mut value, is_computed_number) = loop {
+        let mut value = loop {
             match names.find(parts) {
-                Lookup::Column(source, column) => {
-                    let source = &names.sources[source];
-                    let is_computed_number = source.columns[column].is_computed_number;
-                    let field = &source.columns[column].field;
-                    self.operand_enum = field.enum_type().cloned();
-                    self.is_operand_char = field.declared == Some(DeclaredType::Char);
-                    break (source.node(column), is_computed_number);
-                }
-                Lookup::Seq => break (SEQ_COLUMN, false),
+                Lookup::Column(source, column) => break names.sources[source].read(column),
+                Lookup::Seq => break seq_column(),
                 Lookup::Missing if !names.is_isolated => level = level.checked_sub(1)?,
                 Lookup::Missing | Lookup::Uncertain => return None,
             }
@@ -194,11 +209,25 @@ impl Compiler<'_, '_> {
         };
         let blocks = self.enclosing.iter_mut().chain([&mut self.current]);
         for inner in blocks.skip(level + 1) {
-            let (position, ty) = (inner.block.add_outer_column(), value.ty);
+            let (position, ty) = (inner.block.add_outer_column(), value.node.ty);
             let node = Node::Outer(position);
-            let captured = std::mem::replace(&mut value, TypedNode { node, ty });
+            let captured = std::mem::replace(&mut value.node, TypedNode { node, ty });
             inner.block.captures.push((position, captured));
         }
-        Some((value, is_computed_number))
+        Some(value)
+    }
+}
+
+fn seq_column() -> BoundValue {
+    let field = Field {
+        name: SEQ.to_owned(),
+        data_type: DataType::BigInt,
+        index: 0,
+        flags: vec![FieldFlag::NotNull],
+        declared: None,
+    };
+    BoundValue {
+        column: Some(field),
+        ..BoundValue::new(Node::Seq, SqlType::of_column(DataType::BigInt, None))
     }
 }

@@ -439,32 +439,23 @@ fn interval_writer(array: &ArrayRef) -> Writer {
             )
         }
         ArrowType::Duration(TimeUnit::Second) => {
-            parts!(types::DurationSecondType, |v: i64| (
-                0,
-                0,
-                i128::from(v) * 1_000_000_000
-            ))
+            parts!(types::DurationSecondType, duration::<1_000_000_000>)
         }
         ArrowType::Duration(TimeUnit::Millisecond) => {
-            parts!(types::DurationMillisecondType, |v: i64| (
-                0,
-                0,
-                i128::from(v) * 1_000_000
-            ))
+            parts!(types::DurationMillisecondType, duration::<1_000_000>)
         }
         ArrowType::Duration(TimeUnit::Microsecond) => {
-            parts!(types::DurationMicrosecondType, |v: i64| (
-                0,
-                0,
-                i128::from(v) * 1_000
-            ))
+            parts!(types::DurationMicrosecondType, duration::<1_000>)
         }
-        _ => parts!(types::DurationNanosecondType, |v: i64| (
-            0,
-            0,
-            i128::from(v)
-        )),
+        _ => parts!(types::DurationNanosecondType, duration::<1>),
     }
+}
+
+/// Splits the difference of two timestamps into months, days and nanoseconds. As in PostgreSQL, 24 hours become a day.
+fn duration<const UNIT_NANOS: i128>(units: i64) -> (i64, i64, i128) {
+    const DAY_NANOS: i128 = 86_400_000_000_000;
+    let nanos = i128::from(units) * UNIT_NANOS;
+    (0, (nanos / DAY_NANOS) as i64, nanos % DAY_NANOS)
 }
 
 fn list_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Error> {

@@ -120,13 +120,15 @@ fn parameters(context: &SystemContext<'_>) -> Vec<Vec<Value>> {
             };
         for one in &def.arguments {
             add(
-                "IN",
+                one.mode.as_str(),
                 one.name.as_ref(),
                 one.value_type.to_string(),
                 one.default.as_ref(),
             );
         }
-        if let ReturnType::Set(ResultRow::Columns(columns)) = &def.returns {
+        if let ReturnType::Set(ResultRow::Columns(columns)) = &def.returns
+            && !def.has_outputs()
+        {
             for (name, value_type) in columns {
                 add("OUT", Some(name), value_type.to_string(), None);
             }

@@ -4,9 +4,10 @@
 use std::sync::OnceLock;
 
 use kalam_model::{Field, check_identifier};
-use kalam_sql::ast::{Expr, SelectItem, SetExpr};
+use kalam_sql::ast::{DataType, SelectItem};
+use kalam_sql::cast_type;
+use kalam_sql::column_names::{postgres_name, select_list};
 use kalam_sql::statement::Statement;
-use kalam_sql::{cast_type, fold};
 
 use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::{self, Column};
@@ -34,7 +35,7 @@ impl ColumnNames {
                 parsed
                     .iter()
                     .flat_map(|one| items_of(&one.statement))
-                    .map(item_name)
+                    .map(|item| postgres_name(item, type_name))
                     .collect()
             });
             // The position of an item is known before the first wildcard and after the last one.
@@ -61,44 +62,6 @@ fn items_of(statement: &Statement) -> &[SelectItem] {
     }
 }
 
-fn select_list(body: &SetExpr) -> &[SelectItem] {
-    match body {
-        SetExpr::Select(select) => &select.projection,
-        SetExpr::Query(query) => select_list(&query.body),
-        SetExpr::SetOperation { left, .. } => select_list(left),
-        _ => &[],
-    }
-}
-
-fn item_name(item: &SelectItem) -> Option<String> {
-    match item {
-        SelectItem::ExprWithAlias { alias, .. } => Some(fold(alias)),
-        SelectItem::UnnamedExpr(expr) => {
-            Some(expression_name(expr).unwrap_or_else(|| "?column?".to_owned()))
-        }
-        _ => None,
-    }
-}
-
-fn expression_name(expr: &Expr) -> Option<String> {
-    let keyword = match expr {
-        Expr::Identifier(name) => return Some(fold(name)),
-        Expr::CompoundIdentifier(parts) => return parts.last().map(fold),
-        Expr::Function(call) => return call.name.0.last()?.as_ident().map(fold),
-        Expr::Nested(inner) => return expression_name(inner),
-        Expr::Subquery(query) => return item_name(select_list(&query.body).first()?),
-        Expr::Cast {
-            expr, data_type, ..
-        } => {
-            return expression_name(expr)
-                .or_else(|| Some(types::pg_type(cast_type(data_type).ok()?).name().to_owned()));
-        }
-        Expr::Exists { negated: false, .. } => "exists",
-        Expr::Case { .. } => "case",
-        Expr::Array(_) => "array",
-        Expr::Extract { .. } => "extract",
-        Expr::Substring { .. } => "substring",
-        _ => return None,
-    };
-    Some(keyword.to_owned())
+fn type_name(written: &DataType) -> Option<String> {
+    Some(types::pg_type(cast_type(written).ok()?).name().to_owned())
 }

@@ -32,9 +32,9 @@ impl Cursor<'_> {
 
 /// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()` and `pg_catalog.function()`.
 pub(crate) fn postgres_syntax(sql: &str) -> String {
-    replace(sql, |cursor| {
-        if cursor.is(0, &["FLOAT"]) && is_type(cursor) {
-            return float(cursor);
+    replace(&float_in_body(sql), |cursor| {
+        if let Some(replacement) = float(cursor) {
+            return Some(replacement);
         }
         // With an option, a BIGINT identity counts from 1. JavaScript ORMs would round snowflake ids.
         if cursor.is(0, &["IDENTITY"])
@@ -145,10 +145,62 @@ fn is_type(cursor: Cursor<'_>) -> bool {
                 "-",
             ],
         );
-    follows_column || cursor.is(-1, &[":", "TYPE"]) || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
+    let is_in_signature = defines_routine(cursor.code)
+        && (cursor.is(-1, &["RETURNS", "SETOF", "(", ","]) || cursor.is(-2, &["IN"]));
+    follows_column
+        || is_in_signature
+        || cursor.is(-1, &[":", "TYPE"])
+        || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
 }
 
+fn defines_routine(code: &[&str]) -> bool {
+    let mut words = code.iter().filter(|word| !is_any(word, &["OR", "REPLACE"]));
+    matches!((words.next(), words.next()), (Some(first), Some(second)) if is_any(first, &["CREATE"]) && is_any(second, &["FUNCTION", "PROCEDURE"]))
+}
+
+/// Applies [`float`] to the casts in the body of a routine or a DO block.
+fn float_in_body(sql: &str) -> Cow<'_, str> {
+    let first = sql
+        .trim_start()
+        .as_bytes()
+        .first()
+        .map(u8::to_ascii_uppercase);
+    // Most statements are queries and writes, which need not be split twice.
+    if matches!(first, Some(b'S' | b'I' | b'U' | b'W')) {
+        return Cow::Borrowed(sql);
+    }
+    let (starts, code) = code_pieces(sql);
+    let has_body =
+        defines_routine(&code) || code.first().is_some_and(|first| is_any(first, &["DO"]));
+    let quoted = code.iter().zip(starts).find_map(|(piece, start)| {
+        let tag_bytes = piece.strip_prefix('$')?.find('$')? + 2;
+        Some(
+            start + tag_bytes
+                ..start
+                    + piece
+                        .len()
+                        .checked_sub(tag_bytes)
+                        .filter(|end| *end >= tag_bytes)?,
+        )
+    });
+    match quoted.filter(|_| has_body) {
+        Some(body) => Cow::Owned(
+            [
+                &sql[..body.start],
+                &replace(&sql[body.clone()], float),
+                &sql[body.end..],
+            ]
+            .concat(),
+        ),
+        None => Cow::Borrowed(sql),
+    }
+}
+
+/// Replaces the type FLOAT, which has 64 bits unless its precision is small.
 fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    if !cursor.is(0, &["FLOAT"]) || !is_type(cursor) {
+        return None;
+    }
     let (pieces, bits) = match cursor.code[cursor.at + 1..] {
         ["(", ones, ")", ..] => (4, ones.parse().ok()?),
         ["(", tens, ones, ")", ..] => (5, [tens, ones].concat().parse().ok()?),

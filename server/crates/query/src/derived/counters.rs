@@ -15,7 +15,7 @@ use kalam_model::{
     Change, ChangeKind, Field, Namespace, PolicyFilter, PolicyPurpose, Row, RowKey, TableKind,
     Timestamp,
 };
-use kalam_plain_query::BoundQuery;
+use kalam_plain_query::{BoundQuery, JoinOrder};
 use kalam_planner::Error;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
@@ -87,10 +87,11 @@ impl Counters {
             let alias = Ident::new(format!("_column_{column}"));
             *item = SelectItem::ExprWithAlias { expr, alias };
         }
-        // Any other aggregate fails to compile, because a simple query cannot mix aggregates with other columns.
-        let rows = DirectPlan::compile_simple(catalog, namespace, &query);
-        // This shape excludes a search.
-        let rows = rows.filter(|_| is_count.contains(&true) && QueryShape::of(&query).is_some())?;
+        let rows = DirectPlan::compile_in(JoinOrder::Written, catalog, namespace, &query);
+        let plain = rows.query.as_ref().ok()?;
+        // The shape excludes a search, and any other aggregate would combine the rows.
+        QueryShape::of(&query)
+            .filter(|_| is_count.contains(&true) && plain.is_simple && plain.keeps_every_row())?;
         let (first, others) = rows.tables.split_first()?;
         let is_self_join = (others.iter()).any(|table| table.def.number == first.def.number);
         let has_same_types = (rows.fields().iter().zip(fields).zip(&is_count))

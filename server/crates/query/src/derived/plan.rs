@@ -11,7 +11,7 @@ use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLay
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Value};
-use kalam_model::{Change, Field, Row};
+use kalam_model::{Change, DeclaredType, Field, Row};
 use kalam_planner::Error;
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
@@ -22,8 +22,8 @@ use serde_json::Value as Json;
 use super::counters::Counters;
 use super::result_columns::unused_name;
 use super::row_identity::{self, RowIdentity};
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
-use crate::read::fallback::{Fallback, fields_of_rejected_query};
+use crate::prepared::direct_plan::DirectPlan;
+use crate::read::fallback::Fallback;
 use crate::request::statement_env::StatementEnv;
 
 /// The column that numbers the rows with equal keys.
@@ -42,10 +42,8 @@ pub(super) struct LivePlan {
 /// A query with the description of its result.
 struct Described {
     query: ast::Query,
-    /// The direct read, if the query is simple.
-    direct: Option<DirectPlan>,
+    direct: DirectPlan,
     fields: Vec<Field>,
-    support: PlannerSupport,
     /// The columns of lists, structs and maps.
     nested: BTreeSet<usize>,
     /// The columns that clients would sort differently from the server.
@@ -63,12 +61,8 @@ impl LivePlan {
             direct,
             mut fields,
             nested,
-            support,
             ..
         } = described;
-        let compile = || DirectPlan::compile(&env.catalog(), &env.namespace, &query);
-        let direct = direct.unwrap_or_else(compile);
-        direct.set_fields(fields.clone(), support);
         // Without a key, clients identify a row by `_seq`, which must then be the server's.
         identity.is_numbered |=
             identity.key.is_empty() && fields.iter().any(|field| field.name == SEQ_COLUMN);
@@ -108,8 +102,7 @@ impl LivePlan {
             // An index was created or dropped.
             self.direct = DirectPlan::compile(&view.catalog, &env.namespace, &self.query);
         }
-        let values =
-            (self.direct.run(env, &view, &self.query).await?).and_then(|rows| rows.values());
+        let values = (self.direct.run(env, &view).await?).and_then(|rows| rows.values());
         let values = match values {
             Ok(values) => values,
             Err(fallback) => Box::pin(self.fall_back(env, &view, fallback)).await?,
@@ -168,26 +161,33 @@ impl LivePlan {
 
 async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described, Error> {
     let mut described = Described {
-        direct: DirectPlan::compile_simple(&env.catalog(), &env.namespace, &query),
+        direct: DirectPlan::compile(&env.catalog(), &env.namespace, &query),
         query,
         fields: Vec::new(),
-        support: PlannerSupport::Supported,
         nested: BTreeSet::new(),
         unsortable: BTreeSet::new(),
     };
-    if let Some(direct) = &described.direct {
-        described.fields = direct.fields().to_vec();
+    if let Some(plain) = described.direct.query_for(env.caller) {
+        described.fields.clone_from(&plain.fields);
+        let has_own_order = |field: &&Field| {
+            matches!(
+                field.declared,
+                Some(DeclaredType::Enum(_) | DeclaredType::Interval)
+            )
+        };
+        described.unsortable.extend(
+            plain
+                .fields
+                .iter()
+                .filter(has_own_order)
+                .map(|field| field.index),
+        );
         return Ok(described);
     }
     let (planner, context) = (&env.state.planner, env.context());
-    let (schema, sorts_json) = match planner.schema(env.caller, &described.query, &context).await {
-        Ok(planned) => planned,
-        Err(rejection) => {
-            described.fields = fields_of_rejected_query(env, &described.query, rejection).await?;
-            described.support = PlannerSupport::Unsupported;
-            return Ok(described);
-        }
-    };
+    let (schema, sorts_json) = planner
+        .schema(env.caller, &described.query, &context)
+        .await?;
     for (column, field) in schema.fields().iter().enumerate() {
         let arrow = field.data_type();
         if arrow.is_nested() {
@@ -215,7 +215,7 @@ async fn identify(
     let identity = row_identity::add_columns(
         &mut query,
         &original.fields,
-        original.direct.as_ref(),
+        &original.direct,
         &env.catalog(),
         &env.namespace,
     );

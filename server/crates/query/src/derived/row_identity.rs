@@ -63,7 +63,7 @@ impl RowIdentity {
 pub(super) fn add_columns(
     query: &mut ast::Query,
     fields: &[Field],
-    direct: Option<&DirectPlan>,
+    direct: &DirectPlan,
     catalog: &Catalog,
     namespace: &Namespace,
 ) -> Option<RowIdentity> {
@@ -74,7 +74,11 @@ pub(super) fn add_columns(
         (None, _) => Vec::new(),
     };
     // A simple query joins each row of its first table to at most one row of each other table.
-    let keyed_tables = if direct.is_some() { 1 } else { usize::MAX };
+    let keyed_tables = if direct.query.as_ref().is_ok_and(|query| query.is_simple) {
+        1
+    } else {
+        usize::MAX
+    };
     let primary_keys = primary_keys(query, keyed_tables, catalog, namespace);
     let select = match &mut *query.body {
         SetExpr::Select(select) => Some(&mut **select),

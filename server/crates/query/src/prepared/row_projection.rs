@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use kalam_dialect::folded_name;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, SeqId, Value, append_cell};
-use kalam_model::{ColumnDef, DeclaredType, Field, Row, TableDef};
+use kalam_model::{ColumnDef, Field, Row, TableDef};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::row_bytes;
 use kalam_planner::output::json_encoding::append_value;
@@ -99,19 +99,20 @@ impl RowProjection {
     }
 
     /// Returns whether the names and types of all result columns are known without the planner. That excludes unnamed
-    /// expressions, duplicate column names, and expressions whose type is only known at run time.
+    /// expressions, `ARRAY[…]`, duplicate column names, and expressions whose type is only known at run time.
     pub fn is_plain(&self, items: &[SelectItem]) -> bool {
-        let computed_names = items.iter().any(|item| match item {
+        let needs_planner = items.iter().any(|item| match item {
             SelectItem::UnnamedExpr(expr) => !matches!(
                 expr,
                 ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)
             ),
+            SelectItem::ExprWithAlias { expr, .. } => matches!(expr, ast::Expr::Array(_)),
             _ => false,
         });
         let mut names = BTreeSet::new();
         let unique = self.fields.iter().all(|field| names.insert(&field.name));
         unique
-            && !computed_names
+            && !needs_planner
             && self.items.iter().all(|item| match item {
                 Item::Expr(expr) => expr.data_type().is_some(),
                 Item::Column(_) | Item::Seq => true,
@@ -184,20 +185,14 @@ impl RowProjection {
             self.computed_seq = Some(expr.to_string());
         }
         let name = name.unwrap_or_else(|| expr.to_string());
-        let data_type = compiled.output_type().unwrap_or(DataType::Text);
+        let (data_type, declared) = compiled.sql_type.in_result();
         self.fields.push(Field {
             name,
             data_type,
             index,
             flags: Vec::new(),
-            declared: match compiled.element_type() {
-                Some(element) => Some(DeclaredType::array_of(element)),
-                None => compiled
-                    .returns_interval()
-                    .then_some(DeclaredType::Interval),
-            },
+            declared,
         });
-        self.fields[index].set_enum_type(compiled.enum_type.as_ref());
         self.items.push(Item::Expr(compiled));
         Ok(())
     }

@@ -16,16 +16,13 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use kalam_engine::ReadView;
 use kalam_link_core::Value;
-use kalam_link_core::value::FieldFlag;
-use kalam_model::Field;
-use kalam_plain_query::{BoundQuery, PlainQuery, Rows, Shapes};
+use kalam_plain_query::{BoundQuery, PlainQuery, Rows};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
-use kalam_sql::ast;
 use kalam_store::{NearestSearch, SliceReader};
 
 use super::fallback::Fallback;
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 pub(super) use block_runner::FetchError;
 use block_runner::{Access, BlockRunner};
@@ -63,14 +60,13 @@ struct BoundRead<'a> {
 }
 
 impl DirectPlan {
-    /// Reads the rows of `query`, which this plan was compiled from.
+    /// Reads the rows of the query.
     pub(crate) async fn run(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        query: &ast::Query,
     ) -> Result<Attempt<DirectRows<'_>>, Error> {
-        let read = async { self.bind(env, read_view).await?.fetch(env, query).await };
+        let read = async { self.bind(env, read_view).await?.fetch().await };
         env.read_with_deadline(read.map(into_attempt)).await
     }
 
@@ -79,7 +75,6 @@ impl DirectPlan {
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        query: &ast::Query,
     ) -> Result<Attempt<(StatementResult, usize)>, Error> {
         let read = async {
             let mut read = self.bind(env, read_view).await?;
@@ -88,29 +83,24 @@ impl DirectPlan {
                 let rows_read = result.row_count as usize;
                 return Ok((result, rows_read));
             }
-            let rows = read.fetch(env, query).await?;
+            let rows = read.fetch().await?;
             let rows_read = rows.rows_read;
             Ok((rows.into_result(env)?, rows_read))
         };
         env.read_with_deadline(read.map(into_attempt)).await
     }
 
-    /// Like [`run`](Self::run), but returns values. It only handles queries that select table columns, because only the
-    /// planner knows the Arrow types of other expressions.
+    /// Like [`run`](Self::run), but returns values. The query falls back unless the consumer `accepts` its columns.
     pub(crate) async fn values(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        query: &ast::Query,
+        accepts: fn(&PlainQuery) -> bool,
     ) -> Result<Attempt<Vec<Vec<Value>>>, Error> {
-        if self
-            .query
-            .as_ref()
-            .is_ok_and(|plain| !plain.has_only_columns())
-        {
+        if self.query.as_ref().is_ok_and(|plain| !accepts(plain)) {
             return Ok(Err(Fallback::ComputedColumn));
         }
-        Ok((self.run(env, read_view, query).await?).and_then(|rows| rows.values()))
+        Ok((self.run(env, read_view).await?).and_then(|rows| rows.values()))
     }
 
     async fn bind(
@@ -124,7 +114,10 @@ impl DirectPlan {
         }
         // Each probe of a slice on another node would block the thread for a round trip.
         let store = env.state.engine.store();
-        if plain.shapes == Shapes::All && store.remote_group_of(&env.caller.user).is_some() {
+        if !plain.is_simple
+            && !self.tables.is_empty()
+            && store.remote_group_of(&env.caller.user).is_some()
+        {
             return Err(Fallback::Remote.into());
         }
         // More rows are quicker to search with their vector index than to compare exactly.
@@ -149,11 +142,7 @@ impl DirectPlan {
     }
 
     fn compiled(&self) -> Result<&Arc<PlainQuery>, Fallback> {
-        match &self.query {
-            Ok(_) if self.has_other_types() => Err(Fallback::OtherTypes),
-            Ok(plain) => Ok(plain),
-            Err(obstacle) => Err(Fallback::Unsupported(obstacle.clone())),
-        }
+        (self.query.as_ref()).map_err(|obstacle| Fallback::Unsupported(obstacle.clone()))
     }
 
     async fn readers(
@@ -165,53 +154,13 @@ impl DirectPlan {
         let mut readers = Vec::with_capacity(self.tables.len());
         for (table, columns) in self.tables.iter().zip(&plain.columns) {
             if !env.caller.can_see(&table.def) {
-                return Err(Fallback::Invalid.into());
+                return Err(Fallback::Hidden.into());
             }
             let reader = env.permissions(read_view).reader(table, env.now).await;
             let reader = reader.map_err(|error| FetchError::Failed(error.into()))?;
             readers.push(reader.of_columns(Arc::clone(columns)));
         }
         Ok(readers)
-    }
-
-    /// Has the planner validate the query and supply its fields, unless it already has. The rules for names and grouping
-    /// then exist once, and a query does not start failing when its tables are large enough to need the planner.
-    pub(super) async fn describe(
-        &self,
-        env: &StatementEnv<'_>,
-        query: &ast::Query,
-    ) -> Result<(), FetchError> {
-        if self.planner_support().is_none() {
-            Box::pin(self.ask_planner(env, query)).await?;
-        }
-        self.compiled()?;
-        Ok(())
-    }
-
-    async fn ask_planner(
-        &self,
-        env: &StatementEnv<'_>,
-        query: &ast::Query,
-    ) -> Result<(), FetchError> {
-        // The planner reads keys to choose a plan, and those reads must not become dependencies of a transaction.
-        let read_view = ReadView::now(&env.state.engine);
-        if !self.is_current(&read_view.catalog) {
-            return Err(Fallback::Invalid.into());
-        }
-        let context = env.context_at(read_view);
-        let described = match env.state.planner.fields(env.caller, query, &context).await {
-            Ok(fields) => Ok((fields, PlannerSupport::Supported)),
-            Err(rejection) => (self
-                .fields_if_unsupported(env, query, &context, &rejection)
-                .await)
-                .and_then(|fields| Ok((fields.ok_or(rejection)?, PlannerSupport::Unsupported))),
-        };
-        match described {
-            Ok((fields, support)) => self.set_fields(fields, support),
-            Err(error @ Error::Killed) => return Err(error.into()),
-            Err(_) => return Err(Fallback::Invalid.into()),
-        }
-        Ok(())
     }
 }
 
@@ -223,27 +172,14 @@ fn into_attempt<T>(outcome: Result<T, FetchError>) -> Result<Attempt<T>, Error> 
     }
 }
 
-/// Falls back if a column with the flag NOT NULL is NULL. The planner may have derived the flag from the parameters of the
-/// execution that it described.
-#[inline]
-fn check_not_null(field: &Field, value: &Value) -> Result<(), Fallback> {
-    if value.is_null() && field.flags.contains(&FieldFlag::NotNull) {
-        return Err(Fallback::OtherTypes);
-    }
-    Ok(())
-}
-
 impl<'a> BoundRead<'a> {
-    async fn fetch(
-        mut self,
-        env: &StatementEnv<'_>,
-        query: &ast::Query,
-    ) -> Result<DirectRows<'a>, FetchError> {
-        let (plan, budget) = (self.plan, Budget::short(self.rows_max, self.plain.shapes));
+    async fn fetch(mut self) -> Result<DirectRows<'a>, FetchError> {
+        let (plan, budget) = (
+            self.plan,
+            Budget::short(self.rows_max, self.plain.is_simple),
+        );
         let mut runner = BlockRunner::new(&plan.tables, self.plain, &self.readers, budget);
         let rows = runner.run(&mut self.query).await?;
-        // This comes last, so that a query that falls back is planned only once.
-        plan.describe(env, query).await?;
         Ok(DirectRows {
             plan,
             query: self.query,
@@ -266,7 +202,7 @@ impl DirectRows<'_> {
         }
         for (seq, row) in &self.rows {
             out.begin_row()?;
-            for (index, field) in columns.iter().enumerate() {
+            for index in 0..columns.len() {
                 let computed;
                 let cell = match self.query.column_cell(index, row) {
                     Some(value) => value,
@@ -275,7 +211,6 @@ impl DirectRows<'_> {
                         &*computed
                     }
                 };
-                check_not_null(field, cell)?;
                 out.value(index, cell)?;
             }
             out.end_row();

@@ -6,12 +6,12 @@ use kalam_engine::ReadView;
 use kalam_link_core::{DataType, Value};
 use kalam_planner::output::{arrow_conversion, result};
 use kalam_planner::{Error, ExplainMode, QueryStream};
-use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
 use super::direct_query::FetchError;
+use super::fallback::Fallback;
 use super::pending_seqs;
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 
@@ -45,54 +45,48 @@ pub async fn run(
     let read_view = env.read_view();
     let context = env.context_at(read_view.clone());
     let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let planned = |fallback: Fallback| Some(("fallback_reason", fallback.with_sql()));
+    let unlimited = |fallback| match fallback {
+        Fallback::Evaluation(_) => None,
+        fallback => Some((DIRECT_PLAN, format!("LongRun: no row limit, {fallback}"))),
+    };
     let (plans, last) = match env
         .state
         .planner
         .explain(env.caller, query, mode, &context)
         .await
     {
-        Ok(plans) => (Some(plans), last_row(env, &read_view, &plan, query).await),
+        Ok(plans) => (Some(plans), last_row(env, &read_view, &plan, planned).await),
         Err(rejection) if *analyze => {
-            let read = plan
-                .run_unsupported(env, &read_view, query, rejection)
-                .await?;
+            let read = plan.run_rejected(env, &read_view, rejection).await?;
             (None, Some((DIRECT_PLAN, read.explanation)))
         }
-        Err(rejection) => {
-            let fields = plan
-                .fields_if_unsupported(env, query, &context, &rejection)
-                .await?;
-            fields.ok_or(rejection)?;
-            (None, last_row(env, &read_view, &plan, query).await)
+        Err(rejection) if plan.overrules(env, &rejection) => {
+            let row = last_row(env, &read_view, &plan, unlimited).await;
+            (None, Some(row.ok_or(rejection)?))
         }
+        Err(rejection) => return Err(rejection),
     };
     append(plans, last)
 }
 
-/// Returns `None` if a read fails, so that the plans are still shown.
+/// `fallback_row` describes a query that a direct read cannot finish. Returns `None` if a read fails, so that the plans are
+/// still shown.
 async fn last_row(
     env: &StatementEnv<'_>,
     read_view: &ReadView,
     plan: &DirectPlan,
-    query: &ast::Query,
+    fallback_row: fn(Fallback) -> Option<PlanRow>,
 ) -> Option<PlanRow> {
-    let fallback = match plan.run(env, read_view, query).await.ok()? {
+    let fallback = match plan.run(env, read_view).await.ok()? {
         Ok(rows) => return Some((DIRECT_PLAN, rows.explanation())),
         Err(fallback) => fallback,
     };
-    let fallback = match plan
-        .retry_as_long_run(env, read_view, query, fallback)
-        .await
-    {
-        Ok(read) => return Some((DIRECT_PLAN, read.explanation)),
-        Err(FetchError::Failed(_)) => return None,
-        Err(FetchError::Fallback(fallback)) => fallback,
-    };
-    let is_described = plan.is_correlated() && plan.describe(env, query).await.is_ok();
-    if is_described && plan.planner_support() == Some(PlannerSupport::Unsupported) {
-        return Some((DIRECT_PLAN, format!("LongRun: no row limit, {fallback}")));
+    match plan.retry_as_long_run(env, read_view, fallback).await {
+        Ok(read) => Some((DIRECT_PLAN, read.explanation)),
+        Err(FetchError::Failed(_)) => None,
+        Err(FetchError::Fallback(fallback)) => fallback_row(fallback),
     }
-    Some(("fallback_reason", fallback.with_sql()))
 }
 
 fn append(plans: Option<QueryStream>, last: Option<PlanRow>) -> Result<QueryStream, Error> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! direct read ─ too large, and correlated ─> long run ─┐
-//!      └─────── any other reason ──────────────────────┴─> planner ─ unsupported ─> long run without a row limit
+//!      └─────── any other reason ──────────────────────┴─> planner ─ rejected ─> long run without a row limit
 //! ```
 
 use std::fmt::{self, Display, Formatter};
@@ -10,26 +10,22 @@ use std::fmt::{self, Display, Formatter};
 use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
 use kalam_link_core::ErrorCode;
-use kalam_link_core::value::FieldFlag;
-use kalam_model::Field;
 use kalam_plain_query::Obstacle;
-use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::{Error, QueryStream};
 use kalam_sql::ast;
 
 use super::direct_query::{FetchError, LongRead, RowLimit};
-use crate::prepared::direct_plan::{DirectPlan, PlannerSupport};
+use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 
 /// The reason why a direct read has no result. It never depends on hidden rows (I16).
 pub(crate) enum Fallback {
     Disabled,
     Unsupported(Obstacle),
-    /// The caller needs Arrow types, which only the planner knows for expressions.
+    /// The caller needs Arrow types, which only the planner knows for expressions, or exact values.
     ComputedColumn,
-    /// The planner rejects the query, or the caller cannot see one of its tables.
-    Invalid,
-    OtherTypes,
+    /// The caller cannot see one of the tables.
+    Hidden,
     Remote,
     NoIndex,
     Policy,
@@ -68,8 +64,7 @@ impl Display for Fallback {
                 return write!(f, "direct reads do not support {}", obstacle.feature);
             }
             Self::ComputedColumn => "a streamed result or a write needs a computed column",
-            Self::Invalid => "the planner has not validated the query",
-            Self::OtherTypes => "only the planner knows the type of a result column",
+            Self::Hidden => "a table was not found",
             Self::Remote => "the user's rows are on another node",
             Self::NoIndex => "no key or index leads to the rows of a table",
             Self::Policy => "no key or index leads to the rows that a policy allows",
@@ -97,15 +92,30 @@ impl DirectPlan {
         fallback: Fallback,
         consumer: ResultConsumer,
     ) -> Result<QueryStream, Error> {
-        match self
-            .retry_as_long_run(env, read_view, query, fallback)
-            .await
-        {
+        match self.retry_as_long_run(env, read_view, fallback).await {
             Ok(read) => return Ok(read.rows),
             Err(FetchError::Failed(error)) => return Err(error),
             Err(FetchError::Fallback(fallback)) => env.note_fallback(&fallback),
         }
-        select(env, read_view, query, consumer).await
+        let context = env.context_at(read_view.clone());
+        let mut rows = match env
+            .state
+            .planner
+            .select(env.caller, query, &context, consumer)
+            .await
+        {
+            Ok(rows) => rows,
+            Err(rejection) => {
+                Box::pin(self.run_rejected(env, read_view, rejection))
+                    .await?
+                    .rows
+            }
+        };
+        // The planner's flags depend on its optimizations, and so on the parameters.
+        for (planned, compiled) in rows.fields.iter_mut().zip(self.fields()) {
+            planned.flags.clone_from(&compiled.flags);
+        }
+        Ok(rows)
     }
 
     /// Retries a correlated query with higher limits, because the planner would read the inner tables whole.
@@ -113,116 +123,53 @@ impl DirectPlan {
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        query: &ast::Query,
         fallback: Fallback,
     ) -> Result<LongRead, FetchError> {
-        if !fallback.is_exceeded_limit() || !self.is_correlated() {
-            return Err(fallback.into());
-        }
-        self.describe(env, query).await?;
-        if self.planner_support() == Some(PlannerSupport::Unsupported) {
-            return Err(fallback.into());
-        }
-        let fields = self.fields().to_vec();
-        match self
-            .run_long(env, read_view, fields, RowLimit::Bounded)
-            .await
+        if !fallback.is_exceeded_limit()
+            || !self.query.as_ref().is_ok_and(|query| query.is_correlated())
         {
+            return Err(fallback.into());
+        }
+        match self.run_long(env, read_view, RowLimit::Bounded).await {
             // The planner can spill to disk.
             Err(FetchError::Failed(Error::Evicted)) => Err(Fallback::TooManyBytes.into()),
             other => other,
         }
     }
 
-    /// Runs a query that the planner has rejected as unsupported. Returns that rejection if a long run cannot run it either.
-    pub(super) async fn run_unsupported(
+    /// Returns whether the query is valid, although the planner has rejected it.
+    pub(super) fn overrules(&self, env: &StatementEnv<'_>, rejection: &Error) -> bool {
+        matches!(
+            rejection.code(),
+            ErrorCode::Unsupported | ErrorCode::InvalidSql
+        ) && self.query_for(env.caller).is_some()
+    }
+
+    /// Runs a query that the planner has rejected. Returns that rejection if a long run cannot run it either.
+    pub(super) async fn run_rejected(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        query: &ast::Query,
         rejection: Error,
     ) -> Result<LongRead, Error> {
-        let context = env.context_at(read_view.clone());
-        let Some(fields) = self
-            .fields_if_unsupported(env, query, &context, &rejection)
-            .await?
-        else {
+        if !self.overrules(env, &rejection) {
             return Err(rejection);
-        };
-        let read = self
-            .run_long(env, read_view, fields, RowLimit::Unlimited)
-            .await;
+        }
+        let read = self.run_long(env, read_view, RowLimit::Unlimited).await;
         read.map_err(|error| match error {
             FetchError::Failed(error) => error,
             FetchError::Fallback(Fallback::Unreadable(error)) => (*error).into(),
             FetchError::Fallback(Fallback::TooManyBytes) => Error::QueryMemory {
                 bytes_max: env.state.limits.query_memory_bytes,
             },
+            // Otherwise the planner has probably found the same invalid constant or parameter.
             FetchError::Fallback(Fallback::Evaluation(error))
-                if !matches!(*error, kalam_sql::Error::NeedsPlanner(_)) =>
+                if rejection.code() == ErrorCode::Unsupported
+                    && !matches!(*error, kalam_sql::Error::NeedsPlanner(_)) =>
             {
                 (*error).into()
             }
             FetchError::Fallback(_) => rejection,
         })
     }
-
-    /// Returns the result columns if the query is valid, and the planner has rejected it only because it cannot execute it.
-    pub async fn fields_if_unsupported(
-        &self,
-        env: &StatementEnv<'_>,
-        query: &ast::Query,
-        context: &StatementContext,
-        rejection: &Error,
-    ) -> Result<Option<Vec<Field>>, Error> {
-        if rejection.code() != ErrorCode::Unsupported || self.query.is_err() {
-            return Ok(None);
-        }
-        let mut fields = (env.state.planner)
-            .logical_fields(env.caller, query, context)
-            .await?;
-        // The logical plan copies the flag from a subquery's column, although the subquery may have no row.
-        for field in &mut fields {
-            field.flags.retain(|flag| *flag != FieldFlag::NotNull);
-        }
-        Ok(self.has_types_of(&fields).then_some(fields))
-    }
-
-    pub(super) fn is_correlated(&self) -> bool {
-        self.query.as_ref().is_ok_and(|query| query.is_correlated())
-    }
-}
-
-/// Runs a query with the planner, or as a long run if the planner does not support it.
-async fn select(
-    env: &StatementEnv<'_>,
-    read_view: &ReadView,
-    query: &ast::Query,
-    consumer: ResultConsumer,
-) -> Result<QueryStream, Error> {
-    let context = env.context_at(read_view.clone());
-    match (env.state.planner)
-        .select(env.caller, query, &context, consumer)
-        .await
-    {
-        Err(rejection) if rejection.code() == ErrorCode::Unsupported => {
-            let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
-            let read = plan.run_unsupported(env, read_view, query, rejection);
-            Ok(Box::pin(read).await?.rows)
-        }
-        planned => planned,
-    }
-}
-
-/// Returns the result columns of a query that the planner has rejected, if a long run can execute the query.
-pub async fn fields_of_rejected_query(
-    env: &StatementEnv<'_>,
-    query: &ast::Query,
-    rejection: Error,
-) -> Result<Vec<Field>, Error> {
-    let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
-    let fields = plan
-        .fields_if_unsupported(env, query, &env.context(), &rejection)
-        .await?;
-    fields.ok_or(rejection)
 }

@@ -73,17 +73,22 @@ impl SourceRows {
         plan: &DirectPlan,
     ) -> Result<Self, Error> {
         pending_seqs::check(env, query)?;
-        Ok(match plan.values(env, read_view, query).await? {
-            Ok(rows) => Self::Direct {
-                rows: Some(rows),
-                columns: plan.columns(),
+        Ok(
+            match plan
+                .values(env, read_view, |plain| !plain.has_client_values)
+                .await?
+            {
+                Ok(rows) => Self::Direct {
+                    rows: Some(rows),
+                    columns: plan.columns(),
+                },
+                Err(fallback) => {
+                    let rows =
+                        plan.fall_back(env, read_view, query, fallback, ResultConsumer::Statement);
+                    Self::Planned(PlannedRows::new(env, Box::pin(rows).await?))
+                }
             },
-            Err(fallback) => {
-                let rows =
-                    plan.fall_back(env, read_view, query, fallback, ResultConsumer::Statement);
-                Self::Planned(PlannedRows::new(env, Box::pin(rows).await?))
-            }
-        })
+        )
     }
 
     /// Returns the next batch of rows, or `None` at the end.

@@ -5,6 +5,7 @@ use kalam_model::routine::ValueType;
 use kalam_planner::Error;
 use kalam_sql::ast;
 use kalam_sql::enum_names::written_name;
+use kalam_sql::parse::routine::value_type_of;
 
 use super::{Compiler, Scope, VariableConflict};
 use crate::conditions::{OTHERS, error, sqlstate_of};
@@ -64,7 +65,9 @@ impl Compiler<'_> {
         if !self.cursor.is_at_end() {
             return Err(self.cursor.expected("the end of the body"));
         }
-        if self.returns_value() && !self.program.result.is_set {
+        if !self.output_variables.is_empty() && !self.program.result.is_set {
+            self.return_outputs()?;
+        } else if self.returns_value() && !self.program.result.is_set {
             let message = "control reached the end of the function without RETURN";
             self.emit(Instruction::Fail(
                 "function_executed_no_return_statement",
@@ -248,8 +251,24 @@ impl Compiler<'_> {
         Ok(Variable::new(column.clone(), VariableKind::Scalar))
     }
 
-    fn scalar_type(&self, text: &str) -> Result<Column, kalam_sql::Error> {
+    fn scalar_type(&mut self, text: &str) -> Result<Column, kalam_sql::Error> {
         let written = kalam_sql::parse::call::parse_type(text, self.program.public)?;
+        if let Ok(value_type) = value_type_of(&written)
+            && value_type.is_extended()
+        {
+            self.program.uses.is_extended = true;
+            let mut column = self.typed_column("", &value_type)?;
+            // A variable keeps the length and the scale of its elements, unlike an argument.
+            if let (Ok(own), Some(_)) = (kalam_sql::defined_type(&written), column.element())
+                && column
+                    .declared
+                    .as_ref()
+                    .is_some_and(|own| own.enum_type().is_none())
+            {
+                column.declared = own.declared;
+            }
+            return Ok(column);
+        }
         if let Some(name) = written_name(&written) {
             return self.typed_column("", &ValueType::Enum(name));
         }

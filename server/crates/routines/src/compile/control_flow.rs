@@ -70,15 +70,19 @@ impl Compiler<'_> {
         Ok(self.emit(Instruction::JumpUnless(condition, 0)))
     }
 
-    /// Compiles LOOP, WHILE or FOR.
+    /// Compiles LOOP, WHILE, FOR or FOREACH.
     pub(super) fn loop_statement(&mut self, label: Option<String>) -> Result<(), Error> {
         self.scopes.push(Scope {
             label,
             ..Scope::default()
         });
-        let (line, has_cursor) = (self.line, self.cursor.eat("FOR"));
+        let (line, has_cursor) = (self.line, self.cursor.is_any(&["FOR", "FOREACH"]));
         let test = if has_cursor {
-            let targets = self.open_cursor()?;
+            let targets = if self.cursor.eat("FOR") {
+                self.open_cursor()?
+            } else {
+                self.open_array()?
+            };
             Some(self.emit(Instruction::Fetch { targets, end: 0 }))
         } else if self.cursor.eat("WHILE") {
             let condition = self.cursor.until(&["LOOP"])?;
@@ -129,6 +133,20 @@ impl Compiler<'_> {
             self.declare_scalar(Column::typed(&name, DataType::Int))
                 .into(),
         ])
+    }
+
+    /// Compiles `FOREACH target IN ARRAY expression`.
+    fn open_array(&mut self) -> Result<Vec<Target>, Error> {
+        self.cursor.expect("FOREACH")?;
+        let target = self.target()?;
+        if self.cursor.is("SLICE") {
+            return Err(Error::unsupported("FOREACH with SLICE"));
+        }
+        self.cursor.expect("IN ARRAY")?;
+        let array = self.expression_until(&["LOOP"])?;
+        self.program.uses.is_extended = true;
+        self.emit(Instruction::OpenArray(array));
+        Ok(vec![target])
     }
 
     /// Compiles the rest of `EXIT` or `CONTINUE [label] [WHEN condition]`.

@@ -337,7 +337,10 @@ impl Compiler<'_> {
             .name_at(before.wrapping_sub(1))
             .filter(|_| cursor.has(before, "("));
         let is_argument = function.is_some_and(|name| kalam_sql::functions::find(&name).is_some());
-        let is_expanded = cursor.eat(". *") && kind == FragmentKind::Statement && !is_argument;
+        // Two rows are compared value by value, whereas two records are equal even in their NULLs.
+        let is_compared_row = is_in_row_equality(cursor, before.wrapping_sub(1));
+        let is_expanded = cursor.eat(". *")
+            && (kind == FragmentKind::Statement && !is_argument || is_compared_row);
         let is_result = ["SELECT", "THEN", "ELSE", "(", ","]
             .iter()
             .any(|piece| cursor.has(before, piece))
@@ -430,6 +433,19 @@ impl Compiler<'_> {
         )
         .into())
     }
+}
+
+/// Returns whether the piece at `row` starts one side of `ROW(a.*) = ROW(b.*)`, or of the same with `<>` or `!=`.
+fn is_in_row_equality(cursor: &Cursor<'_>, row: usize) -> bool {
+    const ROW_PIECES: usize = 6;
+    let is_row = |at: usize| cursor.has(at, "ROW (") && cursor.has(at + 3, ". * )");
+    ["=", "< >", "! ="].into_iter().any(|operator| {
+        let distance = ROW_PIECES + operator.split(' ').count();
+        let is_equality = |left: usize| {
+            is_row(left) && cursor.has(left + ROW_PIECES, operator) && is_row(left + distance)
+        };
+        is_equality(row) || is_equality(row.wrapping_sub(distance))
+    })
 }
 
 fn calls_volatile_function(cursor: &Cursor<'_>) -> bool {

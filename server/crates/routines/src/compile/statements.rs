@@ -28,14 +28,15 @@ impl Compiler<'_> {
 
     fn statement(&mut self) -> Result<(), Error> {
         let label = self.label()?;
-        if self.cursor.is_any(&["LOOP", "WHILE", "FOR"]) {
+        if self.cursor.is_any(&["LOOP", "WHILE", "FOR", "FOREACH"]) {
             return self.loop_statement(label);
         }
         if label.is_some() || self.cursor.is_any(&["DECLARE", "BEGIN"]) {
             return self.block(label);
         }
         let start = self.cursor.at;
-        let is_assignment = self.cursor.path().is_ok() && self.cursor.eat_assignment();
+        let is_assignment =
+            self.cursor.path().is_ok() && (self.cursor.is("[") || self.cursor.eat_assignment());
         self.cursor.at = start;
         if is_assignment {
             return self.assignment();
@@ -65,11 +66,27 @@ impl Compiler<'_> {
 
     fn assignment(&mut self) -> Result<(), Error> {
         let target = self.target()?;
+        if self.cursor.eat("[") {
+            return self.element_assignment(target);
+        }
         self.cursor.eat_assignment();
         let value = self.assigned_value(
             target.field.is_none() && self.program.variables[target.slot].is_record(),
         )?;
         self.emit(Instruction::Assign(target, Some(value)));
+        Ok(())
+    }
+
+    /// Compiles the rest of `array[position] := value`.
+    fn element_assignment(&mut self, target: Target) -> Result<(), Error> {
+        let position = self.expression_until(&["]"])?;
+        self.cursor.expect("]")?;
+        if !self.cursor.eat_assignment() {
+            return Err(self.cursor.expected(":="));
+        }
+        let operands = Box::new([position, self.assigned_value(false)?]);
+        self.program.uses.is_extended = true;
+        self.emit(Instruction::AssignElement(target, operands));
         Ok(())
     }
 
@@ -122,33 +139,43 @@ impl Compiler<'_> {
         let instruction = if is_set && self.cursor.eat("QUERY") {
             return self.query_until(&[], Destination::Result);
         } else if is_set && self.cursor.eat("NEXT") {
-            Instruction::ReturnNext(match &self.output_variables.clone()[..] {
-                [] => vec![self.assigned_value(is_record)?],
-                slots => slots
-                    .iter()
-                    .map(|slot| self.output_variable(*slot))
-                    .collect::<Result<_, _>>()?,
-            })
+            if !self.output_variables.is_empty() {
+                return self.return_outputs();
+            }
+            Instruction::ReturnNext(vec![self.assigned_value(is_record)?])
         } else if self.cursor.is_any(&["QUERY", "NEXT"]) {
             return Err(error(
                 "datatype_mismatch",
                 "RETURN NEXT and RETURN QUERY need RETURNS SETOF or RETURNS TABLE",
             ));
-        } else if self.returns_value() && !is_set {
+        } else if !self.output_variables.is_empty() && !is_set && self.cursor.is(";") {
+            self.return_outputs()?;
+            Instruction::Return(None)
+        } else if self.returns_value() && !is_set && self.output_variables.is_empty() {
             Instruction::Return(Some(self.assigned_value(is_record)?))
         } else if self.cursor.is(";") {
             Instruction::Return(None)
         } else {
             return Err(error(
                 "datatype_mismatch",
-                "RETURN cannot have a value in a routine that returns nothing or a set",
+                "RETURN cannot have a value in a routine that returns nothing or a set, or has OUT arguments",
             ));
         };
         self.emit(instruction);
         Ok(())
     }
 
-    /// Compiles a read of a variable of `RETURNS TABLE`, whose name an inner variable can hide.
+    /// Adds the current values of the output variables to the result.
+    pub(super) fn return_outputs(&mut self) -> Result<(), Error> {
+        let slots = self.output_variables.clone().into_iter();
+        let values = slots
+            .map(|slot| self.output_variable(slot))
+            .collect::<Result<_, _>>()?;
+        self.emit(Instruction::ReturnNext(values));
+        Ok(())
+    }
+
+    /// Compiles a read of an output variable, whose name an inner variable can hide.
     fn output_variable(&mut self, slot: Slot) -> Result<Fragment, Error> {
         self.scopes.push(Scope {
             names: vec![("_output".to_owned(), slot)],
@@ -258,9 +285,6 @@ impl Compiler<'_> {
             "OPEN" | "FETCH" | "MOVE" | "CLOSE" => return Err(unsupported_cursor()),
             "EXECUTE" => {
                 "write the statement itself, which runs for the caller and can use variables"
-            }
-            "FOREACH" => {
-                "pass a JSON array, and use FOR item IN SELECT jsonb_array_elements(items) LOOP"
             }
             "COMMIT" | "ROLLBACK" | "SAVEPOINT" => {
                 "a call is atomic: use RAISE EXCEPTION to roll it back"

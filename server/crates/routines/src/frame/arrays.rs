@@ -1,14 +1,18 @@
-//! Reads one element or the length of an array variable in constant time.
+//! Reads one element or the length of an array variable in constant time, and assigns elements.
 //!
 //! An array is stored as JSON. Passing it to an expression would decode all elements for each read, which makes a loop over
 //! them quadratic. The frame therefore keeps the decoded elements until the variable is assigned.
 
+use kalam_functions::array;
 use kalam_link_core::Value;
+use kalam_planner::Error;
 use kalam_sql::{EvalContext, RowValues};
 
 use super::Frame;
+use crate::conditions::error;
 use crate::fragment::{ArrayRead, Fragment, Inputs, Slot, Source};
-use crate::values::{Column, row_bytes};
+use crate::program::Target;
+use crate::values::{Column, Datum, row_bytes};
 
 /// The elements of a variable, or of a record's field.
 pub struct DecodedArray {
@@ -54,6 +58,37 @@ impl Frame<'_> {
         Some(())
     }
 
+    /// Assigns the element at a 1-based `position`. As in PostgreSQL, the array grows if necessary, and a gap has NULLs.
+    pub fn assign_element(
+        &mut self,
+        target: &Target,
+        position: Value,
+        value: Value,
+    ) -> Result<(), Error> {
+        let column = self.column_of(target)?;
+        let (Some(element), Some(data_type)) = (column.element_column(), column.element()) else {
+            return Err(error(
+                "datatype_mismatch",
+                format!("`{}` is not an array", column.name),
+            ));
+        };
+        let Value::Int(position @ 1..) = position else {
+            return Err(error(
+                "array_subscript_error",
+                "the subscript of an assignment must be at least 1",
+            ));
+        };
+        let mut elements = match self.scalar(target.slot, target.field.as_ref()) {
+            Some((Value::Json(json), _)) => array::decode(json, data_type)?,
+            _ => Vec::new(),
+        };
+        let count = elements.len().max(position as usize);
+        array::check_count(count)?;
+        elements.resize(count, Value::Null);
+        elements[position as usize - 1] = element.convert(value)?;
+        self.assign(target, Datum::Scalar(array::encode(&elements)))
+    }
+
     /// Returns the position of a source's elements in `arrays`.
     fn decode(&mut self, source: &Source) -> Option<usize> {
         let (slot, field) = match source {
@@ -68,12 +103,8 @@ impl Frame<'_> {
         let (Value::Json(json), array) = self.scalar(slot, field)? else {
             return None;
         };
-        let data_type = array.element()?;
-        let elements = kalam_functions::array::decode(json, data_type).ok()?;
-        let column = Column {
-            enum_type: array.array.as_ref()?.enum_type().cloned(),
-            ..Column::typed("", data_type)
-        };
+        let column = array.element_column()?;
+        let elements = array::decode(json, array.element()?).ok()?;
         self.arrays.push(DecodedArray {
             slot,
             field: field.cloned(),

@@ -10,7 +10,7 @@ use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 
 use super::compile::{Compiler, fold, needs_planner, require};
 use super::conditions::{boolean, negate};
-use super::{ColumnScope, Comparison, Node, RowValues, Ty, TypedNode};
+use super::{Comparison, Node, RowValues, Ty, TypedNode};
 use crate::array_operation::{ArrayOperand, ArrayOperation as Op};
 use crate::error::Error;
 use crate::eval::Context;
@@ -75,20 +75,11 @@ impl Compiler<'_> {
 
     /// Returns the element type if `ast` is an array, other than `ARRAY[…]` without a cast.
     pub(super) fn element_of(&self, ast: &E) -> Option<DataType> {
-        match (ast, self.scope) {
-            (E::Nested(inner), _) => self.element_of(inner),
-            (_, ColumnScope::Resolved(operands))
-                if let Some((_, value)) = operands
-                    .0
-                    .iter()
-                    .find(|(own, value)| value.ty.element().is_some() && own == ast) =>
-            {
-                value.ty.element()
-            }
-            (E::Identifier(name), _) => self.column(&[name]).ok()?.ty.element(),
-            (E::CompoundIdentifier(parts), _) => {
-                self.column(&Vec::from_iter(parts)).ok()?.ty.element()
-            }
+        match ast {
+            E::Nested(inner) => self.element_of(inner),
+            _ if let Some(operand) = self.resolved(ast) => operand.value.ty.element(),
+            E::Identifier(name) => self.column(&[name]).ok()?.ty.element(),
+            E::CompoundIdentifier(parts) => self.column(&Vec::from_iter(parts)).ok()?.ty.element(),
             _ => match self.array_call(ast) {
                 Some((operation, element, _)) => operation.result_type(element).element(),
                 None => choices(ast)?

@@ -5,16 +5,17 @@
 
 use kalam_functions::result_types::{arithmetic_type, is_numeric, union_type};
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_link_core::{UserId, Value};
+use kalam_link_core::{DataType, UserId, Value};
 use kalam_model::Timestamp;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
 use super::compile::{cast_to, constant, fold, is_foldable, needs_planner, require};
-use super::concat::concatenation;
+use super::concat::{concatenation, is_json_scalar};
 use super::conditions::{between, in_list};
+use super::json_operands::JSON;
 use super::operand_types::{comparable_pair, unify_branches, unify_compared};
-use super::{Node, RowValues, Ty, TypedNode};
+use super::{Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::params;
@@ -73,7 +74,22 @@ impl Binder<'_> {
             }
             Node::Concat(operands) => {
                 let [left, right] = *operands;
-                let operands = [self.argument(left)?, self.argument(right)?];
+                let is_parameter =
+                    [&left, &right].map(|side| matches!(side.node, Node::Parameter { .. }));
+                let mut operands = [self.argument(left)?, self.argument(right)?];
+                for (side, other) in [(0, 1), (1, 0)] {
+                    if is_parameter[side]
+                        && operands[other].ty == JSON
+                        && is_json_scalar(&operands[side])
+                    {
+                        operands[side] = cast_to(
+                            operands[side].clone(),
+                            DataType::Json,
+                            OnFailure::Error,
+                            self.ast,
+                        )?;
+                    }
+                }
                 return concatenation(operands, self.ast).map(fold);
             }
             Node::Case {

@@ -12,7 +12,7 @@ use super::origin::Origin;
 use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::syntax::{is_bytea_argument, is_instant, plain_call, rewritten_call};
+use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call};
 use crate::functions::{self, Kind, named};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
@@ -77,6 +77,9 @@ impl Compiler<'_> {
         let (arguments, holds_json) = self.operands_noting_json(arguments, Purpose::ExactResult)?;
         self.uses.volatile |= function.is_volatile();
         self.uses.user |= function == Function::CurrentUser;
+        if function == Function::Now {
+            self.origin = Origin::Instant;
+        }
         let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
         let (arguments, ty) = match (function.common_type(), function.result_type(&types)) {
             (Some(common), _) => self.unify_choices(arguments, &holds_json, common, ast)?,
@@ -116,24 +119,23 @@ impl Compiler<'_> {
     ) -> Result<TypedNode, Error> {
         let mut arguments = Vec::with_capacity(written.len() + 1);
         for (index, argument) in written.iter().enumerate() {
-            arguments.push(self.argument(function, index, argument)?);
-        }
-        match (function.name(), written) {
-            ("timezone", [_, time])
-                if is_instant(time) && arguments[1].ty == Ty::Known(DataType::Timestamp) =>
+            let (mut value, origin) =
+                self.with_origin(|this| this.argument(function, index, argument))?;
+            if origin == Origin::Instant
+                && function.needs_time_zone()
+                && (!self.is_stored() || !function.is_portable())
             {
-                let time = arguments.remove(1);
-                arguments.push(cast_to(time, DataType::DateTime, OnFailure::Error, ast)?);
+                value = cast_to(value, DataType::DateTime, OnFailure::Error, ast)?;
             }
-            ("round" | "trunc", [number, ..]) => {
-                let is_exact = as_written_decimal(&mut arguments[0], number)
-                    || self.origin != Origin::Declared;
-                if is_exact && written.len() == 1 {
-                    // With a number of places, ties are rounded away from zero.
-                    arguments.push(constant(Value::BigInt(0)));
-                }
+            arguments.push(value);
+        }
+        if let ("round" | "trunc", [number, ..]) = (function.name(), written) {
+            let is_exact =
+                as_written_decimal(&mut arguments[0], number) || self.origin != Origin::Declared;
+            if is_exact && written.len() == 1 {
+                // With a number of places, ties are rounded away from zero.
+                arguments.push(constant(Value::BigInt(0)));
             }
-            _ => {}
         }
         let call = self.shared(function, arguments, ast)?;
         if functions::is_fractional_in_postgres(function.name())
@@ -141,6 +143,11 @@ impl Compiler<'_> {
             && self.use_revised_rules()
         {
             self.origin = Origin::Extracted;
+        }
+        match function.name() {
+            "to_timestamp" => self.origin = Origin::Instant,
+            "timezone" => self.origin = Origin::Plain,
+            _ => {}
         }
         Ok(call)
     }
@@ -160,6 +167,9 @@ impl Compiler<'_> {
             if function.parameter(index) == Some(Kind::Interval) {
                 self.restrict_interval_format(argument, ast)?;
             }
+        }
+        if matches!(function.name(), "concat" | "concat_ws") {
+            self.keep_decimal_points(&mut arguments, ast)?;
         }
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());

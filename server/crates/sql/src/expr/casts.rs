@@ -85,6 +85,9 @@ impl Compiler<'_> {
         {
             input = constant(Value::Decimal(number));
         }
+        if target == DataType::Text {
+            self.keep_decimal_points(std::slice::from_mut(&mut input), ast)?;
+        }
         self.drop_time(&mut input, target);
         cast_to(input, target, on_failure, ast)
     }

@@ -9,6 +9,7 @@ use sqlparser::ast;
 use super::compile::{Compiler, constant};
 use super::operand_types::to_comparable;
 use super::shared_call::SharedCall;
+use super::sql_type::SqlType;
 use super::{ColumnScope, Node, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::named;
@@ -37,7 +38,7 @@ impl Compiler<'_> {
 
     fn is_char_column(&self, operand: &TypedNode, ast: &ast::Expr) -> bool {
         match (self.scope, &operand.node) {
-            (ColumnScope::Resolved(operands), _) => operands.2.contains(ast),
+            _ if let Some(resolved) = self.resolved(ast) => resolved.sql_type == SqlType::Char,
             (
                 ColumnScope::Table { table, .. } | ColumnScope::TableAndExcluded { table, .. },
                 Node::Column(index) | Node::Outer(index),

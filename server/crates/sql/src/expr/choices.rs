@@ -1,6 +1,6 @@
 //! Compiles CASE, and finds the type of the expressions that return one of their operands.
 
-use kalam_functions::result_types::union_type;
+use kalam_functions::result_types::{is_text, union_type};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
@@ -54,6 +54,12 @@ impl Compiler<'_> {
                 Some(Box::new(operand))
             }
         };
+        if results
+            .iter()
+            .any(|result| result.ty.known().is_some_and(is_text))
+        {
+            self.keep_decimal_points(&mut results, ast)?;
+        }
         let (mut results, ty) = self.unify_choices(results, &holds_json, union_type, ast)?;
         let otherwise = Box::new(results.pop().ok_or_else(|| needs_planner(ast))?);
         let branches = whens.into_iter().zip(results).collect();

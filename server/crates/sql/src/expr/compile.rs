@@ -11,23 +11,25 @@ use sqlparser::ast::{self, UnaryOperator};
 
 use super::literal::{self, Sign};
 use super::origin::Origin;
-use super::{ColumnScope, Expr, Node, OnFailure, Ty, TypedNode, Usage};
+use super::sql_type::SqlType;
+use super::{ColumnScope, Expr, Node, OnFailure, ResolvedOperand, Ty, TypedNode, Usage};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::functions::operators::INTERVAL_TEXT;
+use crate::row_comparison;
 use crate::scalar_functions::Function;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
 
-pub(crate) fn compile_with(
+/// Compiles a whole expression. Only a stored expression has `stored_rules`.
+pub(super) fn compile_root(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
-    rules: ExpressionRules,
+    stored_rules: Option<ExpressionRules>,
 ) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
-        rules,
+        stored_rules,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -42,16 +44,14 @@ pub(crate) fn compile_with(
                 (None, Some(integer)) => Value::Decimal(integer),
                 (None, None) => return Err(needs_planner(ast)),
             };
-            (compiler.number(value), exact)
+            let number = compiler.number(value);
+            compiler.origin = Origin::Plain.of_result(&number, ast);
+            (number, exact)
         }
         None => (compiler.root(ast)?, None),
     };
     Ok(Expr {
-        holds_json: compiler.holds_json(&root, ast),
-        enum_type: match root.ty {
-            Ty::Array(DataType::Text) => compiler.element_enum(ast),
-            _ => compiler.enum_of(ast),
-        },
+        sql_type: compiler.type_of(&root, ast),
         root,
         uses: compiler.uses,
         exact,
@@ -103,7 +103,7 @@ pub fn constant(value: Value) -> TypedNode {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
-    rules: ExpressionRules,
+    stored_rules: Option<ExpressionRules>,
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.
@@ -114,32 +114,60 @@ pub(super) struct Compiler<'a> {
     times_without_seconds: usize,
 }
 
-impl Compiler<'_> {
+impl<'a> Compiler<'a> {
     /// Notes that the expression depends on the rules, and returns whether the revised ones apply.
     pub(super) const fn use_revised_rules(&mut self) -> bool {
         self.uses.revised = true;
-        !self.rules.is_original()
+        !matches!(self.stored_rules, Some(ExpressionRules::Original))
+    }
+
+    pub(super) const fn is_stored(&self) -> bool {
+        self.stored_rules.is_some()
+    }
+
+    /// Returns the operand that the surrounding query has resolved for `ast`.
+    pub(super) fn resolved(&self, ast: &ast::Expr) -> Option<&'a ResolvedOperand> {
+        match *self.scope {
+            ColumnScope::Resolved(operands) => operands.iter().find(|operand| operand.ast == *ast),
+            _ => None,
+        }
+    }
+
+    /// Returns the type of the whole expression.
+    fn type_of(&self, root: &TypedNode, ast: &ast::Expr) -> SqlType {
+        match root.ty {
+            Ty::Known(DataType::Text) | Ty::Unknown if let Some(of) = self.enum_of(ast) => {
+                SqlType::Enum(of)
+            }
+            Ty::Known(DataType::Text) if self.holds_json(root, ast) => SqlType::JsonText,
+            Ty::Known(decimal @ DataType::Decimal { .. }) => match self.uses.declared_decimals {
+                0 => SqlType::Stored(decimal, Origin::Plain),
+                _ => SqlType::Stored(decimal, Origin::Declared),
+            },
+            Ty::Known(data_type) => SqlType::Stored(data_type, self.origin),
+            Ty::Array(DataType::Text) => SqlType::Array(DataType::Text, self.element_enum(ast)),
+            Ty::Array(element) => SqlType::Array(element, None),
+            Ty::Interval => SqlType::Interval,
+            Ty::Null | Ty::Unknown => SqlType::Unknown,
+        }
     }
 
     fn root(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        let allows_array = !self.is_stored() || !matches!(self.scope, ColumnScope::Table { .. });
         if let ast::Expr::Array(list) = ast
-            && !matches!(
-                self.scope,
-                ColumnScope::Table { .. } | ColumnScope::Resolved(_)
-            )
+            && allows_array
         {
             return self.assigned_array(&list.elem, ast);
         }
         let root = match self.any_operand(ast)? {
             // The planner returns a choice between UUIDs as TEXT.
             root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
-            root if !root.is_interval() => root,
-            root if matches!(ast, ast::Expr::Function(_)) => {
-                self.uses.returns_interval = true;
-                self.shared(&INTERVAL_TEXT, vec![root], ast)?
+            root if !root.is_interval() || matches!(ast, ast::Expr::Function(_)) => root,
+            // The planner carries the hours of a sum of timestamp differences into its days.
+            root if self.is_stored() || root.contains(&adds_intervals) => {
+                return Err(needs_planner(ast));
             }
-            // The planner returns the difference of two timestamps in hours, not in days.
-            _ => return Err(needs_planner(ast)),
+            root => root,
         };
         if self.times_without_seconds > 0 {
             // Casting such a literal to a timestamp is an extended function. Those that are still strings were not cast.
@@ -178,17 +206,28 @@ impl Compiler<'_> {
         self.depth += 1;
         let declared_before = self.uses.declared_decimals;
         let earlier_origin = std::mem::replace(&mut self.origin, Origin::Plain);
-        let compiled = self.expr_inside(ast);
+        let resolved = self.resolved(ast);
+        let compiled = match resolved {
+            Some(operand) => operand.read(),
+            None => self.expr_inside(ast),
+        };
         self.depth -= 1;
         let compiled = compiled?;
-        self.origin = self.origin.of_result(&compiled, ast).max(earlier_origin);
+        let origin = match resolved {
+            Some(operand) => operand.sql_type.origin(),
+            None if matches!(ast, ast::Expr::Nested(_)) => self.origin,
+            None => self.origin.of_result(&compiled, ast),
+        };
+        self.origin = origin.max(earlier_origin);
         let declares = matches!(compiled.node, Node::Column(_) | Node::Outer(_))
             || matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
         match compiled.ty {
             Ty::Known(DataType::Decimal { .. }) => {
                 self.uses.declared_decimals += usize::from(declares)
             }
-            Ty::Known(_) | Ty::Array(_) | Ty::Null => self.uses.declared_decimals = declared_before,
+            Ty::Known(_) | Ty::Array(_) | Ty::Interval | Ty::Null => {
+                self.uses.declared_decimals = declared_before
+            }
             Ty::Unknown => {}
         }
         Ok(fold(compiled))
@@ -203,10 +242,8 @@ impl Compiler<'_> {
 
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
-        if let ColumnScope::Resolved(operands) = self.scope
-            && let Some((_, value)) = operands.0.iter().find(|(operand, _)| operand == ast)
-        {
-            return Ok(value.clone());
+        if row_comparison::is_comparison(ast) && !self.is_stored() {
+            return self.expr(&row_comparison::expanded(ast)?);
         }
         if let Some(compiled) = self.array_expr(ast) {
             return compiled;
@@ -276,6 +313,21 @@ impl Compiler<'_> {
             usize::from(matches!(&value, Value::Text(text) if with_seconds(text).is_some()));
         Ok(constant(value))
     }
+}
+
+impl ResolvedOperand {
+    fn read(&self) -> Result<TypedNode, Error> {
+        match self.sql_type {
+            SqlType::JsonText => self
+                .sql_type
+                .to_json_argument(self.value.clone(), &self.ast),
+            _ => Ok(self.value.clone()),
+        }
+    }
+}
+
+fn adds_intervals(node: &Node) -> bool {
+    matches!(node, Node::Shared(call) if matches!(call.function.name(), "add_interval" | "subtract_interval"))
 }
 
 pub(super) const fn has_text_form(data_type: DataType) -> bool {

@@ -1,5 +1,6 @@
 //! Compiles `||`, which merges JSON documents and concatenates everything else as text.
 
+use kalam_functions::coerce::check_json;
 use kalam_functions::json_operators::is_json_container;
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
@@ -25,6 +26,16 @@ impl Compiler<'_> {
         let extends_column = self.is_json_column_with_default(left);
         holds_json[0] |= extends_column;
         for (side, other) in [(0, 1), (1, 0)] {
+            if holds_json[other] && is_json_scalar(&operands[side]) && !self.is_stored() {
+                operands[side] = cast_to(
+                    operands[side].clone(),
+                    DataType::Json,
+                    OnFailure::Error,
+                    ast,
+                )?;
+            }
+        }
+        for (side, other) in [(0, 1), (1, 0)] {
             let other_is_json = may_be_json(&operands[other]);
             let is_choice = holds_json[side]
                 && operands[side].ty != JSON
@@ -39,6 +50,10 @@ impl Compiler<'_> {
                     ast,
                 )?;
             }
+        }
+        // Two numbers cannot be concatenated.
+        if operands.iter().any(|operand| operand.ty.may_be_text()) {
+            self.keep_decimal_points(&mut operands, ast)?;
         }
         concatenation(operands, ast)
     }
@@ -80,6 +95,11 @@ pub(super) fn concatenation(operands: [TypedNode; 2], ast: &ast::Expr) -> Result
     })
 }
 
+/// Returns whether `operand` is a string constant with a JSON value other than an object or an array.
+pub(super) fn is_json_scalar(operand: &TypedNode) -> bool {
+    matches!(&operand.node, Node::Constant(Value::Text(text)) if check_json(text).is_ok() && !is_json_container(text))
+}
+
 fn may_be_json(operand: &TypedNode) -> bool {
     match &operand.node {
         Node::Constant(Value::Text(text)) => is_json_container(text),
@@ -88,14 +108,16 @@ fn may_be_json(operand: &TypedNode) -> bool {
 }
 
 /// Returns the two documents to merge, if `values` are JSON. One operand must have the JSON type. The other may be a
-/// literal or parameter that contains an object or array.
+/// literal that contains an object or array, or a parameter that contains any JSON.
 pub(crate) fn json_operands<'v>(
     operands: &[TypedNode; 2],
     values: [&'v Value; 2],
 ) -> Option<[&'v str; 2]> {
     let read = |side: usize| match (&operands[side].node, values[side]) {
-        (Node::Parameter { .. }, Value::Json(text) | Value::Text(text))
-        | (Node::Constant(_), Value::Text(text)) => {
+        (Node::Parameter { .. }, Value::Json(text) | Value::Text(text)) => {
+            check_json(text).is_ok().then_some((text.as_str(), false))
+        }
+        (Node::Constant(_), Value::Text(text)) => {
             is_json_container(text).then_some((text.as_str(), false))
         }
         (_, Value::Json(text)) => Some((text.as_str(), true)),

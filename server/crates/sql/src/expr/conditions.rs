@@ -172,7 +172,11 @@ impl Compiler<'_> {
     }
 
     fn is_null(&mut self, inner: &ast::Expr) -> Result<TypedNode, Error> {
-        Ok(boolean(Node::IsNull(Box::new(self.expr(inner)?))))
+        let input = match self.is_stored() {
+            true => self.expr(inner)?,
+            false => self.operand(inner)?,
+        };
+        Ok(boolean(Node::IsNull(Box::new(input))))
     }
 
     fn is(

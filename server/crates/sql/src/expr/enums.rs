@@ -19,7 +19,11 @@ use crate::scalar_functions::simple_call;
 use crate::type_names::element_type;
 
 /// Returns the sort key of a value of an enum type.
-pub fn enum_position(value: TypedNode, of: &EnumType, ast: &ast::Expr) -> Result<TypedNode, Error> {
+pub(super) fn enum_position(
+    value: TypedNode,
+    of: &EnumType,
+    ast: &ast::Expr,
+) -> Result<TypedNode, Error> {
     call(&ENUM_POSITION, value, of, ast)
 }
 
@@ -27,10 +31,8 @@ impl Compiler<'_> {
     /// Returns the enum type of an expression, or of its elements.
     pub(super) fn enum_of(&self, ast: &ast::Expr) -> Option<Arc<EnumType>> {
         use ast::Expr as E;
-        if let ColumnScope::Resolved(operands) = self.scope
-            && let Some((_, of)) = operands.1.iter().find(|(operand, _)| operand == ast)
-        {
-            return Some(Arc::clone(of));
+        if let Some(operand) = self.resolved(ast) {
+            return operand.sql_type.enum_type().cloned();
         }
         let column = |name: &ast::Ident| {
             let mut columns = self.typed_columns().iter();
@@ -89,12 +91,12 @@ impl Compiler<'_> {
             return inline_type(written);
         };
         let resolved = match self.scope {
-            ColumnScope::Resolved(operands) => &operands.1[..],
+            ColumnScope::Resolved(operands) => *operands,
             _ => &[],
         };
         let known = self.typed_columns().iter().filter_map(ColumnDef::enum_type);
         let mut found = known
-            .chain(resolved.iter().map(|(_, of)| of))
+            .chain(resolved.iter().filter_map(|own| own.sql_type.enum_type()))
             .filter(|of| qualify(&name, &of.id.namespace) == of.id);
         found
             .next()

@@ -4,9 +4,11 @@ use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::constant;
+use super::origin::Origin;
 use super::shared_call::json_row;
+use super::sql_type::SqlType;
 use super::{
-    ColumnScope, EvalContext, Expr, Node, ResolvedOperands, RowValues, Ty, TypedNode, compile,
+    ColumnScope, EvalContext, Expr, Node, ResolvedOperand, RowValues, Ty, TypedNode, compile,
 };
 use crate::error::Error;
 use crate::eval::Context;
@@ -28,7 +30,11 @@ pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr
     let operand = |(index, input): (usize, &InputType)| {
         let name = ast::Expr::Identifier(ast::Ident::new(format!("_{}", index + 1)));
         let Some(data_type) = input.data_type else {
-            return (name, constant(Value::Null));
+            return ResolvedOperand {
+                ast: name,
+                value: constant(Value::Null),
+                sql_type: SqlType::Unknown,
+            };
         };
         let node = match input.is_pending {
             true => Node::Cast {
@@ -44,19 +50,20 @@ pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr
             },
             false => Node::Column(index),
         };
-        (
-            name,
-            TypedNode {
+        let sql_type = match input.element {
+            Some(element) => SqlType::Array(element, None),
+            None => SqlType::computed(data_type, Origin::Declared),
+        };
+        ResolvedOperand {
+            ast: name,
+            value: TypedNode {
                 node,
-                ty: input.element.map_or(Ty::Known(data_type), Ty::Array),
+                ty: sql_type.ty(),
             },
-        )
+            sql_type,
+        }
     };
-    let operands = ResolvedOperands(
-        inputs.iter().enumerate().map(operand).collect(),
-        Vec::new(),
-        Vec::new(),
-    );
+    let operands = Vec::from_iter(inputs.iter().enumerate().map(operand));
     compile(ast, &ColumnScope::Resolved(&operands))
 }
 

@@ -1,51 +1,62 @@
-//! Tracks where a number comes from. Some numbers that are floats or integers here are decimals in PostgreSQL, and so
-//! are rounded and divided as decimals. The planner applies the same rules.
+//! Tracks where a value comes from. Some numbers that are floats or integers here are decimals in PostgreSQL, and so
+//! are rounded and divided as decimals. Some timestamps have a time zone there. The planner applies the same rules.
 
 use kalam_functions::result_types::{is_decimal, is_integer, is_numeric};
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
 use super::compile::{Compiler, numeric_literal};
 use super::{Node, Ty, TypedNode};
 use crate::error::Error;
 
-/// The source of a number. A value that is computed from several numbers has the greatest of their origins.
+/// The source of a number or a timestamp. A value that is computed from several others has the greatest of their origins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
+pub enum Origin {
     /// An ordinary integer, a decimal literal, a value that is not a number, or a float that is computed from those.
     /// Such a float is rounded with ties away from zero.
     Plain,
-    /// An integer that a function such as `extract` or `round` returned. A division keeps its fraction.
+    /// An integer that is a BIGINT in PostgreSQL too, so that its sum is a decimal there.
+    BigInt,
+    /// A sum of BIGINTs, or an integer that a function such as `extract` or `round` returned. A division keeps its fraction.
     Extracted,
     /// A float or decimal from a column, a cast or a parameter, or a DOUBLE constant.
     Declared,
+    /// A TIMESTAMP that denotes an instant, as NOW() does.
+    Instant,
 }
 
 impl Origin {
+    /// Returns the origin of a value of this type, whose operands have the origin `self`.
+    pub(super) const fn for_type(self, data_type: DataType) -> Self {
+        match (self, data_type) {
+            (Self::Instant, DataType::Timestamp) => self,
+            (Self::Extracted, _) if is_integer(data_type) => self,
+            (Self::BigInt | Self::Declared, DataType::BigInt) => Self::BigInt,
+            (Self::Declared, _) if is_numeric(data_type) && !is_integer(data_type) => self,
+            (_, DataType::Embedding(_)) => Self::Declared,
+            _ => Self::Plain,
+        }
+    }
+
     /// Returns the origin of `compiled`, whose operands have the origin `self`.
     pub(super) fn of_result(self, compiled: &TypedNode, ast: &ast::Expr) -> Self {
-        let is_cast = matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
         let own = match compiled.ty {
-            Ty::Unknown | Ty::Known(DataType::Embedding(_)) => return Self::Declared,
-            Ty::Known(own) if is_numeric(own) => own,
-            Ty::Known(_) | Ty::Array(_) | Ty::Null => return Self::Plain,
+            Ty::Unknown => return Self::Declared,
+            Ty::Known(own) => own,
+            Ty::Array(_) | Ty::Interval | Ty::Null => return Self::Plain,
         };
-        if is_integer(own) {
-            let is_extracted = match &compiled.node {
-                Node::Shared(call) if call.function.name() == "date_part" => true,
-                _ => self == Self::Extracted && !is_cast,
-            };
-            return if is_extracted {
+        let is_cast = matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
+        let source = match &compiled.node {
+            Node::Shared(call) if call.function.name() == "date_part" && is_integer(own) => {
                 Self::Extracted
-            } else {
-                Self::Plain
-            };
-        }
-        let is_float_literal = !is_decimal(own) && numeric_literal(ast).is_some();
-        if self == Self::Declared || is_cast || is_float_literal || compiled.is_column() {
-            return Self::Declared;
-        }
-        Self::Plain
+            }
+            _ if is_cast || compiled.is_column() => Self::Declared,
+            _ if numeric_literal(ast).is_none() => self,
+            Node::Constant(Value::BigInt(number)) if i32::try_from(*number).is_ok() => Self::Plain,
+            _ if is_decimal(own) => Self::Plain,
+            _ => Self::Declared,
+        };
+        source.for_type(own)
     }
 }
 

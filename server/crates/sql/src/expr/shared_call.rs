@@ -1,13 +1,13 @@
 //! A call of one of the functions that row expressions share with the planner.
 //!
-//! A [`Value`] cannot hold an interval, so a call that returns one packs it into bytes. Only another call may receive
-//! that value, which the compiler ensures.
+//! A [`Value`] cannot hold an interval, so a call that returns one packs it into bytes. Only another call may compute
+//! with that value, which the compiler ensures.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_link_core::{DataType, Value};
+use kalam_link_core::Value;
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast;
 
@@ -35,8 +35,8 @@ pub struct SharedCall {
 }
 
 impl TypedNode {
-    pub(super) fn is_interval(&self) -> bool {
-        matches!(&self.node, Node::Shared(call) if call.result == Type::Interval)
+    pub(super) const fn is_interval(&self) -> bool {
+        matches!(self.ty, Ty::Interval)
     }
 
     pub(super) fn argument_type(&self) -> Type {
@@ -52,6 +52,14 @@ impl TypedNode {
             Node::Constant(value) => Some(value),
             _ => None,
         }
+    }
+}
+
+impl PartialEq for SharedCall {
+    fn eq(&self, other: &Self) -> bool {
+        self.function == other.function
+            && self.rules == other.rules
+            && self.arguments == other.arguments
     }
 }
 
@@ -79,7 +87,7 @@ impl SharedCall {
         self.check_search_query()?;
         let ty = match self.result {
             Type::Unknown => Ty::Unknown,
-            Type::Interval => Ty::Known(DataType::Bytes),
+            Type::Interval => Ty::Interval,
             Type::Of(data_type) => Ty::Known(data_type),
         };
         let node = match self.folded() {

@@ -236,22 +236,6 @@ pub(crate) fn without_parentheses(expr: &Expr) -> &Expr {
     }
 }
 
-/// Returns whether a TIMESTAMP denotes an instant, as NOW() does. AT TIME ZONE converts it to local time.
-pub(crate) fn is_instant(time: &Expr) -> bool {
-    match time {
-        Expr::Nested(inner) => is_instant(inner),
-        Expr::BinaryOp { left, right, .. } => is_instant(left) || is_instant(right),
-        Expr::Function(function) => {
-            simple_call(function).is_some_and(|(name, arguments)| match name.as_str() {
-                "now" | "current_timestamp" | "to_timestamp" => true,
-                "date_trunc" | "date_bin" => arguments.into_iter().any(is_instant),
-                _ => false,
-            })
-        }
-        _ => false,
-    }
-}
-
 fn borrowed<'a>(arguments: impl IntoIterator<Item = &'a Expr>) -> Vec<Cow<'a, Expr>> {
     arguments.into_iter().map(Cow::Borrowed).collect()
 }

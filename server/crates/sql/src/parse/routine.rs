@@ -3,8 +3,10 @@
 mod definition;
 mod trigger;
 
-use kalam_model::routine::{RoutineKind, ValueType};
+use kalam_model::DataType as Stored;
+use kalam_model::routine::{ArgumentMode, RoutineKind, ValueType};
 use kalam_model::{PrivilegeChange, Role};
+use sqlparser::ast::DataType;
 use sqlparser::tokenizer::Token;
 
 pub use definition::{CreateRoutine, WrittenReturn};
@@ -15,6 +17,7 @@ use crate::error::Error;
 use crate::statement::{DropBehavior, IfExists, TableRef};
 use crate::token_reader::TokenReader;
 use crate::type_names::cast_type;
+use crate::{element_type, is_unsized_vector};
 
 /// A statement that manages routines or triggers.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,19 +115,36 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<RoutineSta
 
 /// Parses the type of an argument or a result.
 pub(crate) fn value_type(input: &mut TokenReader<'_>) -> Result<ValueType, Error> {
-    let written = input.data_type()?;
-    if matches!(written, sqlparser::ast::DataType::Array(_)) || *input.token() == Token::LBracket {
-        return Err(Error::unsupported_with_hint(
-            "an array in a routine",
-            "use JSON",
-        ));
+    value_type_of(&input.data_type()?)
+}
+
+/// Converts the written type of an argument, a result or a variable.
+pub fn value_type_of(written: &DataType) -> Result<ValueType, Error> {
+    if let Some(element) = element_type(written) {
+        return match value_type_of(element)? {
+            own if own.is_extended()
+                || matches!(own, ValueType::Fixed(Stored::Embedding(_) | Stored::File)) =>
+            {
+                Err(Error::unsupported_with_hint(
+                    format!("an array of {own}"),
+                    "use JSON",
+                ))
+            }
+            own => Ok(ValueType::Array(Box::new(own))),
+        };
     }
-    if let (Err(_), Some(name)) = (cast_type(&written), written_name(&written)) {
-        return Ok(ValueType::Enum(name));
-    }
-    Ok(match cast_type(&written)? {
-        kalam_model::DataType::Decimal { .. } => ValueType::Numeric,
-        other => ValueType::Fixed(other),
+    Ok(match (written, cast_type(written), written_name(written)) {
+        (
+            DataType::Interval {
+                fields: None,
+                precision: None,
+            },
+            ..,
+        ) => ValueType::Interval,
+        _ if is_unsized_vector(written) => ValueType::Vector,
+        (_, Err(_), Some(name)) => ValueType::Enum(name),
+        (_, Ok(Stored::Decimal { .. }), _) => ValueType::Numeric,
+        (_, stored, _) => ValueType::Fixed(stored?),
     })
 }
 
@@ -186,11 +206,9 @@ pub(super) fn signature(
     if *input.token() != Token::LParen {
         return Ok((name, None));
     }
-    let arguments = definition::arguments(input)?;
-    Ok((
-        name,
-        Some(arguments.iter().map(|one| one.value_type.clone()).collect()),
-    ))
+    let arguments = definition::arguments(input)?.into_iter();
+    let inputs = arguments.filter(|one| one.mode != ArgumentMode::Out);
+    Ok((name, Some(inputs.map(|one| one.value_type).collect())))
 }
 
 fn privilege(

@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::expr::ColumnScope;
-use crate::expr::compile::compile_with;
+use crate::expr::{ColumnScope, compile_stored};
 use crate::parse::option_list::{self, HOURS_MAX};
 use crate::parse::{canonical, check_round_trip, parse_expr_with};
 use crate::predicate::Predicate;
@@ -171,7 +170,7 @@ pub fn bind_condition(
     rules: ExpressionRules,
 ) -> Result<Predicate, Error> {
     let ast = parse_expr_with(condition, rules)?;
-    let compiled = compile_with(&ast, &ColumnScope::Table { table, alias: None }, rules);
+    let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None }, rules);
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
         return Err(Error::unsupported_with_hint(
             format!("{function}() in the WHERE clause of a source"),

@@ -14,6 +14,7 @@ use sqlparser::ast;
 
 use super::compile::{SelectedColumn, resolve_column};
 use super::{ColumnName, SelectedName, in_subscription, unsupported_clause};
+use crate::column_names::written_name;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::expr::bind_parameters::Binder;
@@ -23,7 +24,6 @@ use crate::expr::shared_call::compile_patterns;
 use crate::expr::{ColumnScope, Expr, Node, OnFailure, RowValues, TypedNode, compile};
 use crate::parse::canonical;
 use crate::parse::ddl::COLUMNS_MAX;
-use crate::query_shape::NAME_CHARS_MAX;
 
 /// The maximum size of the computed values of one row.
 const COMPUTED_BYTES_MAX: usize = 16 << 20;
@@ -327,9 +327,8 @@ impl<'a> SelectListBinder<'a> {
 
 /// Returns the name of an expression without an alias, which is its text. Only the planner can name a long one.
 fn generated_name(expr: &ast::Expr) -> Result<String, Error> {
-    Some(expr.to_string())
-        .filter(|name| name.chars().count() <= NAME_CHARS_MAX)
-        .ok_or_else(|| unsupported_clause(format!("{} without an alias", shorten(expr))))
+    written_name(expr)
+        .map_err(|_| unsupported_clause(format!("{} without an alias", shorten(expr))))
 }
 
 fn selected_twice(name: &str) -> Error {

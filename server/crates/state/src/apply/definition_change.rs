@@ -25,7 +25,11 @@ impl Applier {
             ROUTINES.delete(batch, id);
         }
         for routine in &change.routines {
-            batch.use_format(16)?;
+            batch.use_format(if routine.is_extended {
+                RoutineDef::EXTENDED_FORMAT
+            } else {
+                16
+            })?;
             ROUTINES.put(batch, &routine.id, routine);
         }
         let next = self.catalog.with_change(change);

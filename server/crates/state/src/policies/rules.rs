@@ -185,7 +185,7 @@ impl RuleBuilder<'_> {
     fn row_filter(&self, target: Target<'_>, filter: &RowFilter) -> Option<PolicyRule> {
         let (Target { table, on_error }, mut rule) = (target, PolicyRule::default());
         let bound = kalam_sql::parse_expr(&filter.sql)
-            .and_then(|expr| Predicate::bind_at(&expr, table, None, &[], self.user, self.now));
+            .and_then(|expr| Predicate::bind_policy(&expr, table, None, self.user, self.now));
         let Ok(predicate) = bound else {
             return on_error.then_some(rule);
         };

@@ -62,8 +62,13 @@ fn with_json_arguments(function: &'static Function, json_arguments: Vec<bool>) -
     })
 }
 
-/// Returns the call of a shared function that replaces `call`, if there is one for these arguments.
-pub(crate) fn resolve_call(call: &mut ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+/// Returns the call of a shared function that replaces `call`, if there is one for these arguments. `is_json`
+/// tells which arguments hold JSON that their types do not show.
+pub(crate) fn resolve_call(
+    call: &mut ScalarFunction,
+    is_json: impl Fn(usize) -> bool,
+    schema: &DFSchema,
+) -> Option<Expr> {
     let is_bytes = |argument: &Expr| {
         argument
             .get_type(schema)
@@ -79,8 +84,9 @@ pub(crate) fn resolve_call(call: &mut ScalarFunction, schema: &DFSchema) -> Opti
             && accepts(function, &call.args, schema)
     })?;
     let arguments = take(&mut call.args);
-    let json = arguments.iter().map(|argument| {
-        holds_json(argument, schema)
+    let json = arguments.iter().enumerate().map(|(index, argument)| {
+        is_json(index)
+            || holds_json(argument, schema)
             || element_of(argument, schema).is_some_and(|own| own.data_type == DataType::Json)
     });
     Some(with_json_arguments(function, json.collect()).call(arguments))

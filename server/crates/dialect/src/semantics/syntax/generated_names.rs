@@ -1,19 +1,19 @@
 //! Generates names for unnamed subqueries and result columns.
 
-use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
-    TableFactor, Visit, Visitor, VisitorMut,
+    TableFactor, VisitorMut,
 };
-use kalam_sql::query_shape::NAME_CHARS_MAX;
+use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
 use kalam_sql::walk;
 
 use super::from_clause::{factors, joins_by_name, qualifier};
 use super::group_by_key::reference;
 use super::order_by_names::resolve_unnamed_columns;
+use super::whole_rows::json_row_names;
 use crate::common::identifiers::{folded_name, unqualified_name};
 use crate::common::plan_inspection::contains_expr;
 
@@ -121,11 +121,8 @@ fn wildcard_columns(select: &mut Select) -> impl Fn(&Expr) -> bool + use<> {
 
 /// Names each unnamed result column after its SQL text.
 pub(super) fn name_columns(body: &mut SetExpr) {
-    let select = match body {
-        SetExpr::Select(select) => select,
-        SetExpr::SetOperation { left, .. } => return name_columns(left),
-        SetExpr::Query(query) => return name_columns(&mut query.body),
-        _ => return,
+    let Some(select) = first_select(body) else {
+        return;
     };
     for item in &mut select.projection {
         let Some((expr, name)) = unnamed(item) else {
@@ -134,6 +131,75 @@ pub(super) fn name_columns(body: &mut SetExpr) {
         if !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)) {
             *item = named(expr.clone(), name);
         }
+    }
+}
+
+/// Gives PostgreSQL's names to the unnamed columns of the subqueries and CTEs whose whole rows become JSON, because these names
+/// are the keys of the objects.
+pub(super) fn name_json_keys(query: &mut Query) {
+    struct Keys(BTreeSet<String>);
+
+    impl VisitorMut for Keys {
+        type Break = ();
+
+        fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+            match factor {
+                _ if qualifier(factor).is_none_or(|name| !self.0.contains(&name)) => {}
+                TableFactor::Derived { subquery, .. } => name_as_postgres(&mut subquery.body),
+                TableFactor::Table { name, .. } => self.0.extend(unqualified_name(name)),
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+            for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+                if self.0.contains(&folded_name(&cte.alias.name)) {
+                    name_as_postgres(&mut cte.query.body);
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+
+    let rows = json_row_names(query);
+    if !rows.is_empty() {
+        let _ = walk::visit_mut(query, &mut Keys(rows));
+    }
+}
+
+/// Skips the columns whose names would not be unique, which DataFusion rejects.
+fn name_as_postgres(body: &mut SetExpr) {
+    let Some(select) = first_select(body) else {
+        return;
+    };
+    let names = select
+        .projection
+        .iter()
+        .map(|item| postgres_name(item, |_| None));
+    let Some(names) = names.collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    let mut uses = BTreeMap::<_, usize>::new();
+    for name in &names {
+        *uses.entry(name).or_default() += 1;
+    }
+    for (item, name) in select.projection.iter_mut().zip(&names) {
+        if let SelectItem::UnnamedExpr(expr) = item
+            && reference(expr).is_none()
+            && uses[name] == 1
+        {
+            *item = named(expr.clone(), name.clone());
+        }
+    }
+}
+
+fn first_select(body: &mut SetExpr) -> Option<&mut Select> {
+    match body {
+        SetExpr::Select(select) => Some(select),
+        SetExpr::SetOperation { left, .. } => first_select(left),
+        SetExpr::Query(query) => first_select(&mut query.body),
+        _ => None,
     }
 }
 
@@ -149,43 +215,11 @@ fn unnamed(item: &SelectItem) -> Option<(&Expr, String)> {
     let SelectItem::UnnamedExpr(expr) = item else {
         return None;
     };
-    let mut name = TruncatedName::default();
-    let written = match expr {
-        Expr::Identifier(column) => name.write_str(&folded_name(column)),
-        _ => write!(name, "{expr}"),
+    let name = match written_name(expr) {
+        Ok(name) => (!mentions_unnest(expr)).then_some(name),
+        Err(start) => contains_subquery(expr).then_some(start),
     };
-    let is_name = match written {
-        Ok(()) => !mentions_unnest(expr),
-        Err(_) => contains_subquery(expr),
-    };
-    is_name.then_some((expr, name.0))
-}
-
-/// A buffer for the start of an expression's text. Writing fails once it is full, so nested subqueries are not
-/// formatted in full again at every level.
-#[derive(Default)]
-struct TruncatedName(String);
-
-impl Write for TruncatedName {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0.push_str(text);
-        let Some((end, _)) = self.0.char_indices().nth(NAME_CHARS_MAX) else {
-            return Ok(());
-        };
-        self.0.truncate(end);
-        Err(fmt::Error)
-    }
-}
-
-pub(super) fn contains_subquery(expr: &impl Visit) -> bool {
-    struct Queries;
-    impl Visitor for Queries {
-        type Break = ();
-        fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-            ControlFlow::Break(())
-        }
-    }
-    walk::visit(expr, &mut Queries).is_break()
+    Some((expr, name?))
 }
 
 /// Returns whether `expr` calls `unnest`. Unnesting a struct produces several columns, which cannot share one name.

@@ -11,14 +11,14 @@ use datafusion::sql::sqlparser::ast::{
     VisitorMut,
 };
 use kalam_search::Metric;
+use kalam_sql::column_names::contains_subquery;
 use kalam_sql::functions::syntax::{
     array_comparison_as_list, interval_text, is_bytea_argument, string_literal,
 };
 use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
 
-use super::expression_builders::{binary, call, call_parts, cast, take};
-use super::generated_names::contains_subquery;
+use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
 use super::{function_calls, series_in_select};
 use crate::error::Error;
@@ -216,19 +216,7 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
         Expr::AtTimeZone {
             timestamp,
             time_zone,
-        } => {
-            now_as_datetime(timestamp);
-            call("timezone", vec![take(time_zone), take(timestamp)])
-        }
-        Expr::Function(_) => {
-            if let ("timezone", [_, time]) = call_parts(expr)
-                .as_mut()
-                .map(|(name, args)| (name.as_str(), &mut args[..]))?
-            {
-                now_as_datetime(time);
-            }
-            return None;
-        }
+        } => call("timezone", vec![take(time_zone), take(timestamp)]),
         Expr::SimilarTo {
             negated,
             expr,
@@ -314,25 +302,5 @@ fn double_digits(expr: &Expr) -> Option<&str> {
             ..
         }) if kalam_sql::decimal_arithmetic::literal(digits).is_none() => Some(digits),
         _ => None,
-    }
-}
-
-/// Casts NOW() and similar calls to DATETIME. NOW() has the type TIMESTAMP, but it denotes an instant, so AT TIME ZONE
-/// must convert it to local time.
-fn now_as_datetime(time: &mut Expr) {
-    match time {
-        Expr::Nested(inner) => now_as_datetime(inner),
-        Expr::BinaryOp { left, right, .. } => [left, right]
-            .into_iter()
-            .for_each(|side| now_as_datetime(side)),
-        _ => match call_parts(time) {
-            Some((name, _)) if matches!(&*name, "now" | "current_timestamp" | "to_timestamp") => {
-                *time = cast(take(time), DataType::Datetime(None));
-            }
-            Some((name, args)) if matches!(&*name, "date_trunc" | "date_bin") => {
-                args.into_iter().for_each(now_as_datetime)
-            }
-            _ => {}
-        },
     }
 }

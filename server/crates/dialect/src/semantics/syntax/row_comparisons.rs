@@ -1,4 +1,4 @@
-//! Expands row comparisons such as `(a, b) < (1, 2)` into comparisons of the individual values.
+//! Expands row comparisons with [`kalam_sql::row_comparison`], and those with a subquery into EXISTS.
 //!
 //! DataFusion treats a row as a struct, in which NULL compares like an ordinary value.
 
@@ -6,17 +6,14 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
-    Visit,
+    BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value, Visit,
 };
-use kalam_sql::{balanced, parse_query, walk};
+use kalam_sql::row_comparison::{self, is_row, values};
+use kalam_sql::{parse_query, walk};
 
-use super::expression_builders::{binary, call_parts, take};
+use super::expression_builders::binary;
 use crate::error::Error;
 use crate::limits::plan_size::{CopyBudget, check_growth};
-
-/// The maximum number of values in an ordering comparison. Each value makes the expression two levels deeper.
-const ORDERED_VALUES_MAX: usize = 32;
 
 /// The expansion of one query.
 pub(super) struct RowComparisons {
@@ -52,71 +49,29 @@ impl RowComparisons {
 
     /// Expands `expr` if it is a row comparison, and leaves any other expression unchanged.
     pub fn expand(&self, expr: &mut Expr) -> Result<(), Error> {
-        let (plain, negated) = match expr {
-            Expr::BinaryOp {
-                left,
-                op: op @ (Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq),
-                right,
-            } => {
-                if !is_row(left) || !is_row(right) {
-                    return Ok(());
-                }
-                (self.compare(take(left), op, take(right))?, false)
-            }
-            Expr::Between {
-                expr: row,
-                negated,
-                low,
-                high,
-            } if is_row(row) => {
-                let copy = self.copy(&**row)?;
-                let above = self.compare(copy, &Op::GtEq, take(low))?;
-                (
-                    binary(
-                        above,
-                        Op::And,
-                        self.compare(take(row), &Op::LtEq, take(high))?,
-                    ),
-                    *negated,
-                )
-            }
-            Expr::InList {
-                expr: row,
-                list,
-                negated,
-            } if is_row(row) => (self.one_of(row, std::mem::take(list))?, *negated),
-            Expr::InSubquery {
-                expr: row,
-                subquery,
-                negated,
-            } if is_row(row) => {
-                let found = self.exists(row, subquery, Expr::Nested)?;
-                let unknown = binary(
-                    self.exists(row, subquery, Expr::IsNull)?,
-                    Op::And,
-                    Expr::value(Value::Null),
-                );
-                (binary(found, Op::Or, unknown), *negated)
-            }
-            Expr::IsDistinctFrom(left, right) if is_row(left) && is_row(right) => {
-                (is_distinct(take(left), take(right))?, false)
-            }
-            Expr::IsNotDistinctFrom(left, right) if is_row(left) && is_row(right) => {
-                (is_distinct(take(left), take(right))?, true)
-            }
-            Expr::IsNull(row) if is_row(row) => (each(take(row), Expr::IsNull), false),
-            Expr::IsNotNull(row) if is_row(row) => (each(take(row), Expr::IsNotNull), false),
-            _ => return Ok(()),
-        };
-        *expr = if negated {
-            Expr::UnaryOp {
-                op: UnaryOperator::Not,
-                expr: Box::new(plain),
-            }
-        } else {
-            plain
-        };
-        Ok(())
+        if let Expr::InSubquery {
+            expr: row,
+            subquery,
+            negated,
+        } = expr
+            && is_row(row)
+        {
+            let found = self.exists(row, subquery, Expr::Nested)?;
+            let unknown = binary(
+                self.exists(row, subquery, Expr::IsNull)?,
+                Op::And,
+                Expr::value(Value::Null),
+            );
+            let test = binary(found, Op::Or, unknown);
+            *expr = match negated {
+                true => Expr::UnaryOp {
+                    op: UnaryOperator::Not,
+                    expr: Box::new(test),
+                },
+                false => test,
+            };
+        }
+        row_comparison::expand(expr, &|part| self.copy(part))
     }
 
     /// Expands each `(a, b) IN (SELECT …)` of a WHERE clause for which NULL and false are equivalent. It needs only one join.
@@ -154,7 +109,8 @@ impl RowComparisons {
         let columns = names
             .into_iter()
             .map(|name| Expr::Identifier(Ident::new(name)));
-        let equal = self.compare(Expr::Tuple(row), &Op::Eq, Expr::Tuple(columns.collect()))?;
+        let (row, columns) = (Expr::Tuple(row), Expr::Tuple(columns.collect()));
+        let equal = row_comparison::compare(row, &Op::Eq, columns, &|part| self.copy(part))?;
         if let SetExpr::Select(select) = &mut *query.body
             && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
         {
@@ -166,104 +122,4 @@ impl RowComparisons {
             negated: false,
         })
     }
-
-    fn compare(&self, left: Expr, op: &Op, right: Expr) -> Result<Expr, Error> {
-        if !is_row(&right) {
-            return Ok(binary(left, op.clone(), right));
-        }
-        let mut pairs = pairs(left, right)?.into_iter();
-        let plain = |(left, right)| binary(left, op.clone(), right);
-        let strict = match op {
-            Op::Eq => return Ok(balanced(pairs.map(plain).collect(), &Op::And)),
-            Op::NotEq => return Ok(balanced(pairs.map(plain).collect(), &Op::Or)),
-            Op::Lt | Op::LtEq => Op::Lt,
-            _ => Op::Gt,
-        };
-        if pairs.len() > ORDERED_VALUES_MAX {
-            return Err(too_many(
-                "values in a row comparison with <, <=, > or >=",
-                ORDERED_VALUES_MAX,
-            ));
-        }
-        let last = plain(pairs.next_back().expect("a row has at least one value"));
-        pairs.try_rfold(last, |rest, (left, right)| {
-            let decides = binary(self.copy(&left)?, strict.clone(), self.copy(&right)?);
-            Ok(binary(
-                decides,
-                Op::Or,
-                binary(binary(left, Op::Eq, right), Op::And, rest),
-            ))
-        })
-    }
-
-    fn one_of(&self, row: &Expr, list: Vec<Expr>) -> Result<Expr, Error> {
-        let equals = |item| {
-            self.copy(row)
-                .and_then(|row| self.compare(row, &Op::Eq, item))
-        };
-        Ok(balanced(
-            list.into_iter().map(equals).collect::<Result<_, _>>()?,
-            &Op::Or,
-        ))
-    }
-}
-
-/// Returns the corresponding values of two rows.
-fn pairs(left: Expr, right: Expr) -> Result<Vec<(Expr, Expr)>, Error> {
-    let (left, right) = (values(left), values(right));
-    if left.len() != right.len() {
-        let message = format!(
-            "a row of {} values cannot be compared with one of {}",
-            left.len(),
-            right.len()
-        );
-        return Err(Error::Plan { message });
-    }
-    Ok(left.into_iter().zip(right).collect())
-}
-
-fn is_distinct(left: Expr, right: Expr) -> Result<Expr, Error> {
-    let differs = |(left, right)| Expr::IsDistinctFrom(Box::new(left), Box::new(right));
-    Ok(balanced(
-        pairs(left, right)?.into_iter().map(differs).collect(),
-        &Op::Or,
-    ))
-}
-
-fn too_many(what: &'static str, max: usize) -> Error {
-    kalam_sql::Error::TooMany { what, max }.into()
-}
-
-/// Returns whether `expr` is `(a, b)` or `ROW(a, b)`.
-fn is_row(expr: &Expr) -> bool {
-    match expr {
-        Expr::Nested(inner) => is_row(inner),
-        Expr::Tuple(values) => !values.is_empty(),
-        Expr::Function(function) => {
-            function.name.to_string().eq_ignore_ascii_case("row")
-                && matches!(&function.args, ast::FunctionArguments::List(list)
-                    if matches!(list.args[..], [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(_)), ..]))
-        }
-        _ => false,
-    }
-}
-
-fn values(row: Expr) -> Vec<Expr> {
-    match row {
-        Expr::Nested(inner) => values(*inner),
-        Expr::Tuple(values) => values,
-        mut call => call_parts(&mut call)
-            .into_iter()
-            .flat_map(|(_, args)| args)
-            .map(take)
-            .collect(),
-    }
-}
-
-/// Builds the condition that `test` holds for every value of the row.
-fn each(row: Expr, test: fn(Box<Expr>) -> Expr) -> Expr {
-    balanced(
-        values(row).into_iter().map(Box::new).map(test).collect(),
-        &Op::And,
-    )
 }

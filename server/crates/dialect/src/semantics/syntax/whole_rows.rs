@@ -1,12 +1,12 @@
 //! Finds the table names that stand for a whole row in `count` or a JSON function. An expression planner expands them,
 //! because only it knows the columns of a subquery with `*`. DataFusion would treat `count(t.*)` as `count(*)`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, OrderBy, Select,
-    Value,
+    DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy,
+    Query, Select, Value,
 };
 use kalam_sql::functions;
 use kalam_sql::walk;
@@ -44,6 +44,36 @@ pub(super) fn mark_whole_rows(select: &mut Select, order_by: &mut Option<OrderBy
     let _ = walk::expressions_mut(order_by, mark);
 }
 
+/// Returns the names that are arguments of JSON functions, and so may stand for whole rows.
+pub(super) fn json_row_names(query: &Query) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let _ = walk::expressions(query, |expr| {
+        if let Expr::Function(function) = expr
+            && let FunctionArguments::List(list) = &function.args
+            && unqualified_name(&function.name).is_some_and(|name| takes_rows(&name))
+        {
+            names.extend(
+                list.args
+                    .iter()
+                    .filter_map(|argument| Some(folded_name(row_name(argument)?.0))),
+            );
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    names
+}
+
+/// Returns the name in the argument `t` or `t.*`, with its suffix.
+fn row_name(argument: &FunctionArg) -> Option<(&Ident, &'static str)> {
+    match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(name))) => Some((name, "")),
+        FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => {
+            Some((name.0.last()?.as_ident()?, ".*"))
+        }
+        _ => None,
+    }
+}
+
 /// Returns whether a function converts arguments of any type to JSON.
 pub(super) fn takes_rows(name: &str) -> bool {
     JSON_AGGREGATES.contains(&name)
@@ -51,14 +81,8 @@ pub(super) fn takes_rows(name: &str) -> bool {
 }
 
 fn mark_whole_row(argument: &mut FunctionArg, operator: &str, tables: &HashMap<String, bool>) {
-    let (name, suffix) = match &*argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(name))) => (Some(name), ""),
-        FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => {
-            (name.0.last().and_then(|name| name.as_ident()), ".*")
-        }
-        _ => return,
-    };
-    if let Some(table) = name.map(folded_name)
+    if let Some((table, suffix)) =
+        row_name(argument).map(|(name, suffix)| (folded_name(name), suffix))
         && let Some(&is_optional) = tables.get(&table)
     {
         let row = scope_operator(operator, &(table + suffix), Value::Boolean(is_optional));

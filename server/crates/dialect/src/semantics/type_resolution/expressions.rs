@@ -11,8 +11,9 @@ use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
 };
-use kalam_link_core::Value;
+use kalam_link_core::{DataType, Value};
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
+use kalam_sql::functions;
 use kalam_sql::functions::is_fractional_in_postgres;
 use kalam_store::arrow_types::arrow_type;
 
@@ -69,12 +70,16 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
+        let is_instant = matches!(&expr, Expr::ScalarFunction(call) if matches!(call.name(), "now" | "to_timestamp"));
         json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
         order_call_by_length(&mut expr, &self.schema);
-        let typed = self.describe(&expr, &parts);
+        let mut typed = self.describe(&expr, &parts);
+        if is_instant {
+            typed = TypeInfo::new(typed.data_type, Origin::Instant);
+        }
         Ok((expr, typed))
     }
 
@@ -127,7 +132,16 @@ impl<'a> ExprScope<'a> {
                 return Ok(call.args.pop());
             }
             Expr::ScalarFunction(call) => {
-                if let Some(shared) = resolve_call(call, &self.schema) {
+                if functions::find(call.name()).is_some_and(functions::Function::needs_time_zone) {
+                    let instants = Operand::all(&mut call.args, &mut *parts).into_iter();
+                    for mut instant in
+                        instants.filter(|argument| argument.typed.origin == Origin::Instant)
+                    {
+                        instant.cast(&arrow_type(DataType::DateTime));
+                    }
+                }
+                let is_json = |index: usize| parts[index].origin <= Origin::Json;
+                if let Some(shared) = resolve_call(call, is_json, &self.schema) {
                     return Ok(Some(shared));
                 }
                 return function_calls::scalar(
@@ -208,6 +222,9 @@ impl<'a> ExprScope<'a> {
         }
         if data_type.is_string() && json_values::is_json(expr, operand_origin, &self.schema) {
             return TypeInfo::new(data_type, Origin::Json);
+        }
+        if data_type.is_list() && json_values::is_json_list(expr, operand_origin) {
+            return TypeInfo::new(data_type, Origin::JsonList);
         }
         TypeInfo::new(
             data_type,

@@ -53,6 +53,12 @@ pub(super) fn is_json(expr: &Expr, inherited: Option<Origin>, schema: &DFSchema)
     }
 }
 
+/// Returns whether the strings of a list hold JSON. `inherited` is as in [`is_json`].
+pub(super) fn is_json_list(expr: &Expr, inherited: Option<Origin>) -> bool {
+    let converts = matches!(expr, Expr::ScalarFunction(call) if call.name() != "make_array");
+    !converts && inherited.is_some_and(|origin| origin <= Origin::Json)
+}
+
 /// Replaces compared strings with their order keys, if one of them holds JSON.
 pub(super) fn compare_by_value(operands: &mut [Operand<'_>]) {
     if are_compared_as_json(operands.iter().map(|operand| &*operand.typed)) {

@@ -12,6 +12,8 @@ use crate::semantics::functions::decimal_arithmetic::decimal_of;
 /// numbers has the greatest of their origins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
+    /// A list of strings that hold JSON, such as `array_agg(settings)`.
+    JsonList,
     /// A string that holds JSON. Its type may be TEXT, as for `coalesce(tags, '[]')`. Computed values do not inherit it.
     Json,
     /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
@@ -28,6 +30,8 @@ pub(super) enum Origin {
     /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.
     #[default]
     Declared,
+    /// A TIMESTAMP that denotes an instant, as NOW() does.
+    Instant,
 }
 
 /// The type and origin of an expression.
@@ -51,6 +55,8 @@ impl TypeInfo {
             }
             (own, Origin::Declared) if own.is_floating() => Origin::Declared,
             (own, Origin::Json) if own.is_string() => Origin::Json,
+            (ArrowType::List(_), Origin::JsonList) => Origin::JsonList,
+            (ArrowType::Timestamp(_, None), Origin::Instant) => Origin::Instant,
             _ => Origin::Plain,
         };
         Self { data_type, origin }

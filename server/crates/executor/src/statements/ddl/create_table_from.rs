@@ -98,11 +98,13 @@ async fn derive_columns(
     query: &Query,
     names: &[String],
 ) -> Result<(), Error> {
-    let context = env.context();
-    let fields = match env.state.planner.fields(env.caller, query, &context).await {
-        Ok(fields) => fields,
-        Err(rejection) => {
-            kalam_query::read::fallback::fields_of_rejected_query(env, query, rejection).await?
+    let fields = match kalam_query::read::compiled_fields(env, query) {
+        Some(fields) => fields,
+        None => {
+            env.state
+                .planner
+                .fields(env.caller, query, &env.context())
+                .await?
         }
     };
     if names.len() > fields.len() {
@@ -119,13 +121,18 @@ async fn derive_columns(
             message: error.to_string(),
             hint: Some("name the column with AS"),
         })?;
+        if field.declared == Some(DeclaredType::Interval) {
+            let what = format!("an interval in the column `{name}`");
+            let hint = "store a number of seconds with extract(epoch FROM …)";
+            return Err(kalam_sql::Error::unsupported_with_hint(what, hint).into());
+        }
         create.columns.push(NewColumn {
             name: name.clone(),
             data_type: field.data_type,
             max_chars: None,
             declared: field.declared.clone().filter(|own| match own {
                 DeclaredType::Array(_) => reads_type(env, query, own),
-                _ => !matches!(own, DeclaredType::Interval | DeclaredType::Char),
+                _ => *own != DeclaredType::Char,
             }),
             nullable: true,
             default: None,

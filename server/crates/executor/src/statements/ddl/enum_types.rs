@@ -87,6 +87,7 @@ pub(super) fn resolve(
 pub(super) fn qualified(env: &StatementEnv<'_>, written: &ValueType) -> ValueType {
     match written {
         ValueType::Enum(name) => ValueType::Enum(qualify(name, &env.namespace)),
+        ValueType::Array(element) => ValueType::Array(Box::new(qualified(env, element))),
         other => other.clone(),
     }
 }

@@ -149,10 +149,15 @@ fn create(
         has_public_alias: builder.catalog.public_schema() == PublicSchema::Alias,
         grantees: BTreeSet::new(),
         created_at: env.now,
+        is_extended: false,
     };
     let mut types = Vec::from_iter(def.arguments.iter_mut().map(|one| &mut one.value_type));
-    if let ReturnType::Set(ResultRow::Columns(columns)) = &mut def.returns {
-        types.extend(columns.iter_mut().map(|(_, own)| own));
+    if let ReturnType::One(row) | ReturnType::Set(row) = &mut def.returns {
+        match row {
+            ResultRow::Scalar(own) => types.push(own),
+            ResultRow::Columns(columns) => types.extend(columns.iter_mut().map(|(_, own)| own)),
+            ResultRow::Table(_) => {}
+        }
     }
     for own in types {
         *own = enum_types::qualified(env, own);
@@ -165,21 +170,18 @@ fn create(
         check_replacement(&old, &def)?;
         (def.grantees, def.created_at, verb) = (old.grantees, old.created_at, "replaced");
     }
-    check_definition(env, &def)?;
+    def.is_extended = check_definition(env, &def)?;
     builder.put_routine(def);
     Ok(env.message(format!("Routine '{id}' {verb} successfully")))
 }
 
 fn argument_types(def: &RoutineDef) -> Vec<ValueType> {
-    def.arguments
-        .iter()
-        .map(|one| one.value_type.clone())
-        .collect()
+    def.inputs().map(|one| one.value_type.clone()).collect()
 }
 
 /// Rejects a new definition that would break the existing calls.
 fn check_replacement(old: &RoutineDef, new: &RoutineDef) -> Result<(), Error> {
-    let mut pairs = old.arguments.iter().zip(&new.arguments);
+    let mut pairs = old.inputs().zip(new.inputs());
     let difference = if argument_types(old) != argument_types(new) {
         "other argument types, and overloading is not supported"
     } else if old.kind != new.kind || old.returns != new.returns {

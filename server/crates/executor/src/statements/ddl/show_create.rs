@@ -120,7 +120,7 @@ impl Script {
             self.add_checked(
                 &subject,
                 routine::statements(def),
-                check_definition(env, def),
+                check_definition(env, def).map(drop),
             );
         }
         self.add_policies_and_triggers(env, catalog, &tables)?;
@@ -322,7 +322,7 @@ fn check_function(env: &StatementEnv<'_>, catalog: &Catalog, id: &TableId) -> Re
         name: id.to_string(),
         suggestion: None,
     })?;
-    check_definition(env, def)
+    check_definition(env, def).map(drop)
 }
 
 /// Returns whether the error is about a definition, and not about the server's state.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::{DataType, Value, quote};
-use kalam_model::routine::{ReturnType, RoutineKind, ValueType};
+use kalam_model::routine::{ArgumentMode, ReturnType, RoutineKind, ValueType};
 use kalam_model::{Caller, RoutineDef};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
@@ -14,7 +14,7 @@ use kalam_routines::fragment::{
     CallSite, Fragment, FragmentKind, RoutineCall, parameter, typed_operand,
 };
 use kalam_routines::frame::Frame;
-use kalam_routines::program::{FIRST_ARGUMENT, Program};
+use kalam_routines::program::{FIRST_ARGUMENT, Program, Target};
 use kalam_routines::values::{Column, Columns, Datum, Rows, row_bytes};
 
 use super::evaluate::{Output, single_value};
@@ -40,7 +40,9 @@ impl Interpreter<'_, '_> {
             self.depth -= 1;
             let (arguments, columns) = (arguments?, result_columns(&routine, call));
             let mut rows = match self.host.writes {
-                _ if routine.def.is_strict && arguments.iter().any(Value::is_null) => Vec::new(),
+                _ if routine.def.is_strict && has_null_input(&routine.def, &arguments) => {
+                    Vec::new()
+                }
                 Writes::Autocommit(_) => {
                     Box::pin(self.commit_call(&routine.def, arguments))
                         .await?
@@ -56,15 +58,46 @@ impl Interpreter<'_, '_> {
         })
     }
 
-    pub(super) async fn call_for_datum(&mut self, call: &RoutineCall) -> Result<Datum, Error> {
+    /// Returns the result of a call, and the type of its elements if it is an array.
+    pub(super) async fn call_for_datum(
+        &mut self,
+        call: &RoutineCall,
+    ) -> Result<(Datum, Option<DataType>), Error> {
         let mut rows = self.call(call).await?;
         if !find(self.env, call)?.program.result.is_record || rows.count > 1 {
-            return single_value(rows).map(Datum::Scalar);
+            let element = rows.columns.first().and_then(Column::element);
+            return Ok((Datum::Scalar(single_value(rows)?), element));
         }
-        Ok(rows
-            .rows
-            .pop()
-            .map_or(Datum::NULL, |row| Datum::Record(rows.columns, row)))
+        let record = rows.rows.pop().map(|row| Datum::Record(rows.columns, row));
+        Ok((record.unwrap_or(Datum::NULL), None))
+    }
+
+    /// Assigns the result of a procedure to the variables that its CALL has as OUT arguments.
+    pub(super) fn assign_outputs(
+        &mut self,
+        call: &RoutineCall,
+        rows: Vec<Vec<Value>>,
+    ) -> Result<(), Error> {
+        let routine = find(self.env, call)?;
+        let (def, columns) = (&routine.def, &routine.program.result.columns);
+        if def.kind != RoutineKind::Procedure || !def.has_outputs() {
+            return Ok(());
+        }
+        let given = match_arguments(def, call)?.into_iter().zip(&def.arguments);
+        let targets = given
+            .filter(|(_, declared)| !declared.mode.is_in())
+            .map(|(given, _)| {
+                let slot = given.and_then(Fragment::only_variable);
+                let slot = slot.filter(|slot| !self.frame.program.variables[*slot].is_constant);
+                slot.map(Target::from).ok_or_else(|| {
+                    error(
+                        "syntax_error",
+                        format!("an OUT argument of `{}` must be a variable", def.id),
+                    )
+                })
+            });
+        let targets = targets.collect::<Result<Vec<_>, _>>()?;
+        self.frame.assign_row(&targets, columns, rows.concat())
     }
 
     /// Returns the type that a call has inside an expression.
@@ -121,22 +154,23 @@ impl Interpreter<'_, '_> {
     ) -> Result<Vec<Value>, Error> {
         let (program, mut values) = (&routine.program, Vec::new());
         for (index, given) in match_arguments(&routine.def, call)?.into_iter().enumerate() {
+            let (declared, column) = (
+                &routine.def.arguments[index],
+                &program.variables[FIRST_ARGUMENT + index].column,
+            );
             let value = match (given, &program.defaults[index]) {
+                _ if declared.mode == ArgumentMode::Out => Value::Null,
                 (Some(given), _) if given.kind == FragmentKind::Parameter => {
-                    self.request_param(given, &routine.def.arguments[index].value_type)?
+                    self.request_param(given, &declared.value_type)?
                 }
-                (Some(given), _) => self.datum(given).await?.into_scalar()?,
+                (Some(given), _) => self.datum_for(given, column).await?.into_scalar()?,
                 (None, Some(default)) => Interpreter::new(env, Frame::new(program), self.host)
-                    .datum(default)
+                    .datum_for(default, column)
                     .await?
                     .into_scalar()?,
                 (None, None) => return Err(wrong_arguments(&routine.def)),
             };
-            values.push(
-                program.variables[FIRST_ARGUMENT + index]
-                    .column
-                    .convert(value)?,
-            );
+            values.push(column.convert(value)?);
             self.check_memory(row_bytes(&values))?;
         }
         Ok(values)
@@ -153,7 +187,13 @@ impl Interpreter<'_, '_> {
             .and_then(|rounded| rounded.written(index - 1));
         let value = match (value_type, exact) {
             (ValueType::Fixed(data_type), _) => kalam_sql::typed_param(json, *data_type),
-            (ValueType::Enum(_), _) => kalam_sql::typed_param(json, DataType::Text),
+            (ValueType::Array(_) | ValueType::Vector, _) if json.is_array() => {
+                Ok(Value::Json(json.to_string()))
+            }
+            (
+                ValueType::Enum(_) | ValueType::Interval | ValueType::Array(_) | ValueType::Vector,
+                _,
+            ) => kalam_sql::typed_param(json, DataType::Text),
             (ValueType::Numeric, Some(digits)) => Ok(Value::Text(digits.to_owned())),
             (ValueType::Numeric, None) => kalam_sql::decimal_param(json),
         };
@@ -180,7 +220,7 @@ impl Interpreter<'_, '_> {
         // Many short calls can write as much as a long one.
         self.unmeasured_bytes += body.unmeasured_bytes;
         Ok(match output? {
-            Output::Value(Datum::Scalar(value)) => vec![vec![value]],
+            Output::Value(Datum::Scalar(value)) | Output::Array(value, _) => vec![vec![value]],
             Output::Value(Datum::Record(_, row)) => vec![row],
             Output::Rows(rows) => rows.rows,
         })
@@ -190,8 +230,10 @@ impl Interpreter<'_, '_> {
     async fn commit_call(
         &mut self,
         def: &RoutineDef,
-        arguments: Vec<Value>,
+        mut arguments: Vec<Value>,
     ) -> Result<Rows, Error> {
+        let mut declared = def.arguments.iter();
+        arguments.retain(|_| declared.next().is_some_and(|one| def.takes(one)));
         let operands = arguments
             .iter()
             .zip(1..)
@@ -263,14 +305,14 @@ pub(super) fn match_arguments<'c>(
 ) -> Result<Vec<Option<&'c Fragment>>, Error> {
     let mut matched = vec![None; def.arguments.len()];
     for (position, (name, value)) in call.arguments.iter().enumerate() {
-        let index = match name {
-            Some(_) => def
-                .arguments
-                .iter()
-                .position(|argument| argument.name == *name),
-            None => Some(position),
+        let mut taken = (0..)
+            .zip(&def.arguments)
+            .filter(|(_, argument)| def.takes(argument));
+        let found = match name {
+            Some(_) => taken.find(|(_, argument)| argument.name == *name),
+            None => taken.nth(position),
         };
-        match index.and_then(|index| matched.get_mut(index)) {
+        match found.and_then(|(index, _): (usize, _)| matched.get_mut(index)) {
             Some(slot @ None) => *slot = Some(value),
             _ => return Err(wrong_arguments(def)),
         }
@@ -283,6 +325,10 @@ pub(super) fn result_columns(routine: &Routine, call: &RoutineCall) -> Columns {
     let name = call.column_name.as_deref().unwrap_or(&call.routine.name);
     match &*shape.columns {
         [] if call.site != CallSite::CallStatement => Arc::new([Column::new(name, None)]),
+        // In FROM, an OUT argument names the column.
+        [_] if call.site == CallSite::From && call.column_name.is_none() => {
+            Arc::clone(&shape.columns)
+        }
         [only] if !shape.is_record && only.name != name => Arc::new([Column {
             name: name.to_owned(),
             ..only.clone()
@@ -291,11 +337,18 @@ pub(super) fn result_columns(routine: &Routine, call: &RoutineCall) -> Columns {
     }
 }
 
+fn has_null_input(def: &RoutineDef, values: &[Value]) -> bool {
+    (def.arguments.iter().zip(values))
+        .any(|(declared, value)| declared.mode != ArgumentMode::Out && value.is_null())
+}
+
 fn wrong_arguments(def: &RoutineDef) -> Error {
-    let declared = Vec::from_iter(def.arguments.iter().map(|argument| match &argument.name {
-        Some(name) => format!("{name} {}", argument.value_type),
-        None => argument.value_type.to_string(),
-    }));
+    let declared = Vec::from_iter(def.arguments.iter().filter(|one| def.takes(one)).map(
+        |argument| match &argument.name {
+            Some(name) => format!("{name} {}", argument.value_type),
+            None => argument.value_type.to_string(),
+        },
+    ));
     error(
         "undefined_function",
         format!(

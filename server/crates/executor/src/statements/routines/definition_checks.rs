@@ -26,7 +26,8 @@ enum Change<'a> {
     Split,
 }
 
-pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
+/// Checks a routine, and returns whether it is [extended](RoutineDef::is_extended).
+pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
     role_comparisons::check(&def.body)?;
     if kalam_sql::functions::is_built_in(&def.id.name) {
         return Err(Error::definition(
@@ -38,11 +39,12 @@ pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Resu
         Err(Error::Routine { error, .. })
             if env.meta.allows_missing_tables && error.code == ErrorCode::TableNotFound =>
         {
-            return Ok(());
+            return Ok(def.has_extended_signature());
         }
         program => program?,
     };
-    check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))
+    check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))?;
+    Ok(def.has_extended_signature() || program.uses.is_extended)
 }
 
 /// Checks a new trigger, which `table` already has.

@@ -1,7 +1,7 @@
 //! Finds the parameter types and the result columns of a call without running it.
 
 use kalam_model::routine::ValueType;
-use kalam_model::{DataType, Field};
+use kalam_model::{DataType, DeclaredType, Field};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -10,6 +10,7 @@ use kalam_routines::fragment::{CallSite, Fragment, FragmentKind, RoutineCall};
 use kalam_routines::frame::Frame;
 use kalam_routines::program::Program;
 use kalam_routines::values::Rows;
+use kalam_sql::ParameterType;
 use kalam_sql::parse::call::Call;
 use kalam_sql::statement::Statement;
 
@@ -29,21 +30,11 @@ pub(crate) async fn parameters(
         for call in fragment.calls() {
             let def = &find(env, call)?.def;
             for (given, declared) in match_arguments(def, call)?.into_iter().zip(&def.arguments) {
-                match (
-                    given.filter(|given| given.kind == FragmentKind::Parameter),
-                    declared.value_type.clone(),
-                ) {
-                    (Some(given), ValueType::Fixed(data_type)) => {
-                        types.set(given.parameters - 1, data_type)
+                match given {
+                    Some(given) if given.kind == FragmentKind::Parameter => {
+                        types.set(given.parameters - 1, parameter_type(&declared.value_type))
                     }
-                    (Some(given), ValueType::Enum(_)) => {
-                        types.set(given.parameters - 1, DataType::Text)
-                    }
-                    (Some(given), ValueType::Numeric) => types.set(
-                        given.parameters - 1,
-                        kalam_sql::unconstrained_decimal(None, None),
-                    ),
-                    (None, _) => pending.extend(given),
+                    _ => pending.extend(given),
                 }
             }
         }
@@ -80,6 +71,20 @@ pub(crate) async fn columns(env: &StatementEnv<'_>, call: &Call) -> Result<Vec<F
         query,
     )
     .await
+}
+
+fn parameter_type(declared: &ValueType) -> ParameterType {
+    match declared {
+        ValueType::Fixed(data_type) => (*data_type).into(),
+        ValueType::Numeric => kalam_sql::unconstrained_decimal(None, None).into(),
+        ValueType::Enum(_) => DataType::Text.into(),
+        ValueType::Interval => ParameterType::Interval,
+        ValueType::Vector => ParameterType::of(DataType::Json, Some(&DeclaredType::Vector)),
+        ValueType::Array(element) => match parameter_type(element) {
+            ParameterType::Scalar(element) => ParameterType::Array(element),
+            other => other,
+        },
+    }
 }
 
 fn fields(env: &StatementEnv<'_>, call: &RoutineCall) -> Result<Vec<Field>, Error> {

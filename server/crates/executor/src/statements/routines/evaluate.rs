@@ -6,7 +6,7 @@ use arrow::array::RecordBatch;
 use kalam_link_core::{BytesEncoding, DataType, Value, quote};
 use kalam_model::connector::Schedule;
 use kalam_model::routine::ValueType;
-use kalam_model::{Field, TableId};
+use kalam_model::{DeclaredType, Field, TableId};
 use kalam_planner::context::statement_context::CteResult;
 use kalam_planner::output::arrow_conversion::batch_of;
 use kalam_planner::{Error, system};
@@ -27,6 +27,8 @@ const STATEMENT_BYTES: usize = 1 << 10;
 /// The result of a fragment or of a program.
 pub(super) enum Output {
     Value(Datum),
+    /// An array, with the type of its elements.
+    Array(Value, DataType),
     Rows(Rows),
 }
 
@@ -36,18 +38,42 @@ impl Interpreter<'_, '_> {
         fragment: &Fragment,
         data_type: DataType,
     ) -> Result<Value, Error> {
-        Column::new("", Some(ValueType::Fixed(data_type)))
-            .convert(self.datum(fragment).await?.into_scalar()?)
+        let column = Column::new("", Some(ValueType::Fixed(data_type)));
+        column.convert(self.datum_for(fragment, &column).await?.into_scalar()?)
     }
 
-    /// Evaluates an expression.
-    pub(super) async fn datum(&mut self, fragment: &Fragment) -> Result<Datum, Error> {
-        let mut datum = match (fragment.only_variable(), fragment.only_call()) {
-            (Some(slot), _) => self.frame.slots[slot].clone(),
+    /// Evaluates an expression whose value is assigned to `target`.
+    pub(super) async fn datum_for(
+        &mut self,
+        fragment: &Fragment,
+        target: &Column,
+    ) -> Result<Datum, Error> {
+        match self.typed_datum(fragment).await? {
+            (Datum::Scalar(value), element @ Some(_)) => {
+                target.adapt_array(value, element).map(Datum::Scalar)
+            }
+            (datum, _) => Ok(datum),
+        }
+    }
+
+    /// Evaluates an expression. Also returns the type of its elements, if it is an array.
+    pub(super) async fn typed_datum(
+        &mut self,
+        fragment: &Fragment,
+    ) -> Result<(Datum, Option<DataType>), Error> {
+        let (mut datum, element) = match (fragment.only_variable(), fragment.only_call()) {
+            (Some(slot), _) => (
+                self.frame.slots[slot].clone(),
+                self.frame.program.variables[slot].column.element(),
+            ),
             (_, Some(call)) => self.call_for_datum(call).await?,
             _ => match self.output(fragment, Wanted::First(2)).await? {
-                Output::Value(datum) => datum,
-                Output::Rows(rows) => Datum::Scalar(single_value(rows)?),
+                Output::Value(datum) => (datum, None),
+                Output::Array(value, element) => (Datum::Scalar(value), Some(element)),
+                Output::Rows(rows) => {
+                    let element = rows.columns.first().and_then(Column::element);
+                    (Datum::Scalar(single_value(rows)?), element)
+                }
             },
         };
         if fragment.kind == FragmentKind::RecordChoice
@@ -67,7 +93,7 @@ impl Interpreter<'_, '_> {
             datum = self.frame.slots[chosen.ok_or_else(not_a_record)?].clone();
         }
         self.unmeasured_bytes += datum.memory_bytes();
-        Ok(datum)
+        Ok((datum, element))
     }
 
     /// Runs a statement.
@@ -80,6 +106,13 @@ impl Interpreter<'_, '_> {
             Some(call) => self.call(call).await?,
             None => match self.output(fragment, wanted).await? {
                 Output::Rows(rows) => rows,
+                Output::Array(value, element) => {
+                    let column = Column {
+                        declared: Some(DeclaredType::array_of(element)),
+                        ..Column::new("?column?", None)
+                    };
+                    Rows::new(Arc::new([column]), vec![vec![value]])
+                }
                 Output::Value(datum) => Rows::new(
                     Arc::new([Column::new("?column?", None)]),
                     vec![vec![datum.into_scalar()?]],
@@ -109,6 +142,9 @@ impl Interpreter<'_, '_> {
                 },
             );
             match outcome {
+                Ok(value) if let Some(element) = expr.root.ty.element() => {
+                    return Ok(Output::Array(value, element));
+                }
                 Ok(value) => return Ok(Output::Value(Datum::Scalar(value))),
                 Err(kalam_sql::Error::MissingParameter { index }) => {
                     self.resolve(fragment, &mut inputs, index - 1).await?
@@ -191,7 +227,7 @@ impl Interpreter<'_, '_> {
     ) -> Result<(), Error> {
         let call = pending_call(fragment, inputs, index)
             .ok_or(Error::internal("an expression has read a missing input"))?;
-        let value = match self.call_for_datum(call).await? {
+        let value = match self.call_for_datum(call).await?.0 {
             Datum::Scalar(value) => value,
             Datum::Record(columns, values) => kalam_sql::row_to_json(
                 columns

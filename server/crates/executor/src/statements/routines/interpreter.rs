@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{DataType, Value};
+use kalam_model::routine::ValueType;
 use kalam_model::{ErrorCode, ServerError};
 use kalam_planner::{Error, OutputMemory};
 use kalam_query::request::statement_env::StatementEnv;
@@ -15,7 +16,7 @@ use kalam_routines::frame::Frame;
 use kalam_routines::program::{
     Address, Destination, ExpectedRows, FOUND, Handler, Instruction, Level, Raise, Target,
 };
-use kalam_routines::values::{Columns, Datum, Rows, convert_row, row_bytes, text_of};
+use kalam_routines::values::{Column, Columns, Datum, Rows, convert_row, row_bytes, text_of};
 
 use super::evaluate::Output;
 use super::host::{Host, UNRESERVED_BYTES_MAX, Wanted, Writes, add_notice, reserve};
@@ -106,9 +107,18 @@ impl<'a, 't> Interpreter<'a, 't> {
         match instruction {
             Instruction::Assign(target, None) => self.frame.assign(target, Datum::NULL)?,
             Instruction::Assign(target, Some(value)) => {
-                let value = self.datum(value).await?;
+                let value = match self.typed_datum(value).await? {
+                    (Datum::Scalar(array), element @ Some(_)) => {
+                        Datum::Scalar(self.frame.column_of(target)?.adapt_array(array, element)?)
+                    }
+                    (value, _) => value,
+                };
                 self.frame.assign(target, value)?;
             }
+            Instruction::AssignElement(target, operands) => {
+                Box::pin(self.assign_element(target, operands)).await?
+            }
+            Instruction::OpenArray(array) => Box::pin(self.open_array(array)).await?,
             Instruction::Run(statement, destination) => {
                 self.run_statement(statement, destination).await?
             }
@@ -234,7 +244,12 @@ impl<'a, 't> Interpreter<'a, 't> {
             mut count,
         } = self.rows(statement, wanted).await?;
         match destination {
-            Destination::Discard if statement.is_call_statement() => return Ok(()),
+            Destination::Discard
+                if let Some(call) = statement.only_call()
+                    && statement.is_call_statement() =>
+            {
+                return self.assign_outputs(call, rows);
+            }
             Destination::Discard => {}
             Destination::Into {
                 rows: ExpectedRows::ExactlyOne,
@@ -309,7 +324,48 @@ impl<'a, 't> Interpreter<'a, 't> {
         Ok(())
     }
 
-    /// Assigns the next row. As in PostgreSQL, a loop without rows assigns NULL.
+    async fn open_array(&mut self, array: &Fragment) -> Result<(), Error> {
+        let elements = match self.typed_datum(array).await? {
+            (Datum::Scalar(Value::Json(json)), Some(element)) => {
+                kalam_sql::array::decode(&json, element)?
+            }
+            (Datum::Scalar(Value::Null), _) => {
+                return Err(error(
+                    "null_value_not_allowed",
+                    "the array of FOREACH cannot be null",
+                ));
+            }
+            _ => {
+                return Err(error(
+                    "datatype_mismatch",
+                    "FOREACH needs an array with one dimension",
+                ));
+            }
+        };
+        let cursor = Cursor {
+            columns: Columns::default(),
+            bytes: row_bytes(&elements),
+            rows: Box::new(elements.into_iter().map(|element| vec![element])),
+            has_fetched: false,
+        };
+        self.unmeasured_bytes += cursor.bytes;
+        self.cursors.insert(self.next, cursor);
+        Ok(())
+    }
+
+    async fn assign_element(
+        &mut self,
+        target: &Target,
+        [position, value]: &[Fragment; 2],
+    ) -> Result<(), Error> {
+        let position = self.value_as(position, DataType::Int).await?;
+        let value = self.typed_datum(value).await?.0.into_scalar()?;
+        // The array can have grown by any number of NULLs.
+        self.unmeasured_bytes += UNRESERVED_BYTES_MAX;
+        self.frame.assign_element(target, position, value)
+    }
+
+    /// Assigns the next row. As in PostgreSQL, a query without rows assigns NULL.
     fn fetch(&mut self, targets: &[Target], end: Address) -> Result<(), Error> {
         let cursor = self
             .cursors
@@ -320,7 +376,7 @@ impl<'a, 't> Interpreter<'a, 't> {
             Some(_) => cursor.has_fetched = true,
             None => self.next = end,
         }
-        if row.is_none() && cursor.has_fetched {
+        if row.is_none() && (cursor.has_fetched || cursor.columns.is_empty()) {
             return Ok(());
         }
         self.frame
@@ -329,8 +385,9 @@ impl<'a, 't> Interpreter<'a, 't> {
 
     async fn return_next(&mut self, values: &[Fragment]) -> Result<(), Error> {
         let mut row = Vec::new();
-        for value in values {
-            match self.datum(value).await? {
+        let columns = &self.frame.program.result.columns;
+        for (value, column) in values.iter().zip(&**columns) {
+            match self.datum_for(value, column).await? {
                 Datum::Scalar(value) => row.push(value),
                 Datum::Record(_, values) => row = values,
             }
@@ -352,14 +409,18 @@ impl<'a, 't> Interpreter<'a, 't> {
 
     /// Evaluates the operand of RETURN, and converts it to the result type.
     async fn return_value(&mut self, value: &Fragment) -> Result<Datum, Error> {
-        let datum = match value.only_variable() {
+        let (program, shape) = (self.frame.program, &self.frame.program.result);
+        let datum = match (value.only_variable(), shape.columns.first()) {
             // Without a handler, nothing can read the variable again.
-            Some(slot) if self.protected.is_empty() => {
+            (Some(slot), _)
+                if self.protected.is_empty()
+                    && program.variables[slot].column.element().is_none() =>
+            {
                 std::mem::replace(&mut self.frame.slots[slot], Datum::NULL)
             }
-            _ => self.datum(value).await?,
+            (_, Some(column)) => self.datum_for(value, column).await?,
+            (_, None) => self.typed_datum(value).await?.0,
         };
-        let shape = &self.frame.program.result;
         if !shape.is_record {
             return shape.columns[0]
                 .convert(datum.into_scalar()?)
@@ -415,7 +476,8 @@ impl<'a, 't> Interpreter<'a, 't> {
         let Some(fragment) = fragment else {
             return Ok(None);
         };
-        let value = self.datum(fragment).await?.into_scalar()?;
+        let text = Column::new("", Some(ValueType::Fixed(DataType::Text)));
+        let value = self.datum_for(fragment, &text).await?.into_scalar()?;
         (!value.is_null()).then(|| text_of(&value)).transpose()
     }
 

@@ -284,7 +284,7 @@ impl Firing<'_> {
         }
         match Interpreter::new(&env, frame, host).run().await? {
             Output::Value(result) => Ok(result),
-            Output::Rows(_) => Err(Error::internal(
+            Output::Array(..) | Output::Rows(_) => Err(Error::internal(
                 "a trigger function has ended without RETURN",
             )),
         }

@@ -67,6 +67,23 @@ async fn i2_an_extended_function_waits_for_the_cluster_level() {
 }
 
 #[tokio::test]
+async fn i2_an_extended_routine_waits_for_the_cluster_level() {
+    let db = at_level(16).await;
+    db.run(
+        &root(),
+        "CREATE FUNCTION f() RETURNS INT LANGUAGE sql AS 'SELECT 1'",
+    )
+    .await;
+    for sql in [
+        "CREATE FUNCTION g(OUT n INT) LANGUAGE sql AS 'SELECT 1'",
+        "CREATE PROCEDURE g() LANGUAGE plpgsql AS 'DECLARE n INT; BEGIN FOREACH n IN ARRAY ARRAY[1] LOOP END LOOP; END'",
+    ] {
+        let outcome = outcome_of(&db, &root(), sql).await;
+        assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
+    }
+}
+
+#[tokio::test]
 async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
     for sql in [
         "CREATE INDEX ON t USING fulltext (s)",

@@ -23,7 +23,25 @@ const MORE_POSTS_ELSEWHERE: &str =
     "INSERT INTO posts SELECT value % 37 + 4, value + 100, 0, 0, '' FROM generate_series(1, 4000)";
 
 /// Queries, each with its result and the number of rows that it reads.
-const QUERIES: [(&str, &str, usize); 20] = [
+const QUERIES: [(&str, &str, usize); 23] = [
+    (
+        "SELECT sum(likes) OVER (ORDER BY id), lag(id, 1, 0) OVER (ORDER BY id) FROM posts WHERE room = 1 ORDER BY id DESC LIMIT 2",
+        r#"[["9",9],["9",8]]"#,
+        10,
+    ),
+    (
+        "SELECT rank() OVER (ORDER BY last_read DESC), (SELECT json_agg(p) FROM
+         (SELECT id FROM posts WHERE room = m.room AND id > m.last_read ORDER BY id LIMIT 1) p)
+         FROM members m WHERE person = 'alice' ORDER BY room",
+        r#"[["2","[{\"id\":9}]"],["1",null],["3","[{\"id\":8}]"]]"#,
+        5,
+    ),
+    (
+        "SELECT m.room, p.id FROM (SELECT * FROM members WHERE person = 'alice') m
+         FULL JOIN (SELECT id FROM posts WHERE room = 1 AND id > 8) p ON p.id = m.last_read ORDER BY 1, 2",
+        "[[1,null],[2,10],[3,null],[null,9]]",
+        5,
+    ),
     (
         "SELECT m.room, p.body FROM members m LEFT JOIN LATERAL
          (SELECT * FROM posts WHERE room = m.room AND id > m.last_read ORDER BY id LIMIT 1) p ON true
@@ -307,17 +325,30 @@ async fn i8_a_cached_plan_does_not_show_a_view_of_a_hidden_table() {
 }
 
 #[tokio::test]
+async fn a_direct_read_plans_nothing() {
+    let db = chat().await;
+    // Reading the statistics is itself a planned query.
+    let plans = async || db.stat("plan_cache_misses").await + db.stat("plan_cache_hits").await;
+    let (first, second) = (plans().await, plans().await);
+    for (sql, ..) in QUERIES {
+        db.run(&alice(), sql).await;
+    }
+    db.run(&alice(), "SELECT 1").await;
+    assert_eq!(plans().await - second, second - first);
+}
+
+#[tokio::test]
 async fn explain_says_why_a_query_needs_the_planner() {
     let db = chat().await;
     db.run(&root(), MORE_POSTS_ELSEWHERE).await;
     for (sql, reason) in [
         (
-            "SELECT id, rank() OVER (ORDER BY id) FROM rooms",
-            "direct reads do not support one of the expressions: rank() OVER (ORDER BY id)",
+            "SELECT id, stddev(id) OVER (ORDER BY id) FROM rooms",
+            "direct reads do not support one of the expressions: stddev(id) OVER (ORDER BY id)",
         ),
         (
-            "SELECT 1 FROM rooms a FULL JOIN rooms b ON a.id = b.id",
-            "direct reads do not support one of the joins: FULL JOIN rooms b ON a.id = b.id",
+            "SELECT 1 FROM rooms a RIGHT JOIN rooms b ON a.id = b.id",
+            "direct reads do not support one of the joins: RIGHT JOIN rooms b ON a.id = b.id",
         ),
         (
             "SELECT sum(likes) FROM posts",

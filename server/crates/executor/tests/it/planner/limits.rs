@@ -251,6 +251,7 @@ async fn joins_return_the_same_results_for_large_and_small_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn i13_window_functions_count_as_memory() {
     let db = Db::with_limits(Limits {
+        direct_rows_max: 0,
         query_memory_bytes: 32 << 20,
         ..Limits::default()
     });

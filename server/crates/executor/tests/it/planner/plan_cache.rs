@@ -91,6 +91,7 @@ async fn i8_each_execution_uses_current_permissions_and_definitions() {
 async fn plans_are_bounded_in_bytes() {
     let db = Db::with_limits(Limits {
         plan_cache_bytes: 100_000,
+        direct_rows_max: 0,
         ..Limits::default()
     });
     for number in 0..100 {

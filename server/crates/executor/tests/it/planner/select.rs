@@ -595,9 +595,10 @@ async fn in_subquery_becomes_a_single_join_where_possible() {
 async fn copies_of_subqueries_are_limited() {
     let db = with_nulls().await;
     let root = caller("root", Role::System);
-    let nested = (0..6).fold("SELECT y FROM b".to_owned(), |inner, _| {
-        format!("SELECT y FROM a WHERE y NOT IN ({inner}) OR id = 1")
-    });
+    let nested = (0..6).fold(
+        "SELECT y FROM b WHERE random() < 2".to_owned(),
+        |inner, _| format!("SELECT y FROM a WHERE y NOT IN ({inner}) OR id = 1"),
+    );
     let error = db.error(&root, &nested).await;
     let is_about_copies = error.message.contains("in IN subqueries");
     assert!(

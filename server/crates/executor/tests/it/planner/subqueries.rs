@@ -448,7 +448,7 @@ async fn such_subqueries_are_rejected_if_they_need_the_planner() {
     let root = caller("root", Role::System);
     for condition in [
         "EXISTS (SELECT 1 FROM u WHERE u.k = t.k GROUP BY ROLLUP(u.v))",
-        "n IN (SELECT row_number() OVER (ORDER BY u.id) FROM u WHERE u.k = t.k)",
+        "n IN (SELECT stddev(u.v) OVER (ORDER BY u.id) FROM u WHERE u.k = t.k)",
     ] {
         let sql = format!("SELECT id FROM t WHERE {condition}");
         let error = db.error(&root, &sql).await;

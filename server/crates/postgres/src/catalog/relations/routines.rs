@@ -1,7 +1,10 @@
 //! Shows routines and triggers as rows and as definitions. Only administrators see their code, which can name hidden objects.
 
+use kalam_link_core::DataType;
 use kalam_link_core::quote::{literal, postgres_identifier};
-use kalam_model::routine::{Language, ResultRow, ReturnType, RoutineKind, Security, ValueType};
+use kalam_model::routine::{
+    ArgumentMode, Language, ResultRow, ReturnType, RoutineKind, Security, ValueType,
+};
 use kalam_model::{RoutineDef, TableId, TriggerDef, TriggerEvent, TriggerTiming};
 
 use super::build::{numbered_oid, numbers};
@@ -11,7 +14,7 @@ use super::{Catalog, DATABASE, OWNER_OID, Oid};
 use crate::catalog::value::Value;
 use crate::catalog::{Result, identifiers, types};
 use crate::protocol::Type;
-use crate::protocol::types::pg_type;
+use crate::protocol::types::{array_type, pg_type};
 
 // The rows of `pg_language`.
 const SQL_OID: Oid = 14;
@@ -19,21 +22,26 @@ const PLPGSQL_OID: Oid = 16_004;
 
 pub(super) fn procedures(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<()> {
     for (oid, def) in &catalog.routines {
-        let (inputs, is_set) = (
-            def.arguments.len(),
-            matches!(def.returns, ReturnType::Set(_)),
-        );
+        let is_set = matches!(def.returns, ReturnType::Set(_));
         let mut all = Vec::from_iter(def.arguments.iter().map(|one| {
+            let mode = match one.mode {
+                ArgumentMode::In => "i",
+                ArgumentMode::Out => "o",
+                ArgumentMode::InOut => "b",
+            };
             (
                 one.name.as_deref().unwrap_or_default(),
                 &one.value_type,
-                "i",
+                mode,
             )
         }));
-        if let ReturnType::Set(ResultRow::Columns(columns)) = &def.returns {
+        if let ReturnType::Set(ResultRow::Columns(columns)) = &def.returns
+            && !def.has_outputs()
+        {
             all.extend(columns.iter().map(|(name, of)| (name.as_str(), of, "t")));
         }
-        let type_oids = || all.iter().map(|one| Oid::from(type_of(one.1).oid()));
+        let has_modes = all.iter().any(|one| one.2 != "i");
+        let type_oid = |of: &ValueType| Oid::from(type_of(of).oid());
         let grants = def.grantees.iter().map(|role| format!("{role}=X/dba"));
         let path = def
             .search_path
@@ -46,10 +54,10 @@ pub(super) fn procedures(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) 
             prokind: if def.kind == RoutineKind::Function { "f" } else { "p" },
             prosecdef: def.security == Security::Definer, proisstrict: def.is_strict,
             proretset: is_set, prorettype: result_type(def).oid(),
-            pronargs: inputs, pronargdefaults: def.arguments.iter().filter(|one| one.default.is_some()).count(),
-            proargtypes: Value::vector(type_oids().take(inputs)),
-            proallargtypes: (all.len() > inputs).then(|| Value::array(type_oids())),
-            proargmodes: (all.len() > inputs).then(|| Value::array(all.iter().map(|one| one.2))),
+            pronargs: def.inputs().count(), pronargdefaults: def.arguments.iter().filter(|one| one.default.is_some()).count(),
+            proargtypes: Value::vector(def.inputs().map(|one| type_oid(&one.value_type))),
+            proallargtypes: has_modes.then(|| Value::array(all.iter().map(|one| type_oid(one.1)))),
+            proargmodes: has_modes.then(|| Value::array(all.iter().map(|one| one.2))),
             proargnames: all.iter().any(|one| !one.0.is_empty()).then(|| Value::array(all.iter().map(|one| one.0))),
             prosrc: catalog.for_admin(def.body.as_str()).unwrap_or_default(),
             proconfig: path.and_then(|path| catalog.for_admin(Value::array([format!("search_path={path}")]))),
@@ -109,14 +117,11 @@ pub(super) fn trigger_events(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '
 
 /// Returns the declaration of each argument, and its default.
 pub(crate) fn arguments(def: &RoutineDef) -> impl Iterator<Item = (String, Option<&str>)> {
-    let mode = if def.kind == RoutineKind::Procedure {
-        "IN "
-    } else {
-        ""
-    };
     def.arguments.iter().map(move |one| {
+        let has_mode = def.kind == RoutineKind::Procedure || !one.mode.is_in();
+        let mode = has_mode.then(|| format!("{} ", one.mode.as_str()));
         (
-            mode.to_owned() + &declaration(one.name.as_deref(), &one.value_type),
+            mode.unwrap_or_default() + &declaration(one.name.as_deref(), &one.value_type),
             one.default.as_deref(),
         )
     })
@@ -134,8 +139,7 @@ impl Catalog<'_> {
         let declared = self
             .routines
             .get(&oid)?
-            .arguments
-            .iter()
+            .inputs()
             .map(|one| Some(type_of(&one.value_type)));
         declared
             .eq(list.trim().split_terminator(',').map(types::by_name))
@@ -146,8 +150,7 @@ impl Catalog<'_> {
         let declared = self
             .routines
             .get(&oid)?
-            .arguments
-            .iter()
+            .inputs()
             .map(|one| types::name(&type_of(&one.value_type)));
         Some(format!(
             "{}({})",
@@ -207,7 +210,7 @@ impl Catalog<'_> {
         });
         let name = table.unwrap_or_else(|| types::name(&result_type(def)));
         Some(match &def.returns {
-            ReturnType::Set(ResultRow::Columns(columns)) => {
+            ReturnType::Set(ResultRow::Columns(columns)) if !def.has_outputs() => {
                 let columns = columns.iter().map(|(name, of)| declaration(Some(name), of));
                 format!("TABLE({})", Vec::from_iter(columns).join(", "))
             }
@@ -285,5 +288,8 @@ fn type_of(value_type: &ValueType) -> Type {
         ValueType::Fixed(data_type) => pg_type(*data_type),
         ValueType::Enum(_) => Type::TEXT,
         ValueType::Numeric => Type::NUMERIC,
+        ValueType::Interval => Type::INTERVAL,
+        ValueType::Vector => pg_type(DataType::Embedding(1)),
+        ValueType::Array(element) => array_type(type_of(element)),
     }
 }

@@ -119,7 +119,6 @@ impl<'a> BlockRunner<'a> {
             }
             Relation::OneRow => self.matching(query, no_row.into(), 0).await?,
         };
-        query.number_rows(&mut rows);
         self.add_values(query, Stage::Group, &mut rows).await?;
         let mut rows = query.group(rows)?;
         self.budget.recount(|| before + memory_bytes(&rows))?;
@@ -339,5 +338,6 @@ pub(super) fn explanation(
         }
     };
     let tables = Vec::from_iter(tables.iter().zip(accesses).map(describe));
-    format!("{title}: {}, rows_read={rows_read}", tables.join(", "))
+    let parts = [tables, vec![format!("rows_read={rows_read}")]].concat();
+    format!("{title}: {}", parts.join(", "))
 }

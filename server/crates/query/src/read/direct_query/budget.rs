@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use kalam_plain_query::{BoundQuery, Shapes};
+use kalam_plain_query::BoundQuery;
 use kalam_planner::OutputMemory;
 use kalam_store::LISTED_ROWS_MAX;
 
@@ -52,11 +52,11 @@ struct LongRun<'a> {
 }
 
 impl<'a> Budget<'a> {
-    pub fn short(rows_max: usize, shapes: Shapes) -> Self {
+    pub fn short(rows_max: usize, is_simple: bool) -> Self {
         Self {
             rows_max,
             rows_read: 0,
-            steps_left: (rows_max.checked_mul(STEPS_PER_ROW)).filter(|_| shapes == Shapes::All),
+            steps_left: (rows_max.checked_mul(STEPS_PER_ROW)).filter(|_| !is_simple),
             bytes_max: BYTES_MAX,
             working_bytes: 0,
             kept_bytes: 0,
@@ -74,7 +74,7 @@ impl<'a> Budget<'a> {
         Self {
             bytes_max,
             long_run: Some(long_run),
-            ..Self::short(rows_max, Shapes::All)
+            ..Self::short(rows_max, false)
         }
     }
 

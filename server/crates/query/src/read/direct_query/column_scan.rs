@@ -2,7 +2,6 @@
 //! or computed, so no row has to be decoded.
 
 use kalam_model::{Field, SeqRange};
-use kalam_plain_query::Shapes;
 use kalam_planner::output::result::{self, StatementResult};
 
 use super::block_runner::FetchError;
@@ -19,9 +18,8 @@ pub(super) fn try_encode(
     read: &BoundRead<'_>,
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
-    let reader = &read.readers[0];
     let is_simple = env.meta.data_rows.is_none()
-        && read.plain.shapes == Shapes::Simple
+        && read.plain.is_simple
         && !read.plan.fields().iter().any(Field::is_array);
     let Some((columns, limit)) = (is_simple.then(|| read.query.as_column_scan()).flatten())
         // The scan cannot repeat a column.
@@ -29,6 +27,7 @@ pub(super) fn try_encode(
     else {
         return Ok(None);
     };
+    let reader = &read.readers[0];
     let Some(mut scan) = reader.json_rows()? else {
         return Ok(None);
     };

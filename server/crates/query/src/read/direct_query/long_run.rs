@@ -17,9 +17,9 @@ use kalam_store::{LISTED_ROWS_MAX, SliceReader};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::Fallback;
 use super::block_runner::{BlockRunner, FetchError, explanation};
 use super::budget::{Budget, LONG_BATCH_ROWS};
-use super::{Fallback, check_not_null};
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
 
@@ -59,10 +59,10 @@ impl DirectPlan {
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        fields: Vec<Field>,
         limit: RowLimit,
     ) -> Result<LongRead, FetchError> {
         let (plain, context) = (self.compiled()?, env.context_at(read_view.clone()));
+        let fields = plain.fields.clone();
         let task = LongRunTask {
             plain: Arc::clone(plain),
             tables: self.tables.clone(),
@@ -162,8 +162,6 @@ impl LongRunTask {
                 && let Some((seq, row)) = rows.next()
             {
                 let outputs = query.outputs(seq, &row)?;
-                (self.fields.iter().zip(&outputs))
-                    .try_for_each(|(field, value)| check_not_null(field, value))?;
                 bytes += row_bytes(&outputs);
                 dropped_bytes += row.memory_bytes();
                 values.push(outputs);

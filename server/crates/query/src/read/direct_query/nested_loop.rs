@@ -13,7 +13,7 @@ use kalam_store::{RowRef, key_encoding};
 use quick_cache::DefaultHashBuilder;
 
 use super::Fallback;
-use super::block_runner::{Access, BlockRunner, FetchError};
+use super::block_runner::{Access, BlockRunner, FetchError, memory_bytes};
 use super::budget::Budget;
 use super::buffered_table::buffered_rows;
 
@@ -121,11 +121,17 @@ impl BlockRunner<'_> {
             query.is_correlated(subquery),
         );
         self.budget.probe(if is_lateral { rows.len() } else { 0 })?;
+        let mut unmatched = match query.sources()[source].has_full_join() {
+            true => query.unmatched_rows(source, subquery, &rows)?,
+            false => Vec::new(),
+        };
+        self.budget.spend(0, memory_bytes(&unmatched))?;
         for (seq, row) in rows {
             if is_lateral {
                 self.run_subquery(query, subquery, seq, &row).await?;
             }
-            let own = query.subquery_candidates(source, subquery, seq, &row);
+            let own = &query.subquery_rows(subquery)
+                [query.subquery_candidates(source, subquery, seq, &row)];
             self.budget.spend_steps(own.len())?;
             join_row(
                 query,
@@ -137,6 +143,7 @@ impl BlockRunner<'_> {
             )?;
             self.budget.checkpoint(query).await?;
         }
+        joined.append(&mut unmatched);
         Ok(joined)
     }
 

@@ -3,13 +3,14 @@
 use std::ops::ControlFlow;
 
 use kalam_link_core::{DataType, UserId};
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{ColumnDef, RowFilter, TableDef, Timestamp};
 use sqlparser::ast::{self, BinaryOperator, Expr};
 
 use super::terms::Term;
 use crate::error::Error;
 use crate::expr::columns::SEQ;
-use crate::expr::{ColumnScope, Node, compile};
+use crate::expr::{ColumnScope, Node, compile_stored};
 use crate::parse::{canonical, parse_expr};
 use crate::parser_dialect::balanced;
 use crate::predicate::Predicate;
@@ -32,7 +33,11 @@ pub(super) struct AliasedTable<'a> {
 impl<'a> AliasedTable<'a> {
     pub fn node(self, expr: &Expr) -> Result<Node, Error> {
         let Self { table, alias } = self;
-        let compiled = compile(expr, &ColumnScope::Table { table, alias });
+        let compiled = compile_stored(
+            expr,
+            &ColumnScope::Table { table, alias },
+            ExpressionRules::Revised,
+        );
         Ok(compiled.map_err(in_policy)?.root.node)
     }
 
@@ -81,7 +86,7 @@ impl<'a> AliasedTable<'a> {
             return Ok(None);
         }
         let mut filter = balanced(parts, &BinaryOperator::And);
-        Predicate::bind_at(&filter, self.table, self.alias, &[], user, Some(now))
+        Predicate::bind_policy(&filter, self.table, self.alias, user, Some(now))
             .map_err(in_policy)?;
         let mut columns = Vec::new();
         let named = walk::expressions_mut(&mut filter, |expr| {
@@ -107,8 +112,8 @@ impl<'a> AliasedTable<'a> {
         columns.dedup();
         let sql = canonical(&filter);
         let stored = parse_expr(&sql)?;
-        Predicate::bind_at(&stored, self.table, None, &[], user, Some(now))?;
-        let uses_time = Predicate::bind(&stored, self.table, None, &[], user).is_err();
+        Predicate::bind_policy(&stored, self.table, None, user, Some(now))?;
+        let uses_time = Predicate::bind_policy(&stored, self.table, None, user, None).is_err();
         Ok(Some(RowFilter {
             sql,
             columns,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::routine::{
-    Language, ResultRow, ReturnType, RoutineArgument, RoutineKind, Security,
+    ArgumentMode, Language, ResultRow, ReturnType, RoutineArgument, RoutineKind, Security,
 };
 use kalam_model::{Namespace, RoutineDef};
 use sqlparser::ast::DataType;
@@ -12,6 +12,7 @@ use sqlparser::tokenizer::Token;
 
 use super::value_type;
 use crate::error::Error;
+use crate::is_unsized_vector;
 use crate::parse::canonical;
 use crate::parse::ddl::{COLUMNS_MAX, default, once};
 use crate::statement::TableRef;
@@ -75,6 +76,9 @@ pub(super) fn create(
         arguments(input)?,
     );
     let returns = match kind {
+        _ if arguments.iter().any(|one| !one.mode.is_in()) => {
+            WrittenReturn::Type(output_type(input, kind, &arguments)?)
+        }
         RoutineKind::Function => returns(input)?,
         RoutineKind::Procedure => WrittenReturn::Type(ReturnType::Void),
     };
@@ -121,7 +125,8 @@ pub(super) fn arguments(input: &mut TokenReader<'_>) -> Result<Vec<RoutineArgume
     let arguments = input.parenthesized_list(argument)?;
     Error::check_count(arguments.len(), ARGUMENTS_MAX, "arguments of a routine")?;
     check_unique(arguments.iter().filter_map(|one| one.name.as_ref()))?;
-    if !arguments.is_sorted_by_key(|one| one.default.is_some()) {
+    let inputs = arguments.iter().filter(|one| one.mode != ArgumentMode::Out);
+    if !inputs.is_sorted_by_key(|one| one.default.is_some()) {
         return Err(Error::invalid(
             "the arguments after one with a default need defaults too",
         ));
@@ -130,7 +135,7 @@ pub(super) fn arguments(input: &mut TokenReader<'_>) -> Result<Vec<RoutineArgume
 }
 
 fn argument(input: &mut TokenReader<'_>) -> Result<RoutineArgument, Error> {
-    argument_mode(input)?;
+    let first_mode = argument_mode(input)?;
     // These words continue an argument that starts with its type.
     let has_name = matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
         && !matches!(
@@ -140,30 +145,79 @@ fn argument(input: &mut TokenReader<'_>) -> Result<RoutineArgument, Error> {
     let name = has_name
         .then(|| input.name("the name of an argument"))
         .transpose()?;
-    argument_mode(input)?;
+    let mode = first_mode
+        .map_or_else(|| argument_mode(input), |mode| Ok(Some(mode)))?
+        .unwrap_or_default();
     let value_type = value_type(input)?;
     let has_default = input.eat("DEFAULT") || input.eat_token(&Token::Eq);
     let default = has_default.then(|| default(input)).transpose()?;
+    if has_default && mode == ArgumentMode::Out {
+        return Err(Error::invalid("an OUT argument cannot have a default"));
+    }
     Ok(RoutineArgument {
+        mode,
         name,
         value_type,
         default: default.as_ref().map(canonical),
     })
 }
 
-fn argument_mode(input: &mut TokenReader<'_>) -> Result<(), Error> {
-    input.eat("IN");
-    match input.word(0).as_deref() {
-        Some("OUT" | "INOUT") => Err(Error::unsupported_with_hint(
-            "an OUT argument",
-            "use a function with RETURNS TABLE (…)",
-        )),
-        Some("VARIADIC") => Err(Error::unsupported_with_hint(
-            "VARIADIC",
-            "pass the values as JSON",
-        )),
-        _ => Ok(()),
+fn argument_mode(input: &mut TokenReader<'_>) -> Result<Option<ArgumentMode>, Error> {
+    if input.is("VARIADIC") {
+        return Err(Error::unsupported_with_hint("VARIADIC", "pass an array"));
     }
+    let modes = [
+        ("IN OUT", ArgumentMode::InOut),
+        ("INOUT", ArgumentMode::InOut),
+        ("IN", ArgumentMode::In),
+        ("OUT", ArgumentMode::Out),
+    ];
+    Ok(modes
+        .into_iter()
+        .find_map(|(words, mode)| input.eat(words).then_some(mode)))
+}
+
+/// Returns the result that OUT arguments form. A function may repeat its type after RETURNS, where SETOF makes it a set.
+fn output_type(
+    input: &mut TokenReader<'_>,
+    kind: RoutineKind,
+    arguments: &[RoutineArgument],
+) -> Result<ReturnType, Error> {
+    let outputs = arguments.iter().filter(|one| !one.mode.is_in());
+    let column = |(one, number): (&RoutineArgument, usize)| {
+        (
+            one.name
+                .clone()
+                .unwrap_or_else(|| format!("column{number}")),
+            one.value_type.clone(),
+        )
+    };
+    let columns = Vec::from_iter(outputs.zip(1..).map(column));
+    let row = match (&columns[..], kind) {
+        ([(_, only)], RoutineKind::Function) => ResultRow::Scalar(only.clone()),
+        _ => ResultRow::Columns(columns),
+    };
+    if kind == RoutineKind::Procedure || input.is("RETURNS NULL") || !input.eat("RETURNS") {
+        return Ok(ReturnType::One(row));
+    }
+    let is_set = input.eat("SETOF");
+    let (matches, expected) = match &row {
+        ResultRow::Scalar(only) => (
+            !input.is("TABLE") && value_type(input)? == *only,
+            only.to_string(),
+        ),
+        _ => (input.eat("RECORD"), "record".to_owned()),
+    };
+    if !matches {
+        return Err(Error::invalid(format!(
+            "the result type must be {expected} because of the OUT arguments"
+        )));
+    }
+    Ok(if is_set {
+        ReturnType::Set(row)
+    } else {
+        ReturnType::One(row)
+    })
 }
 
 fn check_unique<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Error> {
@@ -192,7 +246,7 @@ fn returns(input: &mut TokenReader<'_>) -> Result<WrittenReturn, Error> {
     } else if input.is("RECORD") || input.is("SETOF RECORD") {
         return Err(Error::unsupported_with_hint(
             "RETURNS record",
-            "use RETURNS TABLE (…)",
+            "use RETURNS TABLE (…), or OUT arguments",
         ));
     } else {
         match (input.eat("SETOF"), names_table(input)) {
@@ -209,7 +263,11 @@ fn names_table(input: &mut TokenReader<'_>) -> bool {
     let mut is_name = input.parser.peek_nth_token_ref(1).token == Token::Period;
     // The error makes the parser go back.
     let _: Result<(), _> = input.parser.try_parse(|parser| {
-        is_name |= matches!(parser.parse_data_type()?, DataType::Custom(_, modifiers) if modifiers.is_empty());
+        match parser.parse_data_type()? {
+            DataType::Array(_) => is_name = false,
+            own if is_unsized_vector(&own) => is_name = false,
+            own => is_name |= matches!(own, DataType::Custom(_, modifiers) if modifiers.is_empty()),
+        }
         Err(ParserError::ParserError(String::new()))
     });
     is_name

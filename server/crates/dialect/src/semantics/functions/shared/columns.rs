@@ -68,10 +68,12 @@ impl Column {
             ArrowType::Struct(fields) => {
                 let mut members = Vec::with_capacity(fields.len());
                 for (field, member) in fields.iter().zip(array.as_struct().columns()) {
-                    members.push((
-                        field.name().clone(),
-                        Self::new(member, is_json_string(field))?,
-                    ));
+                    // The fields of `ROW(…)` are `c0`, `c1`, … in DataFusion.
+                    let name = match *field.name() == format!("c{}", members.len()) {
+                        true => format!("f{}", members.len() + 1),
+                        false => field.name().clone(),
+                    };
+                    members.push((name, Self::new(member, is_json_string(field))?));
                 }
                 Values::Struct(members)
             }

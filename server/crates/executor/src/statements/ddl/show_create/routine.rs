@@ -12,8 +12,7 @@ pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
             "CREATE {name}({})",
             list(def.arguments.iter().map(argument))
         )),
-        (def.kind == RoutineKind::Function)
-            .then(|| format!("RETURNS {}", return_type(&def.returns))),
+        (def.kind == RoutineKind::Function).then(|| format!("RETURNS {}", return_type(def))),
         Some(format!("LANGUAGE {}", def.language)),
         (def.security == Security::Definer).then(|| "SECURITY DEFINER".to_owned()),
         def.is_strict.then(|| "STRICT".to_owned()),
@@ -62,16 +61,18 @@ fn argument(argument: &RoutineArgument) -> String {
         .default
         .as_ref()
         .map(|sql| format!(" DEFAULT {sql}"));
+    let mode = (!argument.mode.is_in()).then(|| format!("{} ", argument.mode.as_str()));
     format!(
-        "{}{}{}",
+        "{}{}{}{}",
+        mode.unwrap_or_default(),
         name.unwrap_or_default(),
         argument.value_type,
         default.unwrap_or_default()
     )
 }
 
-fn return_type(returns: &ReturnType) -> String {
-    let (prefix, row) = match returns {
+fn return_type(def: &RoutineDef) -> String {
+    let (prefix, row) = match &def.returns {
         ReturnType::Void => return "void".to_owned(),
         ReturnType::Trigger => return "trigger".to_owned(),
         ReturnType::One(row) => ("", row),
@@ -80,6 +81,7 @@ fn return_type(returns: &ReturnType) -> String {
     match row {
         ResultRow::Scalar(value_type) => format!("{prefix}{value_type}"),
         ResultRow::Table(id) => format!("{prefix}{}", qualified(id)),
+        ResultRow::Columns(_) if def.has_outputs() => format!("{prefix}record"),
         ResultRow::Columns(columns) => {
             let columns = columns
                 .iter()

@@ -24,6 +24,9 @@ impl Rewriter<'_, '_> {
             (_, Security::Definer) => Mode::BypassPolicies,
             (mode, Security::Invoker) => mode,
         };
+        if def.has_outputs() {
+            return Err(not_inlinable(def, "it has OUT arguments"));
+        }
         let expander = &mut *self.expander;
         expander.used.functions.insert(def.id.clone());
         let body = kalam_routines::single_expression(def)

@@ -1,0 +1,169 @@
+//! The type of a value as SQL sees it. A value keeps this type when it passes through a subquery, a CTE or a view.
+
+use std::sync::Arc;
+
+use kalam_functions::library::operators::{INTERVAL_LENGTH, INTERVAL_TEXT};
+use kalam_link_core::DataType;
+use kalam_model::{DeclaredType, EnumType};
+use sqlparser::ast;
+
+use super::compile::cast_to;
+use super::enums::enum_position;
+use super::origin::Origin;
+use super::shared_call::SharedCall;
+use super::{OnFailure, Ty, TypedNode};
+use crate::Error;
+
+/// The type of a column or an expression. It tells apart the types whose values are stored in the same way.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SqlType {
+    /// The type of a bare NULL, or of a value that depends on a parameter.
+    Unknown,
+    /// A type whose values are stored as they are.
+    Stored(DataType, Origin),
+    /// A choice between JSON values, such as `coalesce(tags, '[]')`. Clients receive it as TEXT.
+    JsonText,
+    /// CHAR(n), which is compared without trailing spaces.
+    Char,
+    Enum(Arc<EnumType>),
+    Interval,
+    /// An array, with the enum type of its elements if they have one.
+    Array(DataType, Option<Arc<EnumType>>),
+}
+
+impl SqlType {
+    /// Returns the type of a table's column or of a variable.
+    #[must_use]
+    pub fn of_column(data_type: DataType, declared: Option<&DeclaredType>) -> Self {
+        match declared {
+            Some(array @ DeclaredType::Array(element)) => {
+                Self::Array(element.data_type, array.enum_type().cloned())
+            }
+            Some(DeclaredType::Enum(of)) => Self::Enum(Arc::clone(of)),
+            Some(DeclaredType::Char) => Self::Char,
+            _ => Self::computed(data_type.value_type(), Origin::Declared),
+        }
+    }
+
+    /// Returns the type of a value that is computed from operands of the origin `operands`.
+    #[must_use]
+    pub const fn computed(data_type: DataType, operands: Origin) -> Self {
+        Self::Stored(data_type, operands.for_type(data_type))
+    }
+
+    /// Returns the type of the node that reads or computes the value.
+    #[must_use]
+    pub const fn ty(&self) -> Ty {
+        match *self {
+            Self::Unknown => Ty::Unknown,
+            Self::Stored(data_type, _) => Ty::Known(data_type),
+            Self::JsonText | Self::Char | Self::Enum(_) => Ty::Known(DataType::Text),
+            Self::Interval => Ty::Interval,
+            Self::Array(element, _) => Ty::Array(element),
+        }
+    }
+
+    #[must_use]
+    pub const fn origin(&self) -> Origin {
+        match *self {
+            Self::Stored(_, origin) => origin,
+            _ => Origin::Plain,
+        }
+    }
+
+    /// Returns the enum type of the value, or of its elements.
+    #[must_use]
+    pub const fn enum_type(&self) -> Option<&Arc<EnumType>> {
+        match self {
+            Self::Enum(of) | Self::Array(_, Some(of)) => Some(of),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this is a decimal that is computed only from literals and integers, which clients receive as a DOUBLE.
+    #[must_use]
+    pub const fn is_literal_decimal(&self) -> bool {
+        matches!(self, Self::Stored(DataType::Decimal { .. }, Origin::Plain))
+    }
+
+    /// Returns whether [`sort_key`](Self::sort_key) orders the values.
+    #[must_use]
+    pub const fn is_sortable(&self) -> bool {
+        match self {
+            Self::Stored(own, _) => !matches!(own, DataType::Json | DataType::Embedding(_)),
+            Self::Char | Self::Enum(_) | Self::Interval => true,
+            Self::Unknown | Self::JsonText | Self::Array(..) => false,
+        }
+    }
+
+    /// Returns whether equal values are identical, so that any of them can stand for its group.
+    #[must_use]
+    pub const fn is_groupable(&self) -> bool {
+        self.is_sortable()
+            && !matches!(
+                self,
+                Self::Interval | Self::Stored(DataType::Float | DataType::Double, _)
+            )
+    }
+
+    /// Returns the type of a column of a UNION, or `None` if an operand would need a cast.
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
+                Some(Self::Stored(*own, *first.max(second)))
+            }
+            (labels @ Self::Enum(_), Self::Stored(DataType::Text, _))
+            | (Self::Stored(DataType::Text, _), labels @ Self::Enum(_)) => Some(labels.clone()),
+            (Self::Char, text @ Self::Stored(DataType::Text, _))
+            | (text @ Self::Stored(DataType::Text, _), Self::Char) => Some(text.clone()),
+            _ => (self == other).then(|| self.clone()),
+        }
+    }
+
+    /// Returns the type that a client sees for a computed value. An unknown type is TEXT.
+    #[must_use]
+    pub fn in_result(&self) -> (DataType, Option<DeclaredType>) {
+        match self {
+            _ if self.is_literal_decimal() => (DataType::Double, None),
+            Self::Stored(data_type, _) => (*data_type, None),
+            Self::Unknown | Self::JsonText | Self::Char => (DataType::Text, None),
+            Self::Enum(of) => (DataType::Text, Some(DeclaredType::Enum(Arc::clone(of)))),
+            Self::Interval => (DataType::Text, Some(DeclaredType::Interval)),
+            Self::Array(element, _) => (DataType::Json, Some(DeclaredType::array_of(*element))),
+        }
+    }
+
+    /// Converts a value to its type [in a result](Self::in_result).
+    pub fn to_result(&self, value: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        match self {
+            Self::Interval => SharedCall::new(&INTERVAL_TEXT).with_arguments(vec![value], ast),
+            _ if self.is_literal_decimal() => {
+                cast_to(value, DataType::Double, OnFailure::Error, ast)
+            }
+            _ => Ok(value),
+        }
+    }
+
+    /// Returns the node by which a value is sorted, or `None` if that is the value itself.
+    pub fn sort_key(&self, value: &TypedNode, ast: &ast::Expr) -> Result<Option<TypedNode>, Error> {
+        match self {
+            Self::Enum(of) => enum_position(value.clone(), of, ast).map(Some),
+            Self::Interval => SharedCall::new(&INTERVAL_LENGTH)
+                .with_arguments(vec![value.clone()], ast)
+                .map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    /// Converts a value to the type that the JSON functions need, in which an instant has its offset.
+    pub fn to_json_argument(&self, value: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        match self {
+            Self::JsonText => cast_to(value, DataType::Json, OnFailure::Error, ast),
+            Self::Stored(_, Origin::Instant) => {
+                cast_to(value, DataType::DateTime, OnFailure::Error, ast)
+            }
+            _ => Ok(value),
+        }
+    }
+}
