@@ -121,11 +121,14 @@ async fn run_attempts(
         };
         let mut attempt = match evaluated {
             Ok(attempt) => attempt,
-            // An earlier attempt of the same request may have committed in the meantime.
-            Err(error) => match stored() {
-                Ok(Some((first_seq, results))) => return Ok(finish(results, first_seq)),
-                _ => return Err(retries.explain(env, error)),
-            },
+            // Another attempt of the same request may have committed in the meantime, or may be in the preview.
+            Err(error) => {
+                retries.locks.finish().await?;
+                return match stored() {
+                    Ok(Some((first_seq, results))) => Ok(finish(results, first_seq)),
+                    _ => Err(retries.explain(env, error)),
+                };
+            }
         };
         // The first attempt holds no key locks yet, which the owner of a row lock needs for its commit.
         if number == 0 && matches!(unit, CommitUnit::Statement(_)) {
