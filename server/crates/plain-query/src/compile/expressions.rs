@@ -29,7 +29,7 @@ pub(super) struct BoundValue {
     pub column: Option<Field>,
 }
 
-/// A [`BoundValue`] that has been added to the expressions of a block.
+/// A [`BoundValue`] that is stored among the expressions of a block.
 #[derive(Clone)]
 pub(super) struct Operand {
     pub id: ExprId,
