@@ -50,6 +50,9 @@ const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// How long a stopping cluster member waits for the `last_seen` times to be stored. It may be the last node that is up.
 const LAST_SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a stopped server waits for its aborted tasks, which keep the database open until the runtime drops them.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// A running server. Call [`stop`](Self::stop) to shut it down; dropping it leaves its tasks running.
 pub struct Node {
     address: SocketAddr,
@@ -241,6 +244,14 @@ impl Node {
 
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
+        let closed = self.engine.store().closed();
+        Box::pin(self.stop_components()).await;
+        if tokio::time::timeout(CLOSE_WAIT_MAX, closed).await.is_err() {
+            tracing::warn!("a background task is still using the database");
+        }
+    }
+
+    async fn stop_components(self) {
         let scheduler = self
             .backup_scheduler
             .inspect(|worker| worker.signal().stop());

@@ -12,8 +12,9 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
+use futures::channel::oneshot;
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
 use kalam_wal::inspect::{self as inspect_wal, LogCorruption};
@@ -237,6 +238,8 @@ pub(crate) struct StoreState {
     pub(crate) commit_gate: RwLock<()>,
     has_checkpoint: AtomicBool,
     workers: Workers,
+    /// Dropped after the database, which ends the futures of [`Store::closed`].
+    close_waiters: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
 impl StoreState {
@@ -373,6 +376,7 @@ impl Store {
                 commit_gate: RwLock::new(()),
                 has_checkpoint: AtomicBool::new(false),
                 workers: Workers::default(),
+                close_waiters: Mutex::default(),
             }),
         }
     }
@@ -394,6 +398,14 @@ impl Store {
     #[must_use]
     pub fn workers(&self) -> &Workers {
         &self.inner.workers
+    }
+
+    /// Returns a future that ends when every handle, batch and snapshot is gone, and the directory is unlocked.
+    pub fn closed(&self) -> impl Future<Output = ()> + use<> {
+        let (sender, receiver) = oneshot::channel();
+        let waiters = self.inner.close_waiters.lock();
+        waiters.unwrap_or_else(PoisonError::into_inner).push(sender);
+        async { receiver.await.unwrap_or_default() }
     }
 
     /// Returns the database directory, or `None` for an in-memory database.

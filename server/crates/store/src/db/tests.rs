@@ -201,6 +201,19 @@ fn a_directory_can_be_opened_only_once() {
 }
 
 #[test]
+fn a_store_is_closed_when_its_last_snapshot_is_dropped() {
+    use futures::FutureExt as _;
+    let home = tempfile::tempdir().unwrap();
+    let store = Store::open(home.path(), &StoreOptions::default()).unwrap();
+    let (snapshot, mut closed) = (store.snapshot(), Box::pin(store.closed()));
+    drop(store);
+    assert_eq!((&mut closed).now_or_never(), None);
+    drop(snapshot);
+    assert_eq!(closed.now_or_never(), Some(()));
+    Store::open(home.path(), &StoreOptions::default()).unwrap();
+}
+
+#[test]
 fn failing_to_create_the_lock_is_not_reported_as_in_use() {
     let home = tempfile::tempdir().unwrap();
     fs::create_dir(home.path().join("LOCK")).unwrap();
