@@ -57,7 +57,7 @@ async fn generated_queries_match_postgres() {
             for number in (first..count).step_by(CLIENTS) {
                 let mut rng = SeededRng::seeded((seed << 32) + number as u64);
                 let index = number % templates.len();
-                let generate = || generator.statement(&templates[index], &mut rng);
+                let generate = || generator.statement(&templates[index], first, &mut rng);
                 let found = client.compare(generate).await.into_iter();
                 let found = found.rev().find(|found| !allowed.contains(found));
                 unlisted.extend(found.map(|found| (index, found)));
@@ -139,7 +139,7 @@ impl Client {
         for _ in 0..ATTEMPTS_MAX {
             let sql = generate();
             let expected = self.postgres.query(&sql).await;
-            if is_valid(&expected) {
+            if is_valid(&sql, &expected) {
                 return differences::between(&sql, &expected, &self.kalamdb.query(&sql).await);
             }
             invalid = format!("{sql}: {expected:?}");
@@ -148,9 +148,15 @@ impl Client {
     }
 }
 
-/// Returns false for errors in the syntax or the types of a statement (class 42), and for unsupported features (0A).
-fn is_valid(outcome: &Outcome) -> bool {
-    !matches!(outcome, Err(error) if error.starts_with("42") || error.starts_with("0A"))
+/// Returns false for errors in the syntax or the types of a statement (class 42), and for unsupported features (0A). A form that
+/// does not show the value also cannot show whether an invalid value (class 22) is an allowed difference.
+fn is_valid(sql: &str, outcome: &Outcome) -> bool {
+    let classes = if sql.starts_with("/* hidden */") {
+        &["42", "0A", "22"][..]
+    } else {
+        &["42", "0A"]
+    };
+    !matches!(outcome, Err(error) if classes.iter().any(|class| error.starts_with(class)))
 }
 
 fn report(templates: &[String], unlisted: &[(usize, Difference)]) -> String {

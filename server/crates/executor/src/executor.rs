@@ -424,11 +424,17 @@ impl Executor {
         request: &SqlRequest,
         handle: Option<&ScriptHandle>,
     ) -> Result<(Arc<Script>, Namespace), Error> {
-        let public = self.state.engine.catalog().public_schema();
+        let catalog = self.state.engine.catalog();
+        let public = catalog.public_schema();
         let name = (request.namespace_id.as_deref()).map(|name| public.resolve(name));
         if let Some(script) = handle.and_then(ScriptHandle::get::<Script>)
             && let Some(namespace) = script
-                .namespace_if_cached_as(name.unwrap_or(DEFAULT_NAMESPACE), public, &request.sql)
+                .namespace_if_cached_as(
+                    name.unwrap_or(DEFAULT_NAMESPACE),
+                    public,
+                    &catalog,
+                    &request.sql,
+                )
                 .cloned()
         {
             return Ok((script, namespace));
@@ -439,7 +445,8 @@ impl Executor {
         };
         let params = request.params.as_deref().unwrap_or_default();
         let script = long_polls::parse(request.sql.len(), || {
-            self.cache.script(&namespace, public, &request.sql, params)
+            self.cache
+                .script(&namespace, public, &catalog, &request.sql, params)
         })?;
         if let Some(handle) = handle {
             handle.set(&script);

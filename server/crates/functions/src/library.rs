@@ -22,6 +22,7 @@ mod parse_interval;
 mod parse_time;
 mod regexp;
 mod rounding;
+pub mod routine_arguments;
 mod signature;
 mod strings;
 pub mod text_search;
@@ -34,12 +35,13 @@ use std::sync::LazyLock;
 
 pub use call::{PatternCache, Resources};
 pub use datum::Datum;
-pub use interval::{Interval, iso_interval};
+pub use interval::{INTERVAL_CHOICES, Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
 pub(crate) use json::normalize_jsonb;
 pub use json::order::{JSON_ORDER_KEY, json_choice};
-pub use regexp::translate_end_anchors;
+pub use regexp::{REGEXP_MATCH, translate_anchors};
 pub use signature::{Argument, Kind, Type};
+pub use strings::STRING_TO_ARRAY;
 
 use crate::error::Error;
 use call::Call;
@@ -64,12 +66,13 @@ pub struct Function {
     is_portable: bool,
     has_kernel: bool,
     is_revised: bool,
+    needs_level_17: bool,
     body: Body,
 }
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 14] = [
+    let tables: [&'static [Function]; 15] = [
         casts::FUNCTIONS,
         strings::FUNCTIONS,
         format::FUNCTIONS,
@@ -84,6 +87,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         interval::FUNCTIONS,
         json::FUNCTIONS,
         operators::FUNCTIONS,
+        routine_arguments::FUNCTIONS,
     ];
     tables.into_iter().flatten()
 }
@@ -131,6 +135,7 @@ impl Function {
             is_portable: true,
             has_kernel: false,
             is_revised: false,
+            needs_level_17: false,
             body,
         }
     }
@@ -156,6 +161,11 @@ impl Function {
 
     const fn revised(mut self) -> Self {
         self.is_revised = true;
+        self
+    }
+
+    const fn since_level_17(mut self) -> Self {
+        self.needs_level_17 = true;
         self
     }
 
@@ -188,6 +198,11 @@ impl Function {
     /// Returns whether only the [revised rules](kalam_model::topic::ExpressionRules::Revised) have the function.
     pub const fn is_revised(&self) -> bool {
         self.is_revised
+    }
+
+    /// Returns whether the row expressions of a server below cluster level 17 lack the function.
+    pub const fn needs_level_17(&self) -> bool {
+        self.needs_level_17
     }
 
     /// Returns whether the planner runs a kernel over whole columns instead of this function's body. It does so where

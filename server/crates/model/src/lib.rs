@@ -113,4 +113,4 @@ pub use trigger::{TriggerDef, TriggerEvent, TriggerTiming};
 pub use upload::{Upload, UploadCommand, UploadId, UploadPlace, UploadState};
 pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
 pub use versioned_msgpack::RecordError;
-pub use view::{TableBinding, ViewDef};
+pub use view::{TableBinding, ViewDef, WrittenQuery};

@@ -1,5 +1,6 @@
 //! Views, and their bindings to the columns of the tables that they read.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_link_core::UserId;
@@ -20,11 +21,29 @@ pub struct ViewDef {
     /// One binding for each table in the query. Views stored in formats 1 to 4 have none, and resolve columns by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bindings: Vec<TableBinding>,
+    /// The query as it was written, if it calls stored functions. `query` then has a lookup in place of each call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written: Option<WrittenQuery>,
     pub owner: UserId,
     pub created_at: Timestamp,
 }
 
+/// The text of a view that calls stored functions. It needs cluster level 17 and storage format 20.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenQuery {
+    pub sql: String,
+    pub calls: BTreeSet<TableId>,
+}
+
 impl ViewDef {
+    /// Returns the SELECT that users see.
+    #[must_use]
+    pub fn shown_query(&self) -> &str {
+        self.written
+            .as_ref()
+            .map_or(&self.query, |written| &written.sql)
+    }
+
     #[must_use]
     pub fn binding(&self, table: &TableId) -> Option<&TableBinding> {
         self.bindings.iter().find(|binding| binding.table == *table)

@@ -11,7 +11,9 @@ mod subqueries;
 mod windows;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
+use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{BytesEncoding, DataType, SeqId, Value};
 use kalam_model::Row;
@@ -46,6 +48,7 @@ pub struct BoundQuery<'a> {
     end: usize,
     /// The budget for all rows together, because they are evaluated on a thread that all requests share.
     budget: ScanBudget,
+    routine_results: Option<Arc<RoutineResults>>,
     array_bytes: BytesEncoding,
     /// Only a query that can run for long has one.
     stop_signal: Option<StopSignal<'a>>,
@@ -144,6 +147,7 @@ impl Block {
             offset,
             end: limit.saturating_add(offset),
             budget: ScanBudget::new(budget),
+            routine_results: context.routine_results.cloned(),
             array_bytes: BytesEncoding::Array,
             stop_signal,
         })
@@ -242,7 +246,10 @@ impl<'a> BoundQuery<'a> {
         if self.stop_signal.is_some_and(|is_cancelled| is_cancelled()) {
             return Err(needs_planner("a cancelled query"));
         }
-        Ok(Context::without_statement(&self.budget))
+        Ok(Context {
+            routine_results: self.routine_results.as_deref(),
+            ..Context::without_statement(&self.budget)
+        })
     }
 
     fn eval_all(&self, exprs: &[ExprId], seq: SeqId, row: &Row) -> Result<Vec<Value>, Error> {

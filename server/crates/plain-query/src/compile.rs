@@ -10,6 +10,7 @@ mod from_clause;
 mod grouping;
 mod join_order;
 mod names;
+mod parameter_types;
 mod result_columns;
 mod select_list;
 mod set_functions;
@@ -20,11 +21,11 @@ use std::sync::Arc;
 
 use kalam_link_core::DataType;
 use kalam_model::{IndexDef, TableDef, ViewDef};
-use kalam_sql::Limit;
 use kalam_sql::expr_tree::shorten;
 use kalam_sql::query_shape::{QueryParts, QueryShape, plain_alias, plain_select};
 use kalam_sql::statement::TableRef;
 use kalam_sql::text_search_call::TextSearchCall;
+use kalam_sql::{Limit, ParameterType};
 use sqlparser::ast::{self, LimitClause, SetExpr};
 
 use super::{Block, PlainQuery, Relation, Source};
@@ -97,6 +98,7 @@ struct Compiler<'a, 't> {
     relations: usize,
     obstacle: Option<Obstacle>,
     has_client_values: bool,
+    parameter_types: Vec<(usize, ParameterType)>,
 }
 
 /// A common table expression.
@@ -163,6 +165,7 @@ impl PlainQuery {
             relations: 0,
             obstacle: None,
             has_client_values: false,
+            parameter_types: Vec::new(),
         };
         let Some(PendingBlock { block, outputs, .. }) = compiler.root(query) else {
             return Err(compiler.obstacle.unwrap_or(Obstacle {
@@ -174,6 +177,7 @@ impl PlainQuery {
             fields: outputs.into_iter().map(|output| output.field).collect(),
             is_simple: compiler.is_simple(&block),
             has_client_values: compiler.has_client_values,
+            parameter_types: compiler.parameter_types,
             columns: compiler.columns,
             nodes: compiler.nodes,
             blocks: compiler.blocks,
@@ -336,6 +340,7 @@ impl<'t> Compiler<'_, 't> {
         if let Some(offset) = offset {
             self.current.block.offset = Some(row_count(&offset.value)?);
         }
+        self.note_row_counts();
         limit_by.is_empty().then_some(())
     }
 }

@@ -20,10 +20,10 @@ use std::sync::Arc;
 
 use kalam_link_core::DataType;
 use kalam_model::{Field, OrderColumn};
-use kalam_sql::Limit;
 use kalam_sql::expr_tree::{Comparison, Function, Node, TypedNode};
 use kalam_sql::query_shape::JoinKind;
 use kalam_sql::set_function::Elements;
+use kalam_sql::{Limit, ParameterType};
 use sqlparser::ast;
 
 pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
@@ -37,6 +37,8 @@ use window::WindowCall;
 #[derive(Debug)]
 pub struct PlainQuery {
     pub fields: Vec<Field>,
+    /// The index and the type of each parameter that a condition compares with a column or uses as a pattern, or that is a row count.
+    pub parameter_types: Vec<(usize, ParameterType)>,
     /// The columns to read from each table, in ascending order. The tables are in the order in which they were looked up.
     pub columns: Vec<Arc<[usize]>>,
     /// The total number of expression nodes, which estimates the cost per row.

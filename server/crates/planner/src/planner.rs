@@ -339,6 +339,8 @@ impl PlannerState {
 
     fn system_rows(&self, name: &str, now: Timestamp) -> Result<Vec<Row>, Error> {
         let context = StatementContext {
+            is_postgres_listener: false,
+            routine_results: None,
             namespace: Namespace::default_namespace(),
             sql: String::new(),
             x_request_id: None,

@@ -44,8 +44,9 @@ impl CatalogQuery {
     }
 
     /// Returns `None` if the statement is not a catalog query. Most statements are ruled out without parsing.
-    pub(crate) fn parse(sql: &str) -> Result<Option<Self>> {
-        Ok(classify::is_catalog_query(sql)?.then(|| Self::new(sql)))
+    /// `ordinary` is the form of the statement that the executor would receive.
+    pub(crate) fn parse(sql: &str, ordinary: &str) -> Result<Option<Self>> {
+        Ok(classify::is_catalog_query(sql, ordinary)?.then(|| Self::new(sql)))
     }
 
     /// Returns the types of the parameters, and the result columns. `declared` has the types that the client has set.

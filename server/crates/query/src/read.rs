@@ -20,8 +20,8 @@ use kalam_plain_query::PlainQuery;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_planner::{Error, QueryStream};
-use kalam_sql::ast;
 use kalam_sql::statement::Statement;
+use kalam_sql::{ParameterType, ast};
 
 use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
@@ -128,6 +128,17 @@ pub async fn batches(
 pub fn compiled_fields(env: &StatementEnv<'_>, query: &ast::Query) -> Option<Vec<Field>> {
     let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
     Some(plan.query_for(env.caller)?.fields.clone())
+}
+
+/// Returns the [types of parameters](PlainQuery::parameter_types) that are known without the planner.
+pub fn compiled_parameters(
+    env: &StatementEnv<'_>,
+    query: &ast::Query,
+) -> Vec<(usize, ParameterType)> {
+    let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
+    plan.query_for(env.caller)
+        .map(|plain| plain.parameter_types.clone())
+        .unwrap_or_default()
 }
 
 /// Runs a query to completion and encodes its rows.

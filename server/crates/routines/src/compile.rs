@@ -7,6 +7,7 @@ mod control_flow;
 mod cursor;
 mod holes;
 mod raise;
+mod row_calls;
 mod statements;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::program::{
 };
 use crate::values::{Column, Columns};
 use cursor::Cursor;
+pub use row_calls::{bind_view_calls, row_call, volatile_query};
 
 /// The maximum nesting depth of blocks, loops, conditions and the arguments of calls.
 const NESTING_MAX: usize = 32;
@@ -263,6 +265,21 @@ impl<'a> Compiler<'a> {
             }
             ReturnType::One(row) | ReturnType::Set(row) => row,
         };
+        let result = self.result_shape(def, row)?;
+        if matches!(row, ResultRow::Columns(_))
+            && !def.has_outputs()
+            && def.language == Language::PlPgSql
+        {
+            for column in &*result.columns {
+                let slot = self.declare_scalar(column.clone());
+                self.output_variables.push(slot);
+            }
+        }
+        self.program.result = result;
+        Ok(())
+    }
+
+    fn result_shape(&self, def: &RoutineDef, row: &ResultRow) -> Result<ResultShape, Error> {
         let columns: Columns = match row {
             ResultRow::Scalar(value_type) => {
                 let output = def.arguments.iter().find(|one| !one.mode.is_in());
@@ -277,21 +294,11 @@ impl<'a> Compiler<'a> {
                 .map(|(name, value_type)| self.typed_column(name, value_type))
                 .collect::<Result<_, _>>()?,
         };
-        if matches!(row, ResultRow::Columns(_))
-            && !def.has_outputs()
-            && def.language == Language::PlPgSql
-        {
-            for column in &*columns {
-                let slot = self.declare_scalar(column.clone());
-                self.output_variables.push(slot);
-            }
-        }
-        self.program.result = ResultShape {
+        Ok(ResultShape {
             columns,
             is_record: !matches!(row, ResultRow::Scalar(_)),
             is_set: matches!(def.returns, ReturnType::Set(_)),
-        };
-        Ok(())
+        })
     }
 
     fn typed_column(&self, name: &str, value_type: &ValueType) -> Result<Column, kalam_sql::Error> {

@@ -39,6 +39,8 @@ pub struct Fragment {
     /// Whether the fragment reads or updates rows, for each of which PostgreSQL would repeat its calls.
     pub has_row_source: bool,
     pub is_volatile: bool,
+    /// Whether the fragment is a query that calls stored functions for each row, itself or through a view.
+    pub has_row_calls: bool,
     /// The highest `$n` that is a parameter of the client's request.
     pub parameters: usize,
     /// The names that were taken for variables, each with a relation that must not have such a column when the fragment runs.
@@ -200,18 +202,8 @@ impl Inputs {
     }
 
     fn with_declared_cast(&self, index: usize, operand: String) -> String {
-        let Some((_, declared)) = self.declared.iter().find(|(own, _)| *own == index) else {
-            return operand;
-        };
-        match (declared.enum_type(), declared.element()) {
-            (Some(of), None) => inline_cast(&operand, of, ""),
-            (Some(of), Some(_)) => format!("({})", inline_cast(&operand, of, "[]")),
-            (None, Some(element)) => format!("(CAST({operand} AS {}[]))", element.data_type),
-            (None, None) if *declared == DeclaredType::Interval => {
-                format!("CAST({operand} AS INTERVAL)")
-            }
-            (None, None) => operand,
-        }
+        let declared = self.declared.iter().find(|(own, _)| *own == index);
+        declared_operand(operand, declared.map(|(_, declared)| declared))
     }
 
     pub fn resolve(&mut self, index: usize, value: Value) {
@@ -382,6 +374,22 @@ pub fn typed_operand(operand: String, data_type: Option<DataType>) -> String {
         None => operand,
         Some(DataType::Bytes) => format!("decode(CAST({operand} AS TEXT), 'hex')"),
         Some(data_type) => format!("CAST({operand} AS {data_type})"),
+    }
+}
+
+/// Casts the result of [`typed_operand`] to its declared type, if it has one.
+pub(crate) fn declared_operand(operand: String, declared: Option<&DeclaredType>) -> String {
+    let Some(declared) = declared else {
+        return operand;
+    };
+    match (declared.enum_type(), declared.element()) {
+        (Some(of), None) => inline_cast(&operand, of, ""),
+        (Some(of), Some(_)) => format!("({})", inline_cast(&operand, of, "[]")),
+        (None, Some(element)) => format!("(CAST({operand} AS {}[]))", element.data_type),
+        (None, None) if *declared == DeclaredType::Interval => {
+            format!("CAST({operand} AS INTERVAL)")
+        }
+        (None, None) => operand,
     }
 }
 

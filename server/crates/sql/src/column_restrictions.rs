@@ -2,12 +2,12 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllowedValues, Restriction, TableDef};
 
 use crate::eval::Context;
-use crate::eval::compare::compare;
 use crate::expr::{CaseSensitivity, Comparison, Node, RowValues, TypedNode};
 use crate::functions::text_search::TEXT_MATCH;
 use crate::primary_key_filter::{KeyPart, equal_key};

@@ -4,7 +4,10 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use kalam_functions::cast::{self, join, wrong_type};
+use kalam_functions::compare::compare;
 use kalam_functions::json_operators::json_concat;
+use kalam_functions::like;
+use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 
@@ -16,10 +19,6 @@ use crate::expr::{
 use crate::params;
 
 pub(crate) mod arithmetic;
-pub(crate) mod compare;
-pub(crate) mod like;
-
-use compare::compare;
 
 static NULL: Value = Value::Null;
 
@@ -33,13 +32,15 @@ pub struct Context<'c> {
     /// `None` during constant folding and in live query filters, whose expressions do not depend on the statement.
     pub statement: Option<&'c EvalContext<'c>>,
     pub budget: &'c ScanBudget,
+    pub routine_results: Option<&'c RoutineResults>,
 }
 
 impl<'c> Context<'c> {
-    pub const fn for_statement(statement: &'c EvalContext<'c>) -> Self {
+    pub fn for_statement(statement: &'c EvalContext<'c>) -> Self {
         Self {
             statement: Some(statement),
             budget: &statement.budget,
+            routine_results: statement.routine_results.map(AsRef::as_ref),
         }
     }
 
@@ -47,6 +48,7 @@ impl<'c> Context<'c> {
         Self {
             statement: None,
             budget,
+            routine_results: None,
         }
     }
 
@@ -409,13 +411,6 @@ fn case<'a>(
         }
     }
     otherwise.eval(rows, context)
-}
-
-/// Returns the type of an operand, which must not be NULL.
-pub(crate) fn type_of(value: &Value) -> Result<DataType, Error> {
-    value
-        .data_type()
-        .ok_or_else(|| wrong_type("a value", value))
 }
 
 #[cfg(test)]

@@ -3,8 +3,11 @@
 //! They are used for VALUES, DEFAULT, SET, RETURNING and plain queries. An expression that is not fully supported here
 //! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
+use std::sync::Arc;
+
 use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
 use kalam_functions::coerce::coerce;
+use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
@@ -37,11 +40,12 @@ mod operators;
 pub(crate) mod origin;
 pub(crate) mod shared_call;
 pub(crate) mod sql_type;
-mod stored_floats;
+mod text_forms;
 mod vector_operators;
 
 pub(crate) use kalam_functions::cast::OnFailure;
 pub(crate) use kalam_functions::decimal_arithmetic::Arithmetic;
+pub(crate) use kalam_functions::like::CaseSensitivity;
 pub(crate) use kalam_functions::result_types::Ty;
 use sql_type::SqlType;
 
@@ -131,6 +135,8 @@ pub struct EvalContext<'a> {
     /// The parameters that lost digits when the request's JSON was parsed.
     pub rounded: Option<&'a RoundedParams>,
     pub ids: &'a dyn IdSource,
+    /// `None` unless the statement is a query that calls stored functions for each row.
+    pub routine_results: Option<&'a Arc<RoutineResults>>,
     /// The budget shared by all evaluations that use this context.
     pub budget: ScanBudget,
 }
@@ -156,6 +162,10 @@ pub(crate) struct Usage {
     pub extended: bool,
     /// Whether the meaning depends on the [`ExpressionRules`].
     pub revised: bool,
+    /// Whether a server below cluster level 17 would reject the expression.
+    pub level_17: bool,
+    /// Whether an array gets its element type from its elements, as `ARRAY[…]` without a cast does.
+    pub inferred_array: bool,
     /// The name of a function whose result may differ between servers.
     pub unportable: Option<&'static str>,
     /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
@@ -331,6 +341,17 @@ impl Expr {
     /// Returns whether the original rules reject the expression, or may compute another result.
     pub(crate) const fn is_revised(&self) -> bool {
         self.uses.revised
+    }
+
+    pub(crate) const fn needs_level_17(&self) -> bool {
+        self.uses.level_17
+    }
+
+    /// Returns whether the expression has an array without a declared type. A query leaves such an array to the planner,
+    /// whose lists have other element types and can have several dimensions.
+    #[must_use]
+    pub const fn has_inferred_array(&self) -> bool {
+        self.uses.inferred_array
     }
 
     /// Returns whether the expression reads a whole row, as in `to_jsonb(t)`.
@@ -537,14 +558,6 @@ pub enum Comparison {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-}
-
-/// The case sensitivity of a pattern match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CaseSensitivity {
-    Sensitive,
-    /// ILIKE.
-    Insensitive,
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ pub use kalam_functions::result_types::Ty;
 
 pub use crate::column_restrictions::{RestrictionExtractor, equal_to_one_of};
 pub use crate::eval::arithmetic::apply as apply_arithmetic;
-pub use crate::eval::compare::compare;
 pub use crate::eval::{Context, FAILED};
 pub use crate::expr::bind_parameters::Binder;
 pub use crate::expr::columns::{SEQ, SEQ_COLUMN};
@@ -21,3 +20,4 @@ pub use crate::primary_key_filter::{KeyPart, conjuncts, equal_key};
 pub use crate::query_allowlist::folded_parts;
 pub use crate::scalar_functions::{Function, simple_call};
 pub use crate::token_reader::shorten;
+pub use kalam_functions::compare::compare;

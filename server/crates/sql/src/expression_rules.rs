@@ -77,6 +77,14 @@ mod tests {
     }
 
     #[test]
+    fn i2_a_source_rejects_the_values_that_older_servers_reject() {
+        assert_eq!(
+            results("length(decode(' ' || left(span, 2), 'hex')) = 1"),
+            [None; 2]
+        );
+    }
+
+    #[test]
     fn i2_a_source_keeps_the_results_of_its_rules() {
         for (sql, original) in [
             ("span || 'x' <> '' AND 1 + 2 & 4 = 0", Some(true)),

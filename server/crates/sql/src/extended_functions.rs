@@ -1,13 +1,15 @@
 //! Detects stored expressions that use *extended functions*: the functions, operators and casts that row expressions
 //! gained with cluster level 3 and storage format 8. An older server cannot evaluate such an expression.
-//! The text search functions likewise need level 5 and format 10.
+//! Later functions and forms likewise need later levels and formats.
 
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{ConstraintRule, Policy, TableDef};
 use sqlparser::ast;
 
 use crate::column_defaults::compile_default;
-use crate::expr::{ColumnScope, compile_stored};
+use crate::error::Error;
+use crate::expr::compile::shorten;
+use crate::expr::{ColumnScope, Expr, compile_stored};
 use crate::functions::text_search;
 use crate::parse::parse_expr;
 use crate::scalar_functions::simple_call;
@@ -116,6 +118,30 @@ pub fn table_needs_level_14(table: &TableDef) -> bool {
     table.needs_format_17() || stored_expressions(table).any(|sql| needs_level_14(sql))
 }
 
+/// Returns whether a default or a CHECK constraint has a form that needs cluster level 17 and storage format 20.
+#[must_use]
+pub fn table_needs_level_17(table: &TableDef) -> bool {
+    let scope = ColumnScope::Table { table, alias: None };
+    let compile =
+        |sql: &String| compile_stored(&parse_expr(sql)?, &scope, ExpressionRules::Revised);
+    let mut defaults = table.columns.iter().map(compile_default);
+    defaults.any(|default| matches!(default, Ok(Some(expr)) if expr.needs_level_17()))
+        || checks(table)
+            .flat_map(compile)
+            .any(|expr| expr.needs_level_17())
+}
+
+/// Rejects such a form in the condition of a policy or of a topic's source, which every release must evaluate alike.
+pub(crate) fn check_frozen_condition(compiled: &Expr, written: &ast::Expr) -> Result<(), Error> {
+    match compiled.needs_level_17() {
+        true => Err(Error::unsupported_with_hint(
+            format!("`{}` in a policy or a topic's source", shorten(written)),
+            "cast each array to its type, or store the value in a column",
+        )),
+        false => Ok(()),
+    }
+}
+
 fn stored_expressions(table: &TableDef) -> impl Iterator<Item = &String> {
     let policies = table
         .each_policy()
@@ -130,12 +156,15 @@ pub(crate) fn defaults_and_checks(table: &TableDef) -> impl Iterator<Item = &Str
         .columns
         .iter()
         .filter_map(|column| column.default.as_ref());
-    let checks = table
+    defaults.chain(checks(table))
+}
+
+fn checks(table: &TableDef) -> impl Iterator<Item = &String> {
+    table
         .constraints
         .iter()
         .filter_map(|constraint| match &constraint.rule {
             ConstraintRule::Check { sql, .. } => Some(sql),
             _ => None,
-        });
-    defaults.chain(checks)
+        })
 }

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{
@@ -17,7 +18,6 @@ use sqlparser::ast;
 use crate::check_constraint::{identifier, rewrite_columns};
 use crate::column_restrictions::RestrictionExtractor;
 use crate::error::Error;
-use crate::eval::compare::compare;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile_stored};
 use crate::parse::index::{CreateIndex, IndexedName, is_plain};
 use crate::parse::parse_expr;

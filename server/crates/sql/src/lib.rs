@@ -3,7 +3,6 @@
 //! Parsing uses sqlparser with this crate's dialect. Statements that sqlparser does not know are parsed by hand from
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
-pub mod array_operation;
 mod array_params;
 mod check_constraint;
 mod column_defaults;
@@ -54,7 +53,7 @@ pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
 pub use extended_functions::{
     calls_text_search, condition_is_extended, needs_level_14, policy_is_extended,
-    table_calls_text_search, table_is_extended, table_needs_level_14,
+    table_calls_text_search, table_is_extended, table_needs_level_14, table_needs_level_17,
 };
 pub use file_placeholders::replace_file_placeholders;
 pub use index_mapping::{ConflictTarget, declared_index, map_index};
@@ -68,13 +67,14 @@ pub use kalam_functions::json_operators::{
 };
 pub use kalam_functions::scan_budget::ScanBudget;
 pub use kalam_functions::{
-    PARAMETERS_MAX, TEXT_BYTES_MAX, array, bytea, decimal_arithmetic, error,
+    PARAMETERS_MAX, TEXT_BYTES_MAX, array, array_operation, bytea, decimal_arithmetic, error,
+    routine_results,
 };
 pub use limit_clause::Limit;
 pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};
 pub use params::{
-    ParameterType, bind_param, decimal_param, highest_parameter, number_param, typed_param,
-    untyped_param,
+    ParameterType, bind_param, decimal_param, highest_parameter, number_param, parameter_index,
+    typed_param, untyped_param,
 };
 pub use parse::ddl::{COLUMNS_MAX, TYPE_CHANGE_HINT, check_options};
 pub use parse::{

@@ -31,6 +31,17 @@ pub enum ParameterType {
     JsonbArray,
 }
 
+/// Returns the 0-based index if the expression is a parameter.
+#[must_use]
+pub fn parameter_index(expr: &ast::Expr) -> Option<usize> {
+    match expr {
+        ast::Expr::Value(own) if let ast::Value::Placeholder(name) = &own.value => {
+            crate::expr::literal::placeholder(name).ok()
+        }
+        _ => None,
+    }
+}
+
 impl From<DataType> for ParameterType {
     fn from(data_type: DataType) -> Self {
         Self::Scalar(data_type)

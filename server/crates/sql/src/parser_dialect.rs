@@ -288,6 +288,17 @@ impl Dialect for KalamDialect {
                     precedence,
                 ));
             }
+            Token::CaretAt => {
+                parser.advance_token();
+                let starts_with =
+                    |prefix| call(Ident::new("starts_with").into(), vec![left.clone(), prefix]);
+                return Some(
+                    parser
+                        .parse_subexpr(precedence)
+                        .map(starts_with)
+                        .map(Expr::Function),
+                );
+            }
             _ => return parse_json_key(parser, left),
         };
         if chain_length(left, &operator) < LEFT_DEEP_MAX {
@@ -345,11 +356,17 @@ fn parse_operator(
     })
 }
 
-/// Parses the prefix operators `|/` and `||/` into calls of `sqrt` and `cbrt`.
+/// Parses the prefix operators `|/`, `||/` and `@` into calls of `sqrt`, `cbrt` and `abs`.
 fn parse_root(parser: &mut Parser<'_>, precedence: u8) -> Option<Result<Expr, ParserError>> {
     let name = match parser.peek_token_ref().token {
         Token::PGSquareRoot => "sqrt",
         Token::PGCubeRoot => "cbrt",
+        // `@name` is a parameter in other databases, and gets an error that says so.
+        Token::AtSign
+            if parser.peek_token_ref().span.end != parser.peek_nth_token_ref(1).span.start =>
+        {
+            "abs"
+        }
         _ => return None,
     };
     parser.advance_token();

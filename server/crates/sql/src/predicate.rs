@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::topic::ExpressionRules;
@@ -16,12 +17,12 @@ use sqlparser::ast;
 use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::compare::compare;
 use crate::expr::bind_parameters::Binder;
 use crate::expr::shared_call::compile_patterns;
 use crate::expr::{
     ColumnScope, Comparison, Expr, Node, RowValues, TypedNode, compile, compile_stored,
 };
+use crate::extended_functions::check_frozen_condition;
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
 
@@ -69,6 +70,7 @@ impl Predicate {
     ) -> Result<Self, Error> {
         let rules = ExpressionRules::Revised;
         let compiled = compile_stored(filter, &ColumnScope::Table { table, alias }, rules)?;
+        check_frozen_condition(&compiled, filter)?;
         Self::bind_compiled(
             compiled,
             Binder {

@@ -4,12 +4,12 @@ use std::cmp::Ordering;
 
 use kalam_functions::cast::is_nonstandard_time;
 use kalam_functions::coerce::{normalize_f32, normalize_f64, time, without_padding};
+use kalam_functions::compare;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::{DeclaredType, TableDef};
 use sqlparser::ast::{self, BinaryOperator};
 
 use crate::error::Error;
-use crate::eval::compare;
 use crate::expr::columns::qualifies;
 use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};

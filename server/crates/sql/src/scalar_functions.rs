@@ -6,8 +6,10 @@ use std::cmp::Ordering;
 
 use kalam_functions::cast::{join, wrong_type};
 use kalam_functions::coerce::time::DAY_MICROS;
+use kalam_functions::compare::compare;
 use kalam_functions::json_operators::{JsonKey, json_text, json_value};
 use kalam_functions::result_types::{comparison_type, is_integer, is_numeric, is_text};
+use kalam_functions::routine_results::{CallKey, RoutineResults};
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
 use kalam_search::Metric;
@@ -15,7 +17,6 @@ use sqlparser::ast;
 
 use crate::array_operation::ArrayOperation;
 use crate::error::Error;
-use crate::eval::compare::compare;
 use crate::eval::{Context, arithmetic, text_of};
 use crate::expr::{RowValues, Ty, TypedNode, arrays};
 
@@ -29,6 +30,9 @@ pub enum Function {
     UuidV7,
     RandomUuid,
     Ulid,
+    Random,
+    /// The lookup of a stored function's result.
+    RoutineResult,
     Lower,
     Upper,
     Length,
@@ -131,9 +135,14 @@ impl Function {
             | Self::SnowflakeId
             | Self::UuidV7
             | Self::RandomUuid
-            | Self::Ulid => count == 0,
+            | Self::Ulid
+            | Self::Random => count == 0,
             Self::Lower | Self::Upper | Self::Length | Self::Abs => count == 1,
-            Self::NullIf | Self::JsonGet | Self::JsonGetText | Self::Distance(_) => count == 2,
+            Self::NullIf
+            | Self::RoutineResult
+            | Self::JsonGet
+            | Self::JsonGetText
+            | Self::Distance(_) => count == 2,
             Self::Concat | Self::Coalesce | Self::Greatest | Self::Least => count >= 1,
             Self::Array(..) => true,
         }
@@ -143,7 +152,7 @@ impl Function {
     pub(crate) const fn is_volatile(self) -> bool {
         matches!(
             self,
-            Self::SnowflakeId | Self::UuidV7 | Self::RandomUuid | Self::Ulid
+            Self::SnowflakeId | Self::UuidV7 | Self::RandomUuid | Self::Ulid | Self::Random
         )
     }
 
@@ -169,13 +178,15 @@ impl Function {
             Self::SnowflakeId => known(DataType::BigInt),
             Self::UuidV7 | Self::RandomUuid => known(DataType::Uuid),
             Self::CurrentUser | Self::Ulid => known(DataType::Text),
-            Self::Lower | Self::Upper if all(is_text) => known(DataType::Text),
+            Self::Lower | Self::Upper | Self::RoutineResult if all(is_text) => {
+                known(DataType::Text)
+            }
             Self::Length if all(is_text) => known(DataType::Int),
             // DataFusion types ABS(NULL) as DOUBLE.
             Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
             Self::Concat if all(has_plain_text_form) => known(DataType::Text),
             Self::Array(operation, element) => Some(operation.result_type(element)),
-            Self::Distance(_) => known(DataType::Double),
+            Self::Distance(_) | Self::Random => known(DataType::Double),
             Self::JsonGet if is_json_access(arguments) => known(DataType::Json),
             Self::JsonGetText if is_json_access(arguments) => known(DataType::Text),
             _ => None,
@@ -209,6 +220,13 @@ impl Function {
                 let context = context.statement()?;
                 Value::Text(context.ids.ulid(context.now))
             }
+            Self::Random => {
+                // The last 53 bits of a version 4 UUID are random.
+                let bits = u128::from_be_bytes(context.statement()?.ids.random_uuid())
+                    % (1 << f64::MANTISSA_DIGITS);
+                Value::Double(bits as f64 / (1_u64 << f64::MANTISSA_DIGITS) as f64)
+            }
+            Self::RoutineResult => routine_result(arguments, rows, context)?,
             Self::Lower => map_text(first()?, |text| Value::Text(text.to_lowercase()))?,
             Self::Upper => map_text(first()?, |text| Value::Text(upper(text)))?,
             Self::Length => map_text(first()?, |text| {
@@ -328,6 +346,26 @@ fn distance(
     Ok(metric
         .between(left, right)
         .map_or(Value::Null, Value::Double))
+}
+
+fn routine_result(
+    arguments: &[TypedNode],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+) -> Result<Value, Error> {
+    let text = |index: usize| {
+        Ok::<_, Error>(
+            text_of(arguments[index].eval(rows, context)?)?
+                .unwrap_or_default()
+                .into_owned(),
+        )
+    };
+    let key = CallKey {
+        call: text(0)?,
+        arguments: text(1)?,
+    };
+    let result = RoutineResults::lookup(context.routine_results, key)?;
+    Ok(result.map_or(Value::Null, Value::Text))
 }
 
 /// Evaluates CONCAT, which skips NULL arguments.

@@ -139,6 +139,7 @@ impl IdSource for Ids {
 pub(crate) fn with_context<T>(params: &[Json], run: impl FnOnce(&EvalContext<'_>) -> T) -> T {
     let user = UserId::new("alice").unwrap();
     run(&EvalContext {
+        routine_results: None,
         now: now(),
         user: &user,
         params,

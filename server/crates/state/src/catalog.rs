@@ -124,6 +124,8 @@ pub struct Catalog {
     tables: BTreeMap<TableId, Arc<Table>>,
     numbers: BTreeMap<TableNumber, Arc<Table>>,
     views: BTreeMap<TableId, Arc<ViewDef>>,
+    /// The number of views that call stored functions.
+    calling_views: usize,
     routines: BTreeMap<TableId, Arc<RoutineDef>>,
     topics: Arc<TopicCatalog>,
     /// Resolved on first use, and reset whenever a table changes.
@@ -209,6 +211,12 @@ impl Catalog {
     #[must_use]
     pub fn view(&self, id: &TableId) -> Option<&Arc<ViewDef>> {
         self.views.get(id)
+    }
+
+    /// Returns whether any view calls a stored function.
+    #[must_use]
+    pub const fn has_calling_views(&self) -> bool {
+        self.calling_views > 0
     }
 
     /// Returns all views, ordered by namespace and name.
@@ -400,10 +408,13 @@ impl Catalog {
     }
 
     pub(crate) fn put_view(&mut self, view: ViewDef) {
+        self.remove_view(&view.id);
+        self.calling_views += usize::from(view.written.is_some());
         self.views.insert(view.id.clone(), Arc::new(view));
     }
 
     pub(crate) fn remove_view(&mut self, id: &TableId) {
-        self.views.remove(id);
+        let removed = self.views.remove(id);
+        self.calling_views -= usize::from(removed.is_some_and(|view| view.written.is_some()));
     }
 }

@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use kalam_link_core::DataType;
-use kalam_model::{ColumnDef, DeclaredType};
+use kalam_model::{ColumnDef, DeclaredType, TypeSynonym};
 
 /// The key of the field metadata that holds the column type as JSON.
 pub const TYPE_METADATA: &str = "kalam:type";
 
 /// The key of the field metadata that holds the declared type as JSON.
 pub const DECLARED_METADATA: &str = "kalam:declared";
+
+/// The metadata key that marks a NUMERIC column without a precision.
+pub const UNCONSTRAINED_METADATA: &str = "kalam:unconstrained";
 
 /// The name of the hidden column that every table has.
 pub const SEQ_COLUMN: &str = "_seq";
@@ -59,6 +62,11 @@ pub fn arrow_field(column: &ColumnDef) -> Field {
 /// Records a declared type in the metadata of a field.
 #[must_use]
 pub fn with_declared(mut field: Field, declared: Option<&DeclaredType>) -> Field {
+    if declared == Some(&DeclaredType::Synonym(TypeSynonym::Numeric)) {
+        field
+            .metadata_mut()
+            .insert(UNCONSTRAINED_METADATA.to_owned(), String::new());
+    }
     if let Some(declared) = declared.filter(|own| own.is_in_results()) {
         let json = serde_json::to_string(declared).expect("a declared type is plain data");
         field

@@ -316,6 +316,7 @@ fn audit() -> AuditRecord {
 
 fn view() -> ViewDef {
     ViewDef {
+        written: None,
         bindings: Vec::new(),
         id: TableId::new(Namespace::new("chat").unwrap(), "v").unwrap(),
         columns: vec!["a".into()],

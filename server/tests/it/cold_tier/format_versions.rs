@@ -27,7 +27,7 @@ use crate::package_dir;
 
 const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
 
-fn unpack(version: u32, data: &Path) {
+fn unpack(version: impl std::fmt::Display, data: &Path) {
     fs::remove_dir_all(data.join("db")).unwrap();
     let archive = package_dir().join(format!("tests/fixtures/format-{version}.tar.gz"));
     assert!(
@@ -261,6 +261,7 @@ async fn i11_a_view_of_format_4_is_bound_by_the_first_rename() {
         unpack(4, data);
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let view = ViewDef {
+            written: None,
             id: TableId::new(Namespace::default_namespace(), "bodies").unwrap(),
             columns: Vec::new(),
             query: "SELECT body FROM posts WHERE id = 1".to_owned(),

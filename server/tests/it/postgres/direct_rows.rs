@@ -5,7 +5,7 @@ use tokio_postgres::types::{FromSql, Type};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::connect;
-use crate::harness::{PgClient, RESULT_CACHE, TestNode};
+use crate::harness::{PgClient, RESULT_CACHE, ServerProcess, TestNode, unused_address};
 
 const ALL_TYPES: &str = r#"
 CREATE TYPE mood AS ENUM ('calm', 'not "calm"');
@@ -142,4 +142,46 @@ async fn a_value_without_an_encoding_fails_as_after_the_conversion_from_json() {
     assert_eq!(direct["error"]["sqlstate"], "22000", "{direct}");
     client.ok("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
     assert_eq!(client.sql(sql).await["error"], direct["error"]);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn preparing_and_running_a_direct_read_does_not_start_the_planner() {
+    let address = unused_address();
+    let server = ServerProcess::start(&[("KALAMDB_POSTGRES_LISTEN", &address)]).await;
+    let has_planner = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
+        let names = threads.flat_map(|thread| std::fs::read_to_string(thread?.path().join("comm")));
+        names
+            .collect::<String>()
+            .lines()
+            .any(|name| name == "query")
+    };
+    server
+        .sql_ok("CREATE TABLE t (id INT PRIMARY KEY, uid UUID, doc JSONB, body TEXT); INSERT INTO t (id, body) VALUES (1, 'ab')")
+        .await;
+    let url = format!("postgres://root:{}@{address}/kalamdb", server.token());
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+
+    let sql = "SELECT id FROM t WHERE uid = $1 OR doc <> $2 OR id = ANY($3) OR EXISTS (SELECT 1 FROM t u WHERE u.id BETWEEN $4 AND t.id)";
+    let types = [Type::UUID, Type::JSONB, Type::INT4_ARRAY, Type::INT4];
+    assert_eq!(client.prepare(sql).await.unwrap().params(), types);
+    let sql =
+        "SELECT id, rank() OVER (ORDER BY id) FROM t WHERE id >= $1 AND body LIKE $2 LIMIT $3";
+    assert_eq!(
+        client
+            .query(sql, &[&1_i32, &"a%", &5_i64])
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    assert!(!has_planner());
+
+    client.query("SELECT stddev(id) FROM t", &[]).await.unwrap();
+    assert!(has_planner());
+    server.stop().await;
 }

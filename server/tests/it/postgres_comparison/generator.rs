@@ -4,7 +4,9 @@
 //! template per alternative, so that every run covers each of them. `$name` is a random choice from `values.toml`.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
+use regex::Regex;
 use serde::Deserialize;
 
 use super::data_file;
@@ -15,6 +17,9 @@ const SLOTS: usize = 24;
 
 /// On average, one of this many values is NULL.
 const NULL_PERIOD: u64 = 8;
+
+/// The name of a domain's column.
+static COLUMN: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b[a-z]{3,}_[ab]\b").unwrap());
 
 /// The contents of `values.toml`, which describes each field.
 #[derive(Deserialize)]
@@ -55,11 +60,7 @@ impl Generator {
 
     /// Returns the statements that create and fill the tables.
     pub fn setup(&self, rng: &mut SeededRng) -> Vec<String> {
-        let mut columns = String::from("id INT PRIMARY KEY, slot INT");
-        for (name, domain) in &self.domains {
-            columns += &format!(", {name}_a {0}, {name}_b {0}", domain.r#type);
-        }
-        let mut statements = Vec::new();
+        let (columns, mut statements) = (self.columns(), Vec::new());
         for (table, rows) in &self.tables {
             let rows = Vec::from_iter((1..=*rows).map(|id| self.row(id, rng)));
             statements.push(format!("CREATE TABLE {table} ({columns})"));
@@ -68,17 +69,24 @@ impl Generator {
         [statements, self.setup.clone()].concat()
     }
 
-    pub fn statement(&self, template: &str, rng: &mut SeededRng) -> String {
+    /// Returns a statement, which may create objects whose names end with `client`.
+    pub fn statement(&self, template: &str, client: usize, rng: &mut SeededRng) -> String {
         if template.starts_with("SELECT ") || template.starts_with("WITH ") {
             return self.fill(template, Operands::Any, rng);
         }
         let form = pick(&self.forms, rng);
-        let operands = if form.contains(" FROM ") {
+        let operands = if form.contains("$id") {
             Operands::Any
         } else {
             Operands::Constants
         };
-        self.fill(&form.replace("$expression", template), operands, rng)
+        let expression = self.fill(template, operands, rng);
+        let qualified = COLUMN.replace_all(&expression, "r.$0");
+        form.replace("$id", &self.choice("id", operands, rng))
+            .replace("$client", &client.to_string())
+            .replace("$columns", &self.columns())
+            .replace("$qualified", &qualified)
+            .replace("$expression", &expression)
     }
 
     /// Returns an expression in which the operand at a random position is `hole`, with that operand's type. Returns `None`
@@ -106,6 +114,14 @@ impl Generator {
         let (start, length, data_type) = (!columns.is_empty()).then(|| rng.pick(&columns))?;
         sql.replace_range(start..start + length, hole);
         Some((sql, data_type))
+    }
+
+    fn columns(&self) -> String {
+        let mut columns = String::from("id INT PRIMARY KEY, slot INT");
+        for (name, domain) in &self.domains {
+            columns += &format!(", {name}_a {0}, {name}_b {0}", domain.r#type);
+        }
+        columns
     }
 
     fn row(&self, id: usize, rng: &mut SeededRng) -> String {

@@ -193,6 +193,7 @@ impl<'a> DifferenceWriter<'a> {
         keys_max: usize,
     ) -> Result<Option<CommandPlan>, UserDataError> {
         let context = EvalContext {
+            routine_results: None,
             now: Timestamp::now(),
             user: &pair.user,
             params: &[],

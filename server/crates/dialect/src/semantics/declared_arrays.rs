@@ -14,7 +14,7 @@ use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
 };
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, GetFieldAccess, LogicalPlan, lit};
-use kalam_model::{ColumnType, DataType};
+use kalam_model::{ColumnType, DataType, DeclaredType};
 use kalam_sql::array_operation::ArrayOperation as Op;
 use kalam_sql::ast::{self, BinaryOperator};
 use kalam_sql::{cast_type, element_type, walk};
@@ -50,7 +50,7 @@ pub(super) fn mark_array_expressions(query: &mut ast::Query) {
             E::Function(call) => unqualified_name(&call.name).is_some_and(|name| {
                 name == "coalesce"
                     || FORMATTERS.contains(&&*name)
-                    || (1..=2).any(|count| Op::of_function(&name, count).is_some())
+                    || (1..=3).any(|count| Op::of_function(&name, count).is_some())
             }),
             // `strip_values_metadata` relies on `CASE WHEN true` to drop the type.
             E::Case { conditions, .. } => conditions
@@ -103,7 +103,17 @@ impl ExprPlanner for DeclaredArrays {
             B::PGOverlap if !may_be_array(left, schema) || !may_be_array(right, schema) => {
                 return plan_err!("the operands of `&&` must be arrays");
             }
-            B::Eq | B::NotEq | B::Lt | B::LtEq | B::Gt | B::GtEq => compared(left, right, schema)?,
+            B::Eq | B::NotEq => compared(left, right, schema)?,
+            B::Lt | B::LtEq | B::Gt | B::GtEq => {
+                compared(left, right, schema)?;
+                call(Op::of_operator(op, [true; 2]), vec![left, right], schema)?
+            }
+            B::StringConcat if *right == lit(ScalarValue::Null) && is_list(left, schema) => {
+                Some(take(left))
+            }
+            B::StringConcat if *left == lit(ScalarValue::Null) && is_list(right, schema) => {
+                Some(take(right))
+            }
             B::StringConcat | B::AtArrow | B::ArrowAt | B::PGOverlap
                 if element_of(left, schema)
                     .or_else(|| element_of(right, schema))
@@ -284,20 +294,32 @@ fn call(
     operands: Vec<&mut Expr>,
     schema: &DFSchema,
 ) -> Result<Option<Expr>> {
-    let Some(operation) = operation else {
+    let Some(operation) = operation.filter(|own| !own.returns_counts()) else {
         return Ok(None);
     };
-    let mut arrays = (0..operands.len()).filter(|position| operation.takes_array(*position));
-    let Some(element) = arrays.find_map(|position| element_of(operands[position], schema)) else {
+    let arrays = (0..operands.len()).filter(|position| operation.takes_array(*position));
+    let arrays = Vec::from_iter(arrays.map(|position| &*operands[position]));
+    let declared = arrays.iter().find_map(|array| element_of(array, schema));
+    let Some(element) = declared.or_else(|| corrected_element(operation, &arrays, schema)) else {
         return Ok(None);
     };
+    // The labels of an enum are ordered later.
+    if matches!(operation, Op::Compare(_))
+        && matches!(element.declared, Some(DeclaredType::Enum(_)))
+    {
+        return Ok(None);
+    }
     operation.check(element.data_type).map_err(sql_error)?;
     let arguments = operands.into_iter().enumerate().map(|(position, operand)| {
         match operation.takes_array(position) {
             true => as_array(operand, &element, schema),
             false => argument(
                 operand,
-                typed_field("", operation.scalar_type(element.data_type), true),
+                typed_field(
+                    "",
+                    operation.scalar_type(position).unwrap_or(element.data_type),
+                    true,
+                ),
             ),
         }
     });
@@ -306,6 +328,34 @@ fn call(
         &element,
         arguments.collect(),
     )))
+}
+
+/// Returns the element type of lists without a declared type, if DataFusion's operation differs from PostgreSQL's for them.
+fn corrected_element(operation: Op, lists: &[&Expr], schema: &DFSchema) -> Option<ColumnType> {
+    let element = |list: &&Expr| match list.get_type(schema).ok()? {
+        ArrowType::List(item) if item.data_type().is_integer() => Some(DataType::BigInt),
+        ArrowType::List(item) if item.data_type().is_string() => Some(DataType::Text),
+        ArrowType::List(item)
+            if matches!(
+                item.data_type(),
+                ArrowType::Boolean | ArrowType::Timestamp(..)
+            ) =>
+        {
+            Some(wire_type_of(item.data_type()))
+        }
+        _ => None,
+    };
+    // An operator never returns a list, and computing the type of a long chain of operators is slow.
+    let has_operator = lists.iter().any(|list| matches!(list, Expr::BinaryExpr(_)));
+    (matches!(operation, Op::Join | Op::PositionFrom | Op::Compare(_)) && !has_operator)
+        .then_some(())?;
+    let first = element(&lists[0])?;
+    let differs = operation != Op::Join || !matches!(first, DataType::BigInt | DataType::Text);
+    (differs && lists[1..].iter().all(|list| element(list) == Some(first))).then(|| first.into())
+}
+
+fn is_list(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr.get_type(schema), Ok(ArrowType::List(_)))
 }
 
 fn as_array(expr: &mut Expr, element: &ColumnType, schema: &DFSchema) -> Expr {
@@ -342,7 +392,7 @@ fn may_be_array(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(
         expr,
         Expr::Placeholder(_) | Expr::Literal(ScalarValue::Null | ScalarValue::Utf8(_), _)
-    ) || matches!(expr.get_type(schema), Ok(ArrowType::List(_)))
+    ) || is_list(expr, schema)
 }
 
 /// Returns the declared element type of an array, without a length limit.

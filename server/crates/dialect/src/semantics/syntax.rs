@@ -25,6 +25,7 @@ mod json_aggregates;
 mod named_windows;
 pub(crate) mod operators;
 mod order_by_names;
+pub(crate) mod repeated_names;
 mod row_comparisons;
 mod series_in_select;
 mod set_functions;
@@ -86,6 +87,8 @@ pub fn rewrite_names<R: RelationLookup>(
     relations: &R,
 ) -> Result<(Query, SeqColumn), R::Error> {
     name_subqueries(&mut query);
+    repeated_names::number_repeated_aliases(&mut query.body, relations);
+    repeated_names::distinguish_unnest_arguments(&mut query);
     generated_names::name_json_keys(&mut query);
     generated_names::disambiguate_columns(&mut query);
     generated_names::name_columns(&mut query.body);

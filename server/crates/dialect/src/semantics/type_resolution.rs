@@ -19,10 +19,12 @@ mod union_and_values;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use arrow::datatypes::FieldRef;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
+use kalam_store::arrow_types::UNCONSTRAINED_METADATA;
 
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
@@ -197,12 +199,17 @@ fn origins_of(
         _ => inputs,
     };
     let mut passed = passed.iter().flat_map(|input| &input.origins);
-    let origin = |column| {
+    let origin = |column: (_, &FieldRef)| {
+        let is_unconstrained = column.1.metadata().contains_key(UNCONSTRAINED_METADATA);
         passed
             .next()
             .or_else(|| computed.get(&Column::from(column)))
             .copied()
-            .unwrap_or_default()
+            .unwrap_or(if is_unconstrained {
+                Origin::Unconstrained
+            } else {
+                Origin::Declared
+            })
     };
     plan.schema().iter().map(origin).collect()
 }

@@ -117,7 +117,7 @@ impl Engine {
             "a routine, a trigger or this form of policy",
         )?;
         if change.routines.iter().any(|routine| routine.is_extended) {
-            let feature = "a routine with an OUT argument, FOREACH, an array, an interval or a vector without a size";
+            let feature = "a routine with an OUT argument, FOREACH, an array, an interval, a vector without a size or a call for each row";
             self.require_level(RoutineDef::EXTENDED_LEVEL, feature)?;
         }
         for table in &change.tables {
@@ -149,6 +149,9 @@ impl Engine {
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
+        if kalam_sql::table_needs_level_17(table) {
+            self.require_level(17, "this expression in a table definition")?;
+        }
         if kalam_sql::table_needs_level_14(table) {
             self.require_level(14, "this table definition")?;
         }
@@ -258,6 +261,9 @@ impl Engine {
     }
 
     pub async fn put_view(&self, view: ViewDef, replace: bool) -> Result<(), Error> {
+        if view.written.is_some() {
+            self.require_level(17, "a view that calls a stored function")?;
+        }
         let namespace = view.id.namespace.clone();
         match self.meta(MetaCommand::PutView { view, replace }).await? {
             ApplyResult::Rejected(Rejection::Missing { .. }) => {

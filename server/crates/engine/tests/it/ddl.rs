@@ -21,6 +21,7 @@ fn namespace(name: &str) -> Namespace {
 
 fn view(name: &str) -> ViewDef {
     ViewDef {
+        written: None,
         bindings: Vec::new(),
         id: TableId::new(Namespace::default_namespace(), name).unwrap(),
         columns: Vec::new(),

@@ -45,10 +45,13 @@ impl Executor {
             .await?;
         let mut scripts = Vec::with_capacity(call.statements.len());
         for ForwardedStatement { namespace, sql, .. } in &call.statements {
-            scripts.push(
-                self.cache
-                    .script(namespace, PublicSchema::Literal, sql, &call.params)?,
-            );
+            scripts.push(self.cache.script(
+                namespace,
+                PublicSchema::Literal,
+                &self.state.engine.catalog(),
+                sql,
+                &call.params,
+            )?);
         }
         let mut steps = Vec::with_capacity(scripts.len());
         for (forwarded, script) in call.statements.iter().zip(&scripts) {
@@ -93,6 +96,7 @@ impl Executor {
         deadline: Instant,
     ) -> StatementEnv<'a> {
         StatementEnv {
+            routine_results: None,
             state: &self.state,
             caller: &statement.caller,
             namespace: statement.namespace.clone(),

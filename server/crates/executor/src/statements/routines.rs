@@ -7,6 +7,7 @@ mod evaluate;
 mod host;
 mod interpreter;
 mod reach;
+mod row_calls;
 pub(crate) mod triggers;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use kalam_link_core::Role;
 use kalam_planner::error::transaction::TransactionError;
+use kalam_planner::names::visibility;
 use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::{self, StatementResult};
 use kalam_planner::{Error, QueryStream};
@@ -169,6 +171,10 @@ async fn compile(
         }
         compiled => compiled?,
     };
+    // An error about the functions of a view would reveal the view (I8).
+    if call.form == CallForm::Select && catalog.has_calling_views() {
+        visibility::check_views(&catalog, env.caller, &compiled.program.uses.reads)?;
+    }
     let mut called = compiled
         .program
         .uses

@@ -23,6 +23,8 @@ pub struct Resources<'a> {
     pub patterns: &'a PatternCache,
     /// A body may depend on the rules only for the calls that the expression compiler knows to do so.
     pub rules: ExpressionRules,
+    /// Whether the call is in a stored expression that older servers evaluate too. It must reject the values that they reject.
+    pub is_frozen: bool,
 }
 
 /// The compiled form of a call's regular expression or search query, which is usually the same in every row.

@@ -40,6 +40,21 @@ pub static FLOAT_WITH_POINT: Function = Function::new("float_with_point", &[Any]
     to_text_with_point(&number).map(Datum::text)
 });
 
+/// The conversion of an interval to a string.
+pub static INTERVAL_TO_TEXT: Function = Function::new("interval_to_text", &[Any], TEXT, |call| {
+    Ok(Datum::text(call.interval(0)?.postgres_text()))
+})
+.since_level_17();
+
+/// The conversion of a NUMERIC without a precision to a string. Its trailing zeros come from the scale in which it is stored.
+pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], TEXT, |call| {
+    let mut text = call.decimal(0)?.to_string();
+    if text.contains('.') {
+        text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
+    }
+    Ok(Datum::text(text))
+});
+
 fn to_bytea<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     Ok(Datum::Bytes(match &call.arguments[0] {
         Datum::Text(text) => Cow::Owned(bytea::decode(text)?),

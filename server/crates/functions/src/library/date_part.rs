@@ -118,6 +118,7 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         (Field::Minute, _) => Some(clock_micros / MINUTE_MICROS % 60),
         (Field::Hour, _) => Some(clock_micros / MINUTE_MICROS / 60),
         (_, Datum::Time(_)) => None,
+        (Field::Quarter, Datum::Interval(_)) if call.resources.is_frozen => None,
         (_, Datum::Interval(interval)) => interval_field(field, *interval).map(i64::from),
         _ => date_field(field, call.timestamp(1)?)?.map(i64::from),
     };
@@ -143,6 +144,7 @@ const fn interval_field(field: Field, interval: Interval) -> Option<i32> {
         Field::Century => years / 100,
         Field::Decade => years / 10,
         Field::Year => years,
+        Field::Quarter => interval.months % 12 / 3 + 1,
         Field::Month => interval.months % 12,
         Field::Week => interval.days / 7,
         Field::Day => interval.days,

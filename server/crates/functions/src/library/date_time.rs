@@ -19,12 +19,9 @@ const LIKE_SECOND: Returns = Returns::Computed(|arguments| Some(timestamp_type(a
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new(
         "date_trunc datetrunc",
-        &[Text, Timestamp],
-        LIKE_SECOND,
-        |call| {
-            let start = Bins::of_unit(call.text(0)?)?.start_of(call.timestamp(1)?)?;
-            Ok(timestamp(call, start))
-        },
+        &[Text, Any],
+        Returns::Computed(truncated_type),
+        date_trunc,
     )
     .with_kernel(),
     Function::new(
@@ -88,7 +85,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("make_date", &[Integer, Integer, Integer], DATE, |call| {
         make_date(call).map(Datum::Date)
     }),
-    Function::new("make_time", &[Integer, Integer, Integer], TIME, |call| {
+    Function::new("make_time", &[Integer, Integer, Number], TIME, |call| {
         make_time(call, 0).map(Datum::Time)
     }),
     Function::new(
@@ -119,6 +116,36 @@ pub(super) const fn timestamp(call: &Call<'_>, micros: i64) -> Datum<'static> {
         Type::Of(DataType::DateTime) => Datum::DateTime(micros),
         _ => Datum::Timestamp(micros),
     }
+}
+
+fn truncated_type(arguments: &[Argument<'_>]) -> Option<Type> {
+    match arguments[1].ty {
+        Type::Interval => Some(Type::Interval),
+        own => Timestamp.accepts(own).then_some(timestamp_type(own)),
+    }
+}
+
+fn date_trunc<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let bins = Bins::of_unit(call.text(0)?)?;
+    let Datum::Interval(mut interval) = call.arguments[1] else {
+        return Ok(timestamp(call, bins.start_of(call.timestamp(1)?)?));
+    };
+    match bins {
+        Bins::Calendar { months, .. } => {
+            (interval.days, interval.micros) = (0, 0);
+            interval.months -= interval.months % months;
+        }
+        Bins::Fixed {
+            micros: DAY_MICROS, ..
+        } => interval.micros = 0,
+        Bins::Fixed { micros, .. } if micros < DAY_MICROS => {
+            interval.micros -= interval.micros % micros
+        }
+        Bins::Fixed { .. } => {
+            return Err(Error::argument("an interval cannot be truncated to weeks"));
+        }
+    }
+    Ok(Datum::Interval(interval))
 }
 
 fn date_trunc_in_zone<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {

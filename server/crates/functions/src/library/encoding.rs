@@ -9,6 +9,7 @@ use sha2::Digest;
 use super::Kind::{Bytes, Integer, Text};
 use super::signature::{BYTES, TEXT};
 use super::{Call, Datum, Function};
+use crate::bytea;
 use crate::bytea::{from_hex, hex};
 use crate::error::Error;
 
@@ -55,20 +56,35 @@ fn encode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (bytes, encoding) = (call.bytes(0)?, call.text(1)?);
     call.check_size(match encoding {
         "hex" => bytes.len() * 2,
+        "escape" => bytes.len() * 4,
         _ => bytes.len().div_ceil(3) * 4,
     })?;
     Ok(Datum::text(match encoding {
         "hex" => hex(bytes),
         "base64" => STANDARD_NO_PAD.encode(bytes),
         "base64pad" => STANDARD.encode(bytes),
+        "escape" if !call.resources.is_frozen => bytes.iter().copied().map(escaped).collect(),
         other => return Err(unknown_encoding(other)),
     }))
 }
 
+fn escaped(byte: u8) -> String {
+    match byte {
+        b'\\' => r"\\".to_owned(),
+        0 | 128.. => format!("\\{byte:03o}"),
+        _ => char::from(byte).to_string(),
+    }
+}
+
 fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let (text, encoding) = (call.bytes(0)?, call.text(1)?);
+    let (mut text, encoding) = (Cow::Borrowed(call.bytes(0)?), call.text(1)?);
+    let is_current = !call.resources.is_frozen;
+    if is_current && text.iter().any(u8::is_ascii_whitespace) {
+        text.to_mut().retain(|byte| !byte.is_ascii_whitespace());
+    }
     let bytes = match encoding {
-        "hex" => from_hex(text),
+        "hex" => from_hex(&text),
+        "escape" if is_current => bytea::parse(call.text(0)?).filter(|_| !text.starts_with(br"\x")),
         "base64" | "base64pad" => {
             let padding = text.iter().rev().take(2).take_while(|byte| **byte == b'=');
             let unpadded = &text[..text.len() - padding.count()];
@@ -83,7 +99,7 @@ fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 
 fn unknown_encoding(name: &str) -> Error {
     Error::argument(format!(
-        "unknown encoding '{name:.60}': use 'hex', 'base64' or 'base64pad'"
+        "unknown encoding '{name:.60}': use 'hex', 'base64', 'base64pad' or 'escape'"
     ))
 }
 

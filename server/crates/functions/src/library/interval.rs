@@ -38,6 +38,35 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// `nullif`, `greatest` and `least` of intervals, which compare their lengths.
+pub static INTERVAL_CHOICES: [Function; 3] = [
+    Function::new(
+        "nullif",
+        &[Kind::Interval, Kind::Interval],
+        INTERVAL,
+        |call| {
+            Ok(match call.arguments {
+                [Datum::Interval(a), Datum::Interval(b)] if a.length() == b.length() => Datum::Null,
+                all => all[0].clone(),
+            })
+        },
+    )
+    .accepting_nulls()
+    .since_level_17(),
+    Function::new("greatest", &[Kind::Interval], INTERVAL, |call| {
+        Ok(first_by(call, |length| -length))
+    })
+    .variadic()
+    .accepting_nulls()
+    .since_level_17(),
+    Function::new("least", &[Kind::Interval], INTERVAL, |call| {
+        Ok(first_by(call, |length| length))
+    })
+    .variadic()
+    .accepting_nulls()
+    .since_level_17(),
+];
+
 /// A calendar interval. Its components may be negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interval {
@@ -141,6 +170,33 @@ impl Interval {
         to_date_time(moved).map(|_| moved)
     }
 
+    /// Formats the interval as PostgreSQL does by default: `1 year 2 mons -3 days +04:05:06.7`.
+    #[must_use]
+    pub fn postgres_text(self) -> String {
+        let Self {
+            months,
+            days,
+            micros,
+        } = self;
+        let (mut parts, mut plus) = (Vec::new(), "");
+        for (number, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
+            if number != 0 {
+                let sign = if number > 0 { plus } else { "" };
+                let plural = if number == 1 { "" } else { "s" };
+                parts.push(format!("{sign}{number} {unit}{plural}"));
+                plus = if number < 0 { "+" } else { "" };
+            }
+        }
+        if micros != 0 || parts.is_empty() {
+            let sign = if micros < 0 { "-" } else { plus };
+            let (seconds, fraction) = ((micros / 1_000_000).abs(), (micros % 1_000_000).abs());
+            let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+            let clock = format!("{sign}{hours:02}:{minutes:02}:{seconds:02}.{fraction:06}");
+            parts.push(clock.trim_end_matches('0').trim_end_matches('.').to_owned());
+        }
+        parts.join(" ")
+    }
+
     /// Encodes the interval as bytes, so that a row expression can pass it from one call to the next.
     pub(crate) fn pack(self) -> Vec<u8> {
         let (months, days) = (self.months.to_le_bytes(), self.days.to_le_bytes());
@@ -163,6 +219,12 @@ impl fmt::Display for Interval {
         let nanos = i128::from(self.micros) * 1_000;
         formatter.write_str(&iso_interval(self.months.into(), self.days.into(), nanos))
     }
+}
+
+/// Returns the first argument whose length has the least `key`.
+fn first_by(call: &Call<'_>, key: fn(i128) -> i128) -> Datum<'static> {
+    let intervals = (0..call.arguments.len()).filter_map(|index| call.interval(index).ok());
+    (intervals.min_by_key(|own| key(own.length()))).map_or(Datum::Null, Datum::Interval)
 }
 
 /// Rounds to the nearest integer, which must fit into 64 bits.

@@ -172,6 +172,7 @@ pub(crate) fn normalize_jsonb(json: &str) -> Result<Option<String>, Error> {
         return Ok(None);
     }
     let resources = Resources {
+        is_frozen: false,
         budget: &ScanBudget::new(ScanBudget::SMALL + 3 * json.len()),
         patterns: &PatternCache::default(),
         rules: ExpressionRules::Revised,

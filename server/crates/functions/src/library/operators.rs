@@ -6,13 +6,15 @@ use sqlparser::ast::BinaryOperator;
 use super::Kind::{self, Any, Integer, Pattern, Text, Timestamp};
 use super::date_time::{timestamp, timestamp_type};
 use super::regexp::is_match;
-use super::signature::{BOOLEAN, INTERVAL, LIKE_FIRST, Returns, TEXT};
+use super::signature::{BOOLEAN, BYTES, INTERVAL, LIKE_FIRST, Returns, TEXT, TIMESTAMP};
 use super::{Argument, Call, Datum, Function, Interval, Type, named};
 use crate::coerce::time::DAY_MICROS;
 use crate::error::Error;
 use crate::result_types::comparison_type;
 
 const JSON: Type = Type::Of(DataType::Json);
+const DATE: Type = Type::Of(DataType::Date);
+const TIME: Type = Type::Of(DataType::Time);
 const WIDER_INTEGER: Returns = Returns::Computed(wider_integer);
 const SUM: Returns = Returns::Computed(sum_type);
 
@@ -39,6 +41,9 @@ pub fn binary(operator: &BinaryOperator, left: Type, right: Type) -> Option<&'st
         Op::Plus if has_interval => &ADD_INTERVAL,
         Op::Minus if right == Type::Interval => &SUBTRACT_INTERVAL,
         Op::Minus if has_timestamp && left.is_time() && right.is_time() => &SUBTRACT_TIMESTAMPS,
+        Op::Minus if [left, right] == [TIME; 2] => &SUBTRACT_TIMES,
+        Op::Plus if [[left, right], [right, left]].contains(&[DATE, TIME]) => &ADD_TIME,
+        Op::StringConcat if [left, right] == [Type::Of(DataType::Bytes); 2] => &CONCAT_BYTES,
         Op::BitwiseXor => named("power"),
         Op::PGRegexMatch => &MATCHES,
         Op::PGRegexIMatch => &MATCHES_IGNORING_CASE,
@@ -147,6 +152,45 @@ static SUBTRACT_TIMESTAMPS: Function = Function::new(
     |call| Interval::between(call.timestamp(1)?, call.timestamp(0)?).map(Datum::Interval),
 )
 .with_kernel();
+
+static SUBTRACT_TIMES: Function =
+    Function::new(
+        "subtract_times",
+        &[Any, Any],
+        INTERVAL,
+        |call| match *call.arguments {
+            [Datum::Time(end), Datum::Time(start)] => {
+                Interval::between(start, end).map(Datum::Interval)
+            }
+            _ => Err(call.unsupported()),
+        },
+    )
+    .since_level_17();
+
+static ADD_TIME: Function = Function::new("add_time", &[Any, Any], TIMESTAMP, |call| {
+    let micros = match *call.arguments {
+        [_, Datum::Time(time)] => call.timestamp(0)?.checked_add(time),
+        [Datum::Time(time), _] => call.timestamp(1)?.checked_add(time),
+        _ => return Err(call.unsupported()),
+    };
+    micros.map(Datum::Timestamp).ok_or(Error::TimeOverflow)
+})
+.since_level_17();
+
+pub static NEGATE_INTERVAL: Function =
+    Function::new("negate_interval", &[Kind::Interval], INTERVAL, |call| {
+        let negated = call.interval(0)?.negated();
+        negated.map(Datum::Interval).ok_or(Error::TimeOverflow)
+    })
+    .since_level_17();
+
+static CONCAT_BYTES: Function =
+    Function::new("concat_bytes", &[Kind::Bytes, Kind::Bytes], BYTES, |call| {
+        let parts = [call.bytes(0)?, call.bytes(1)?];
+        call.check_size(parts[0].len() + parts[1].len())?;
+        Ok(Datum::Bytes(parts.concat().into()))
+    })
+    .since_level_17();
 
 /// Defines a regular expression operator from its flags and its result for a match.
 macro_rules! match_operator {

@@ -7,7 +7,7 @@ use regex::{Captures, Regex, RegexBuilder};
 use super::Kind::{Integer, Pattern, Text};
 use super::json::build::append_json_string;
 use super::signature::{BIGINT, BOOLEAN, JSON, TEXT};
-use super::strings::{offset_after, position_of};
+use super::strings::{json_strings, offset_after, position_of};
 use super::{Call, Datum, Function};
 use crate::error::Error;
 
@@ -88,6 +88,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// `regexp_match`, whose groups are returned as a JSON array.
+pub static REGEXP_MATCH: Function =
+    Function::new("regexp_match", &[Text, Pattern, Pattern], JSON, |call| {
+        let text = call.text(0)?;
+        let regex = compiled(call, single_match_flags(call, 2)?, text)?;
+        let Some(groups) = regex.captures(text) else {
+            return Ok(Datum::Null);
+        };
+        let groups = groups.iter().skip(usize::from(regex.captures_len() > 1));
+        json_strings(call, groups.map(|group| Some(group?.as_str())))
+    })
+    .optional(1)
+    .since_level_17();
+
 /// The expression that one call compiled last.
 #[derive(Debug, Default)]
 pub(super) struct RegexCache(Mutex<Option<Compiled>>);
@@ -122,7 +136,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str) -> Result<Compiled, Erro
     if pattern.len() + flags.len() > PATTERN_BYTES_MAX {
         return Err(too_large());
     }
-    let translated = translate_end_anchors(pattern);
+    let translated = translate_anchors(pattern);
     let mut builder = match flags.replace('g', "") {
         flags if flags.is_empty() => RegexBuilder::new(&translated),
         flags => RegexBuilder::new(&format!("(?{flags}){translated}")),
@@ -154,14 +168,18 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str) -> Result<Compiled, Erro
     Err(too_large())
 }
 
-/// Replaces PostgreSQL's `\Z`, which matches at the end of the string, by the `\z` of the `regex` crate.
+/// Replaces PostgreSQL's `\Z` (the end of the string) and `\y` (a word boundary) by the `\z` and `\b` of the `regex` crate.
 #[must_use]
-pub fn translate_end_anchors(pattern: &str) -> String {
+pub fn translate_anchors(pattern: &str) -> String {
     let mut is_escaped = false;
     let translate = |character| {
-        let is_anchor = is_escaped && character == 'Z';
+        let translated = match (is_escaped, character) {
+            (true, 'Z') => 'z',
+            (true, 'y') => 'b',
+            _ => character,
+        };
         is_escaped = !is_escaped && character == '\\';
-        if is_anchor { 'z' } else { character }
+        translated
     };
     pattern.chars().map(translate).collect()
 }

@@ -2,10 +2,22 @@
 
 use std::collections::HashMap;
 
+use kalam_link_core::DataType;
+
 use super::Kind::{Bytes, Integer, Text};
-use super::signature::{BOOLEAN, INT, TEXT};
-use super::{Call, Datum, Function};
+use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT, Type};
+use super::{Call, Datum, Function, append_json_string};
 use crate::error::Error;
+
+/// The result type that is BYTES if the first argument is, and TEXT otherwise.
+const TEXT_OR_BYTES: Returns = Returns::Computed(|arguments| {
+    let bytes = Type::Of(DataType::Bytes);
+    Some(if arguments[0].ty == bytes {
+        bytes
+    } else {
+        Type::Of(DataType::Text)
+    })
+});
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("ascii", &[Text], INT, |call| {
@@ -16,8 +28,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("octet_length", &[Bytes], INT, |call| {
         Ok(Datum::count(call.bytes(0)?.len()))
     }),
-    Function::new("bit_length", &[Text], INT, |call| {
-        Ok(Datum::count(call.text(0)?.len() * 8))
+    Function::new("bit_length", &[Bytes], INT, |call| {
+        Ok(Datum::count(call.bytes(0)?.len() * 8))
     }),
     Function::new("btrim trim", &[Text, Text], TEXT, |call| {
         Ok(Datum::text(call.text(0)?.trim_matches(&trimmed(call)?[..])))
@@ -70,7 +82,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
         };
         Ok(Datum::text(&text[start..]))
     }),
-    Function::new("substr substring", &[Text, Integer, Integer], TEXT, substr).optional(1),
+    Function::new(
+        "substr substring",
+        &[Bytes, Integer, Integer],
+        TEXT_OR_BYTES,
+        substr,
+    )
+    .optional(1),
     Function::new("overlay", &[Text, Text, Integer, Integer], TEXT, overlay).optional(1),
     Function::new("split_part", &[Text, Text, Integer], TEXT, split_part),
     Function::new(
@@ -103,6 +121,45 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("initcap", &[Text], TEXT, initcap),
     Function::new("levenshtein", &[Text, Text], INT, levenshtein).with_kernel(),
 ];
+
+/// `string_to_array`, whose elements are returned as a JSON array.
+pub static STRING_TO_ARRAY: Function =
+    Function::new("string_to_array", &[Text, Text, Text], JSON, |call| {
+        let text = |index: usize| {
+            let is_given = call.arguments.get(index).is_some_and(|own| !own.is_null());
+            is_given.then(|| call.text(index)).transpose()
+        };
+        let (Some(whole), null) = (text(0)?, text(2)?) else {
+            return Ok(Datum::Null);
+        };
+        let parts: Box<dyn Iterator<Item = &str>> = match text(1)? {
+            _ if whole.is_empty() => Box::new(std::iter::empty()),
+            None => Box::new(whole.split_inclusive(|_| true)),
+            Some("") => Box::new(std::iter::once(whole)),
+            Some(delimiter) => Box::new(whole.split(delimiter)),
+        };
+        json_strings(call, parts.map(|part| (Some(part) != null).then_some(part)))
+    })
+    .optional(1)
+    .accepting_nulls()
+    .since_level_17();
+
+/// Returns the JSON array of strings and NULLs.
+pub(super) fn json_strings<'s>(
+    call: &Call<'_>,
+    items: impl Iterator<Item = Option<&'s str>>,
+) -> Result<Datum<'static>, Error> {
+    let mut json = String::from("[");
+    for item in items {
+        json.push_str(if json.len() > 1 { "," } else { "" });
+        match item {
+            Some(text) => append_json_string(text, &mut json),
+            None => json.push_str("null"),
+        }
+        call.check_size(json.len())?;
+    }
+    Ok(Datum::json(json + "]"))
+}
 
 /// Returns the byte offset after the first `count` characters, or the length of a shorter string.
 pub(super) fn offset_after(text: &str, count: u64) -> usize {
@@ -144,21 +201,35 @@ fn trimmed(call: &Call<'_>) -> Result<Vec<char>, Error> {
 }
 
 fn substr<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let (text, start) = (call.text(0)?, call.integer(1)?);
+    let start = call.integer(1)?;
     let first = start.max(1);
-    let rest = &text[offset_after(text, first.unsigned_abs() - 1)..];
-    match call.optional(2, Call::integer)? {
-        None => Ok(Datum::text(rest)),
-        Some(count @ 0..) => {
-            let kept = start.saturating_add(count).saturating_sub(first).max(0);
-            Ok(Datum::text(
-                &rest[..offset_after(rest, kept.unsigned_abs())],
-            ))
+    let kept = match call.optional(2, Call::integer)? {
+        None => None,
+        Some(count @ 0..) => Some(
+            start
+                .saturating_add(count)
+                .saturating_sub(first)
+                .max(0)
+                .unsigned_abs(),
+        ),
+        Some(count) => {
+            return Err(Error::argument(format!(
+                "negative count not allowed: {count}"
+            )));
         }
-        Some(count) => Err(Error::argument(format!(
-            "negative count not allowed: {count}"
-        ))),
+    };
+    let skipped = first.unsigned_abs() - 1;
+    if let Datum::Bytes(bytes) = &call.arguments[0] {
+        let rest = bytes.get(skipped as usize..).unwrap_or_default();
+        return Ok(Datum::Bytes(
+            rest[..kept.map_or(rest.len(), |kept| rest.len().min(kept as usize))].into(),
+        ));
     }
+    let text = call.text(0)?;
+    let rest = &text[offset_after(text, skipped)..];
+    Ok(Datum::text(
+        kept.map_or(rest, |kept| &rest[..offset_after(rest, kept)]),
+    ))
 }
 
 fn overlay<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {

@@ -10,7 +10,7 @@ use kalam_sql::expr_tree::{
     Node, Origin, ResolvedOperand, SqlType, TypedNode, compile_operand, conjuncts, negate,
     simple_call,
 };
-use kalam_sql::{ColumnScope, walk};
+use kalam_sql::{ColumnScope, ParameterType, walk};
 use sqlparser::ast::{self, Visitor};
 
 use super::aggregate_calls::is_json_aggregate_or_default;
@@ -168,20 +168,21 @@ impl Compiler<'_, '_> {
         while let ast::Expr::Nested(inner) = ast {
             ast = inner;
         }
-        // The planner has other types for such a list than for an array column.
-        if let ast::Expr::Array(_) = ast {
-            return None;
-        }
         if is_operand(ast) {
             let value = self.operand(ast)?;
             return Some(self.current.block.add_operand(value));
         }
-        let mut resolved = Vec::new();
+        let (mut resolved, mut columns) = (Vec::new(), Vec::new());
         for (ast, may_be_row) in unresolved_operands(ast) {
             let whole_row = may_be_row
                 .then(|| self.current.names.whole_row(&ast))
                 .flatten();
-            let BoundValue { node, sql_type, .. } = whole_row.or_else(|| self.operand(&ast))?;
+            let BoundValue {
+                node,
+                sql_type,
+                column,
+            } = whole_row.or_else(|| self.operand(&ast))?;
+            columns.push(column.map(|own| ParameterType::of(own.data_type, own.declared.as_ref())));
             resolved.push(ResolvedOperand {
                 ast,
                 value: node,
@@ -189,7 +190,10 @@ impl Compiler<'_, '_> {
             });
         }
         let expr = compile_operand(ast, &ColumnScope::Resolved(&resolved)).ok()?;
-        (!expr.is_volatile()).then(|| Operand {
+        self.note_compared_parameters(ast, &|operand| {
+            columns[resolved.iter().position(|own| own.ast == *operand)?]
+        });
+        (!expr.is_volatile() && !expr.has_inferred_array()).then(|| Operand {
             id: self.current.block.add_expr(expr.root, Some(ast)),
             sql_type: expr.sql_type,
             column: None,

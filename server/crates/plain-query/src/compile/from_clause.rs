@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use kalam_link_core::value::FieldFlag;
 use kalam_model::{Field, TableDef};
-use kalam_sql::expr_tree::conjuncts;
+use kalam_sql::expr_tree::{SqlType, conjuncts};
 use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
 use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::text_search_call::with_score_column;
@@ -341,13 +341,17 @@ fn source_column(table: &TableDef, index: usize, name: &str) -> SourceColumn {
         table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
         (!column.nullable).then_some(FieldFlag::NotNull),
     ];
-    SourceColumn::new(Field {
+    let field = Field {
         name: name.to_owned(),
         data_type: column.data_type,
         index,
         flags: flags.into_iter().flatten().collect(),
         declared: column.declared.clone().filter(|own| own.is_in_results()),
-    })
+    };
+    SourceColumn {
+        sql_type: SqlType::of_column(column.data_type, column.declared.as_ref()),
+        ..SourceColumn::new(field)
+    }
 }
 
 impl PendingBlock<'_> {

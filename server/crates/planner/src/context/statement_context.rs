@@ -9,7 +9,8 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_model::{Field, Namespace, Timestamp, UserId};
-use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
+use kalam_sql::routine_results::RoutineResults;
+use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget};
 
 use crate::error::Error;
 use crate::output::arrow_conversion::batch_of;
@@ -20,6 +21,7 @@ use crate::resources::fair_budget::RequestReservation;
 pub struct StatementContext {
     /// The namespace of unqualified names.
     pub namespace: Namespace,
+    pub is_postgres_listener: bool,
     /// The first characters of the statement's text, for `system.queries`.
     pub sql: String,
     /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
@@ -40,6 +42,8 @@ pub struct StatementContext {
     pub cte_results: Vec<CteResult>,
     /// The messages of a schedule's run.
     pub batch: Option<CteResult>,
+    /// The results of the stored functions that the query calls for each row.
+    pub routine_results: Option<Arc<RoutineResults>>,
     /// The memory of the request's syntax trees and plans.
     pub memory: Option<Arc<RequestReservation>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
@@ -47,6 +51,22 @@ pub struct StatementContext {
 }
 
 impl StatementContext {
+    /// Returns the value of `CURRENT_SCHEMA()`. PostgreSQL clients know the default namespace by its alias.
+    pub(crate) fn current_schema(&self) -> &str {
+        let is_aliased = self.is_postgres_listener
+            && self
+                .read_view
+                .catalog
+                .public_schema()
+                .resolve(PUBLIC_SCHEMA)
+                == self.namespace.as_str();
+        if is_aliased {
+            PUBLIC_SCHEMA
+        } else {
+            self.namespace.as_str()
+        }
+    }
+
     /// Returns the context for evaluating the statement's constants without DataFusion.
     pub fn eval<'a>(&'a self, user: &'a UserId) -> EvalContext<'a> {
         EvalContext {
@@ -55,6 +75,7 @@ impl StatementContext {
             params: &self.params,
             rounded: self.rounded.as_ref(),
             ids: &self.ids,
+            routine_results: self.routine_results.as_ref(),
             budget: ScanBudget::new(ScanBudget::TINY),
         }
     }

@@ -97,6 +97,24 @@ pub fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> bool {
     sources(catalog, &query, &view.id.namespace).is_some_and(|read| read.iter().all(sees))
 }
 
+/// Fails if one of `relations` is a view that the caller cannot see.
+pub fn check_views<'r>(
+    catalog: &Catalog,
+    caller: &Caller,
+    relations: impl IntoIterator<Item = &'r TableId>,
+) -> Result<(), Error> {
+    let mut views = relations.into_iter().filter_map(|id| catalog.view(id));
+    match views.find(|view| !sees_view(catalog, caller, view)) {
+        Some(view) => Err(table_not_found(
+            catalog,
+            caller,
+            view.id.namespace.as_str(),
+            &view.id.name,
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Returns all relations that a query reads, directly or through views. Returns `None` if views are nested too deeply
 /// or cannot be parsed.
 pub fn sources(
@@ -120,6 +138,25 @@ pub fn sources(
         level = next;
     }
     None
+}
+
+/// Returns the views among `relations` and below them, provided that one of them calls a stored function.
+pub fn views_with_calls<'c, 'r>(
+    catalog: &'c Catalog,
+    relations: impl IntoIterator<Item = &'r TableId>,
+) -> Option<Vec<&'c ViewDef>> {
+    catalog.has_calling_views().then_some(())?;
+    let mut all = BTreeSet::new();
+    for view in relations.into_iter().filter_map(|id| catalog.view(id)) {
+        let query = kalam_sql::parse_query(&view.query).ok()?;
+        all.extend(sources(catalog, &query, &view.id.namespace)?);
+        all.insert(view.id.clone());
+    }
+    let views = Vec::from_iter(all.iter().filter_map(|id| Some(&**catalog.view(id)?)));
+    views
+        .iter()
+        .any(|view| view.written.is_some())
+        .then_some(views)
 }
 
 /// Returns the tables and views that a query names directly.

@@ -191,6 +191,24 @@ impl<'a> NameScope<'a> {
         view: Option<&ViewDef>,
         depth: usize,
     ) -> Result<LogicalPlan, Error> {
+        self.plan_as_written(query, namespace, view, depth)
+            .or_else(|error| {
+                let named = matches!(error, Error::ColumnNotFound { .. })
+                    .then(|| kalam_dialect::with_implied_names(query));
+                let named = named.filter(|named| named != query);
+                named
+                    .and_then(|named| self.plan_as_written(&named, namespace, view, depth).ok())
+                    .ok_or(error)
+            })
+    }
+
+    fn plan_as_written(
+        &self,
+        query: &ast::Query,
+        namespace: &Namespace,
+        view: Option<&ViewDef>,
+        depth: usize,
+    ) -> Result<LogicalPlan, Error> {
         let mut names = NameResolver {
             scope: self,
             namespace,
@@ -234,7 +252,8 @@ impl<'a> NameScope<'a> {
             .sql_statement_to_plan(statement)
             .map_err(|error| self.convert_error(error))?;
         check_plan(&plan)
-            .and_then(|()| number_duplicates(plan))
+            .and_then(|()| kalam_dialect::restore_repeated_aliases(plan))
+            .and_then(number_duplicates)
             .and_then(flatten_lateral_unnests)
             .and_then(normalize_literals)
             .map_err(|error| self.convert_error(error))

@@ -5,6 +5,7 @@
 
 mod generated_ids;
 mod now_and_current_user;
+mod routine_result;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +31,10 @@ impl StatementFunctions {
             .into_iter()
             .chain(now_and_current_user::all(
                 user,
-                &context.namespace,
+                context.current_schema(),
                 context.now,
             ))
+            .chain([routine_result::function(context.routine_results.clone())])
             .map(Arc::new)
         {
             for alias in function.aliases() {

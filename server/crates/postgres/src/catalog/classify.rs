@@ -4,16 +4,17 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::statements::{Piece, pieces};
+use kalam_sql::functions::is_built_in;
 use kalam_sql::{fold, walk};
-use sqlparser::ast::{Query, TableFactor, Visitor};
+use sqlparser::ast::{Expr, Query, TableFactor, Visitor};
 
 use crate::catalog::relations::system_relations::{self, INFORMATION_SCHEMA, PG_CATALOG};
-use crate::catalog::{Result, functions, identifiers, parse};
+use crate::catalog::{Result, compile, functions, identifiers, parse};
 use crate::protocol::Error;
 
 const OID_ALIAS_TYPES: &[&str] = &["regclass", "regtype", "regnamespace", "regproc"];
 
-pub(crate) fn is_catalog_query(sql: &str) -> Result<bool> {
+pub(crate) fn is_catalog_query(sql: &str, ordinary: &str) -> Result<bool> {
     let words = scan(sql);
     if !words.has_function && !words.has_relation_name {
         return Ok(false);
@@ -29,8 +30,26 @@ pub(crate) fn is_catalog_query(sql: &str) -> Result<bool> {
     match (relations.has_catalog, relations.has_other) {
         (true, true) => Err(mixed_relations()),
         (false, true) => Ok(false),
-        (has_catalog, false) => Ok(has_catalog || words.has_function),
+        (true, false) => Ok(true),
+        (false, false) => Ok(words.has_function && !needs_executor(&query, sql, ordinary)),
     }
+}
+
+/// Returns whether the executor has every function of a query that the interpreter rejects, as in `pg_catalog.round(1.5)`.
+fn needs_executor(query: &Query, sql: &str, ordinary: &str) -> bool {
+    let is_missing = |expr: &Expr| match expr {
+        Expr::Function(call) => {
+            let name = identifiers::parts(&call.name).pop().unwrap_or_default();
+            // The executor's `version()`, for example, has another result.
+            !is_built_in(&name)
+                || name.starts_with("pg_")
+                || (functions::needs_catalog(&name) && name != "current_schema")
+        }
+        _ => false,
+    };
+    !walk::any_expression(query, is_missing)
+        && compile::statement(sql, Vec::new()).is_err()
+        && kalam_sql::parse_query(ordinary).is_ok()
 }
 
 pub(crate) fn mixed_relations() -> Error {

@@ -28,7 +28,7 @@ fn ordinary_statements_are_not_catalog_queries() {
         "SELECT * EXCLUDE (pg_type) FROM notes",
         "INSERT INTO notes VALUES (version())",
     ] {
-        assert!(CatalogQuery::parse(sql).unwrap().is_none(), "{sql}");
+        assert!(CatalogQuery::parse(sql, sql).unwrap().is_none(), "{sql}");
     }
 }
 
@@ -93,7 +93,7 @@ fn unimplemented_features_are_rejected() {
 #[test]
 fn parameter_types_are_declared_or_inferred() {
     let sql = "SELECT $1, relname FROM pg_class WHERE oid = $2 AND relname = ANY ($3) AND relnatts = $4 LIMIT $5";
-    let query = CatalogQuery::parse(sql).unwrap().unwrap();
+    let query = CatalogQuery::parse(sql, sql).unwrap().unwrap();
     let (types, columns) = query
         .describe(&[None, None, None, Some(Type::INT4)])
         .unwrap();

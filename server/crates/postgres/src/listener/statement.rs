@@ -89,7 +89,7 @@ impl Statement {
         let sql = rewrite::postgres_syntax(text);
         let command = Command::of(&sql).map_err(|error| error.located(&sql, text, start))?;
         let catalog_query = if command.keywords == "SELECT" {
-            CatalogQuery::parse(text)?.map(Arc::new)
+            CatalogQuery::parse(text, &sql)?.map(Arc::new)
         } else {
             None
         };

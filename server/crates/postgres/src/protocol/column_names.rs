@@ -4,9 +4,10 @@
 use std::sync::OnceLock;
 
 use kalam_model::{Field, check_identifier};
-use kalam_sql::ast::{DataType, SelectItem};
+use kalam_sql::ast::{DataType, Expr, SelectItem};
 use kalam_sql::cast_type;
 use kalam_sql::column_names::{postgres_name, select_list};
+use kalam_sql::parse::call::{parse_unchecked_query, routine_name};
 use kalam_sql::statement::Statement;
 
 use crate::protocol::rows::ResultStyle;
@@ -35,7 +36,7 @@ impl ColumnNames {
                 parsed
                     .iter()
                     .flat_map(|one| items_of(&one.statement))
-                    .map(|item| postgres_name(item, type_name))
+                    .map(|item| postgres_name(&item, type_name))
                     .collect()
             });
             // The position of an item is known before the first wildcard and after the last one.
@@ -54,11 +55,23 @@ impl ColumnNames {
     }
 }
 
-fn items_of(statement: &Statement) -> &[SelectItem] {
+fn items_of(statement: &Statement) -> Vec<SelectItem> {
     match statement.without_execute_as() {
-        Statement::Select(query) => select_list(&query.body),
-        Statement::CteWrites(writes) => writes.parts.last().map_or(&[], items_of),
-        other => other.returning(),
+        Statement::Select(query) => select_list(&query.body).to_vec(),
+        Statement::Call(call) => match parse_unchecked_query(&call.text)
+            .as_ref()
+            .map(|query| select_list(&query.body))
+        {
+            // A routine that returns a row names its own columns.
+            Ok([SelectItem::UnnamedExpr(Expr::Function(only))])
+                if routine_name(&only.name).is_some() =>
+            {
+                Vec::new()
+            }
+            items => items.unwrap_or_default().to_vec(),
+        },
+        Statement::CteWrites(writes) => writes.parts.last().map_or(Vec::new(), items_of),
+        other => other.returning().to_vec(),
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use crate::protocol::Output;
 use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::types::{self, Column};
-use crate::protocol::values::{Formats, array, binary, bytea, interval, time};
+use crate::protocol::values::{Formats, array, binary, bytea, time};
 
 /// The values of a row in the text format. `None` is NULL.
 pub(crate) type TextRow<'a> = Vec<Option<Cow<'a, str>>>;
@@ -170,7 +170,7 @@ fn declared_text<'a>(
             }
         }
         DeclaredType::Interval if style == ResultStyle::Postgres => {
-            interval::format(Interval::parse(&text)?).into()
+            Interval::parse(&text)?.postgres_text().into()
         }
         DeclaredType::Vector => vector_text(&text).into(),
         _ => text,

@@ -3,7 +3,6 @@
 
 pub(crate) mod array;
 pub(crate) mod binary;
-pub(crate) mod interval;
 mod numeric;
 pub(crate) mod time;
 pub(crate) mod time_input;

@@ -179,6 +179,7 @@ impl Counters {
             return None;
         }
         let context = EvalContext {
+            routine_results: None,
             // The query is deterministic, so it uses neither the time nor the ids.
             now: Timestamp::default(),
             user: &current.user,

@@ -101,20 +101,15 @@ impl RowProjection {
     /// Returns whether the names and types of all result columns are known without the planner. That excludes unnamed
     /// expressions, `ARRAY[…]`, duplicate column names, and expressions whose type is only known at run time.
     pub fn is_plain(&self, items: &[SelectItem]) -> bool {
-        let needs_planner = items.iter().any(|item| match item {
-            SelectItem::UnnamedExpr(expr) => !matches!(
-                expr,
-                ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)
-            ),
-            SelectItem::ExprWithAlias { expr, .. } => matches!(expr, ast::Expr::Array(_)),
-            _ => false,
+        let needs_planner = items.iter().any(|item| {
+            matches!(item, SelectItem::UnnamedExpr(expr) if !matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)))
         });
         let mut names = BTreeSet::new();
         let unique = self.fields.iter().all(|field| names.insert(&field.name));
         unique
             && !needs_planner
             && self.items.iter().all(|item| match item {
-                Item::Expr(expr) => expr.data_type().is_some(),
+                Item::Expr(expr) => expr.data_type().is_some() && !expr.has_inferred_array(),
                 Item::Column(_) | Item::Seq => true,
             })
     }

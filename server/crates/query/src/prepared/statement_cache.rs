@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use kalam_engine::live::QuerySources;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
+use kalam_planner::names::visibility::{named_relations, views_with_calls};
 use kalam_planner::names::{query_sources, table_lookup};
 use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
 use kalam_routines::cache::{CompiledCall, RoutineCache};
@@ -43,10 +44,14 @@ impl Script {
         &self,
         namespace: &str,
         public: PublicSchema,
+        catalog: &Catalog,
         text: &str,
     ) -> Option<&Namespace> {
         let key = self.key.as_ref()?;
-        (key.namespace.as_str() == namespace && key.public == public && *key.text == *text)
+        (key.namespace.as_str() == namespace
+            && key.public == public
+            && key.views == views_version(catalog)
+            && *key.text == *text)
             .then_some(&key.namespace)
     }
 
@@ -278,6 +283,8 @@ impl Prepared {
 struct Key {
     namespace: Namespace,
     public: PublicSchema,
+    /// See [`views_version`].
+    views: Option<u64>,
     text: Arc<str>,
 }
 
@@ -286,6 +293,7 @@ impl Hash for Key {
         KeyRef {
             namespace: &self.namespace,
             public: self.public,
+            views: self.views,
             text: &self.text,
         }
         .hash(state);
@@ -297,12 +305,16 @@ impl Hash for Key {
 struct KeyRef<'a> {
     namespace: &'a Namespace,
     public: PublicSchema,
+    views: Option<u64>,
     text: &'a str,
 }
 
 impl Equivalent<Key> for KeyRef<'_> {
     fn equivalent(&self, key: &Key) -> bool {
-        *self.namespace == key.namespace && self.public == key.public && *self.text == *key.text
+        *self.namespace == key.namespace
+            && self.public == key.public
+            && self.views == key.views
+            && *self.text == *key.text
     }
 }
 
@@ -339,20 +351,24 @@ impl StatementCache {
         &self,
         namespace: &Namespace,
         public: PublicSchema,
+        catalog: &Catalog,
         text: &str,
         params: &[Json],
     ) -> Result<Arc<Script>, Error> {
+        let views = views_version(catalog);
         if let Some(script) = self.scripts.get(&KeyRef {
             namespace,
             public,
+            views,
             text,
         }) {
             return Ok(script);
         }
-        let statements: Vec<_> = kalam_sql::parse_with(text, params, public)?
-            .into_iter()
-            .map(Prepared::new)
-            .collect();
+        let mut parsed = kalam_sql::parse_with(text, params, public)?;
+        if views.is_some() {
+            convert_to_calls(&mut parsed, catalog, namespace);
+        }
+        let statements = Vec::from_iter(parsed.into_iter().map(Prepared::new));
         let keep = text.len() <= CACHED_SQL_BYTES_MAX
             && statements
                 .iter()
@@ -360,6 +376,7 @@ impl StatementCache {
         let key = keep.then(|| Key {
             namespace: namespace.clone(),
             public,
+            views,
             text: text.into(),
         });
         let script = Arc::new(Script { statements, key });
@@ -367,6 +384,33 @@ impl StatementCache {
             self.scripts.insert(key.clone(), Arc::clone(&script));
         }
         Ok(script)
+    }
+}
+
+/// Returns the catalog's version if a script depends on it, which it does only while a view calls a stored function.
+fn views_version(catalog: &Catalog) -> Option<u64> {
+    catalog.has_calling_views().then(|| catalog.version())
+}
+
+/// Turns each SELECT that calls stored functions through a view into a call. The parser finds only the calls in the text.
+fn convert_to_calls(script: &mut [Parsed], catalog: &Catalog, namespace: &Namespace) {
+    let mut namespace = namespace.clone();
+    for parsed in script {
+        let statement = match &mut parsed.statement {
+            Statement::ExecuteAs { statement, .. } => &mut **statement,
+            other => other,
+        };
+        match &*statement {
+            Statement::Select(query)
+                if views_with_calls(catalog, &named_relations(query, &namespace)).is_some() =>
+            {
+                *statement = Statement::Call(Call::select(query));
+            }
+            Statement::UseNamespace { name } => {
+                namespace = Namespace::new(name).unwrap_or(namespace)
+            }
+            _ => {}
+        }
     }
 }
 

@@ -46,6 +46,7 @@ impl CacheableQuery {
             env.params,
             env.meta.bytes,
             env.meta.array_bytes,
+            env.meta.is_postgres_listener,
             env.meta.data_rows.map(|encoder| encoder.cache_key()),
         );
         let key = serde_json::to_vec(&inputs).expect("the inputs are plain data");

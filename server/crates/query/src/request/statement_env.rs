@@ -25,6 +25,7 @@ use kalam_planner::output::unsent_responses::UnsentResponses;
 use kalam_planner::resources::fair_budget::RequestReservation;
 use kalam_planner::{Error, Limits, Planner, ResultBudget};
 use kalam_routines::cache::RoutineCache;
+use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::IfExists;
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 use serde_json::Value as Json;
@@ -183,6 +184,8 @@ pub struct StatementEnv<'a> {
     pub is_forwarded: bool,
     pub fallback_note: Option<&'a FallbackNote>,
     pub routines: RoutineContext,
+    /// The results of the stored functions that the query calls for each row.
+    pub routine_results: Option<&'a Arc<RoutineResults>>,
 }
 
 /// The reason why the current statement's last query has needed the planner, for the slow-query log.
@@ -216,6 +219,7 @@ impl<'a> StatementEnv<'a> {
             is_forwarded: false,
             fallback_note: None,
             routines: RoutineContext::default(),
+            routine_results: None,
         }
     }
 
@@ -239,6 +243,7 @@ impl<'a> StatementEnv<'a> {
     pub fn context_at(&self, read_view: ReadView) -> StatementContext {
         StatementContext {
             namespace: self.namespace.clone(),
+            is_postgres_listener: self.meta.is_postgres_listener,
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
             x_request_id: self.meta.x_request_id.map(str::to_owned),
             client_ip: self.meta.client_ip,
@@ -249,6 +254,7 @@ impl<'a> StatementEnv<'a> {
             read_view,
             cte_results: self.cte_results.to_vec(),
             batch: self.batch.cloned(),
+            routine_results: self.routine_results.cloned(),
             memory: self.meta.memory.cloned(),
             deadline: self.deadline,
         }
@@ -292,6 +298,7 @@ impl<'a> StatementEnv<'a> {
             params: self.params,
             rounded: self.meta.rounded,
             ids: self.ids,
+            routine_results: self.routine_results,
             budget: ScanBudget::new(scan_bytes),
         }
     }

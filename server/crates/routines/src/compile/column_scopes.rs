@@ -302,10 +302,12 @@ impl<'a> Finder<'a> {
         for item in items {
             match item {
                 _ if !self.is_recording => break,
-                // An item gets no alias if that could repeat a name, which the planner rejects.
+                // In a subquery, an item gets no alias if that could repeat a name, which the planner rejects.
                 SelectItem::UnnamedExpr(expr)
                     if has_all_names
-                        && kept_name(expr).is_some_and(|name| results.count_exact(&name) == 1) =>
+                        && kept_name(expr).is_some_and(|name| {
+                            self.open_queries == 1 || results.count_exact(&name) == 1
+                        }) =>
                 {
                     self.aliases.insert(ptr::from_ref(expr), None);
                 }

@@ -38,6 +38,16 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Returns the index of the parenthesis that closes the one at `open`.
+    pub fn closing(&self, open: usize) -> Option<usize> {
+        let mut depth = 0;
+        (open..self.pieces.len()).find(|index| {
+            depth +=
+                isize::from(self.piece(*index) == "(") - isize::from(self.piece(*index) == ")");
+            depth == 0
+        })
+    }
+
     pub fn is_at_end(&self) -> bool {
         self.at >= self.pieces.len()
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use kalam_link_core::Value;
 use kalam_model::{TableId, TriggerEvent};
-use kalam_planner::names::table_lookup;
+use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::{Error, system};
 use kalam_sql::functions::VOLATILE_FUNCTIONS;
-use kalam_sql::parse::call::parse_unchecked;
+use kalam_sql::parse::call::{parse_unchecked, parse_unchecked_query};
 use kalam_sql::statement::Statement;
 
 use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};
@@ -19,7 +19,7 @@ use crate::fragment::{
 };
 
 /// The maximum number of calls in a fragment. An expression is compiled again after each of its calls.
-const CALLS_MAX: usize = 100;
+pub(super) const CALLS_MAX: usize = 100;
 
 /// The properties of a statement that determine where its rows can go.
 #[derive(Default)]
@@ -142,7 +142,31 @@ impl Compiler<'_> {
     ) -> Result<Fragment, Error> {
         let text = fill_select_lists(text);
         let mut cursor = Cursor::new(&text);
-        let references = self.find_references(&cursor, kind)?;
+        let Findings {
+            references,
+            relations,
+            writes,
+        } = self.find_references(&cursor, kind)?;
+        let may_call_per_row =
+            writes.is_empty() && !self.has_ddl && kind != FragmentKind::CatalogCondition;
+        if let Some(rejection) = self.column_argument(&references, &cursor) {
+            return if may_call_per_row {
+                self.with_row_calls(&text, kind)
+            } else {
+                Err(rejection)
+            };
+        }
+        let reads = Vec::from_iter(relations.iter().filter_map(|parts| self.object_id(parts)));
+        let views = visibility::views_with_calls(self.catalog, &reads).filter(|_| may_call_per_row);
+        let mut is_volatile = calls_volatile_function(&cursor);
+        for view in views.iter().flatten() {
+            is_volatile |= calls_volatile_function(&Cursor::new(&view.query));
+            self.program.uses.calls.extend(
+                view.written
+                    .iter()
+                    .flat_map(|written| written.calls.clone()),
+            );
+        }
         let (mut holes, parameters) = self.holes(&references, kind, &mut cursor)?;
         if let [hole] = &mut holes[..]
             && is_whole_fragment(hole, kind, &cursor)
@@ -157,10 +181,10 @@ impl Compiler<'_> {
             // A compiled expression uses parameters for its pending calls.
             kind = FragmentKind::Statement;
         }
-        let is_volatile = calls_volatile_function(&cursor);
         self.program.uses.is_volatile |= is_volatile;
         Ok(Fragment {
             is_volatile,
+            has_row_calls: views.is_some(),
             has_row_source: cursor.contains("FROM") || cursor.contains("UPDATE"),
             text,
             holes,
@@ -171,6 +195,19 @@ impl Compiler<'_> {
         })
     }
 
+    /// Compiles a query in which a call has a column as its argument.
+    fn with_row_calls(&mut self, text: &str, kind: FragmentKind) -> Result<Fragment, Error> {
+        let mut query = parse_unchecked_query(text).map_err(|error| self.in_body(error))?;
+        self.bind_row_calls(&mut query)?;
+        self.program.uses.is_extended = true;
+        let fragment =
+            self.nested(|compiler| compiler.fragment(kalam_sql::canonical_query(&query), kind))?;
+        Ok(Fragment {
+            has_row_calls: true,
+            ..fragment
+        })
+    }
+
     /// Returns the holes of a fragment, and its highest `$n` that is a parameter of the client's request.
     fn holes(
         &mut self,
@@ -178,26 +215,21 @@ impl Compiler<'_> {
         kind: FragmentKind,
         cursor: &mut Cursor<'_>,
     ) -> Result<(Vec<Hole>, usize), Error> {
-        let (mut holes, mut parameters, mut last_call) = (Vec::new(), 0, None);
+        let (mut holes, mut parameters) = (Vec::new(), 0);
         for (index, reference) in references.iter().enumerate() {
             let Some(start) = cursor.index_at(reference.location) else {
                 continue;
             };
             // A reference before the cursor is in the arguments of a call, or the parser has repeated it.
             if start < cursor.at {
-                if let Some(call) = last_call {
-                    self.check_argument(reference, call)?;
-                }
                 continue;
             }
-            last_call = None;
             cursor.at = start + 2 * reference.parts.len() - 1;
             let source = match &reference.kind {
                 ReferenceKind::Name(meaning) => {
                     self.variable(&reference.parts, meaning, kind, cursor)
                 }
                 ReferenceKind::Call { site, alias } if kind != FragmentKind::CatalogCondition => {
-                    last_call = Some(reference);
                     Some(self.call(&reference.parts, *site, alias.clone(), cursor)?)
                 }
                 ReferenceKind::Call { .. } | ReferenceKind::Cte(_) => None,
@@ -245,14 +277,14 @@ impl Compiler<'_> {
             && self.resolve(&reference.parts).is_some()
     }
 
-    /// Parses a fragment, records its tables, and returns its references in the order of the text.
+    /// Parses a fragment, records its tables, and returns its findings. Their references are in the order of the text.
     fn find_references(
         &mut self,
         cursor: &Cursor<'_>,
         kind: FragmentKind,
-    ) -> Result<Vec<Reference>, Error> {
+    ) -> Result<Findings, Error> {
         if cursor.has(0, "TRUNCATE") {
-            return Ok(Vec::new());
+            return Ok(Findings::default());
         }
         // The parser sees `record.*` as `record`.
         let mut text = cursor.text.to_owned();
@@ -302,8 +334,12 @@ impl Compiler<'_> {
             "calls of routines in one statement",
         )?;
         self.program.uses.reads.extend(reads);
-        self.program.uses.writes.extend(writes);
-        Ok(references)
+        self.program.uses.writes.extend(writes.iter().cloned());
+        Ok(Findings {
+            references,
+            relations,
+            writes,
+        })
     }
 
     /// Returns the source for a name that ends at the cursor, or `None` if it is not a variable.
@@ -404,9 +440,43 @@ impl Compiler<'_> {
         })))
     }
 
-    /// Rejects a column in the arguments of a call, because a call runs once, before its statement.
-    fn check_argument(&self, reference: &Reference, call: &Reference) -> Result<(), Error> {
-        let is_outside = match reference.kind {
+    /// Returns the error for a call whose arguments read the statement around it, if there is such a call. It cannot run once,
+    /// before the statement.
+    fn column_argument(&self, references: &[Reference], cursor: &Cursor<'_>) -> Option<Error> {
+        let (reference, call) = references.iter().enumerate().find_map(|(index, call)| {
+            matches!(call.kind, ReferenceKind::Call { .. }).then_some(())?;
+            let start = cursor.index_at(call.location)?;
+            if cursor.has(start.wrapping_sub(1), "LATERAL") {
+                return Some((call, call));
+            }
+            let end = cursor.closing(start + 2 * call.parts.len() - 1)?;
+            let mut inside = references[index + 1..]
+                .iter()
+                .take_while(|one| cursor.index_at(one.location).is_none_or(|at| at < end));
+            Some((inside.find(|one| self.is_outside(one, call))?, call))
+        })?;
+        let (name, function) = (reference.parts.join("."), call.parts.join("."));
+        let what = match reference.kind {
+            ReferenceKind::Call { .. } => format!("`LATERAL {function}` in this statement"),
+            ReferenceKind::Cte(_) => format!(
+                "the WITH query `{name}` as an argument of the stored function `{function}` in this statement"
+            ),
+            ReferenceKind::Name(_) => format!(
+                "the column `{name}` as an argument of the stored function `{function}` in this statement"
+            ),
+        };
+        Some(
+            kalam_sql::Error::unsupported_with_hint(
+                what,
+                "call the function in a SELECT, or in a FOR loop",
+            )
+            .into(),
+        )
+    }
+
+    /// Returns whether a reference among the arguments of a call denotes something outside the call.
+    fn is_outside(&self, reference: &Reference, call: &Reference) -> bool {
+        match reference.kind {
             _ if self.is_variable(reference) || reference.parts[0].starts_with('$') => false,
             ReferenceKind::Name(Meaning::Column { depth } | Meaning::Undecided { depth }) => {
                 depth <= call.depth
@@ -414,24 +484,7 @@ impl Compiler<'_> {
             ReferenceKind::Name(Meaning::Variable(_)) => reference.depth <= call.depth,
             ReferenceKind::Cte(definition) => definition < call.location,
             ReferenceKind::Call { .. } => false,
-        };
-        if !is_outside {
-            return Ok(());
         }
-        let what = format!(
-            "the {} `{}` as an argument of the stored function `{}`",
-            match reference.kind {
-                ReferenceKind::Cte(_) => "WITH query",
-                _ => "column",
-            },
-            reference.parts.join("."),
-            call.parts.join(".")
-        );
-        Err(kalam_sql::Error::unsupported_with_hint(
-            what,
-            "call the function in a FOR loop, or write its expression in the query",
-        )
-        .into())
     }
 }
 
@@ -448,7 +501,7 @@ fn is_in_row_equality(cursor: &Cursor<'_>, row: usize) -> bool {
     })
 }
 
-fn calls_volatile_function(cursor: &Cursor<'_>) -> bool {
+pub(super) fn calls_volatile_function(cursor: &Cursor<'_>) -> bool {
     let is_volatile = |name: &str| {
         VOLATILE_FUNCTIONS
             .iter()

@@ -3,10 +3,10 @@
 
 use kalam_functions::cast::{date_of, wrong_type};
 use kalam_functions::coerce::{normalize_f32, normalize_f64};
+use kalam_functions::compare;
 use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 
-use super::compare;
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 use crate::functions::Interval;

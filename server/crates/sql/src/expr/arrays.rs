@@ -1,4 +1,4 @@
-//! Compiles the expressions on array columns and on casts to an array type. The other operands take their element type.
+//! Compiles the expressions on arrays. An array column or a cast gives its element type to the other operands.
 //!
 //! Only this module compiles an operand that is an array, so that no other operator mistakes one for JSON.
 
@@ -8,22 +8,52 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnType;
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 
-use super::compile::{Compiler, fold, needs_planner, require};
+use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
 use super::conditions::{boolean, negate};
-use super::{Comparison, Node, RowValues, Ty, TypedNode};
+use super::origin::Origin;
+use super::{Comparison, Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::array_operation::{ArrayOperand, ArrayOperation as Op};
 use crate::error::Error;
 use crate::eval::Context;
+use crate::functions;
 use crate::functions::syntax::{array_comparison_as_list, string_literal, without_parentheses};
 use crate::scalar_functions::{Function, simple_call};
 use crate::type_names::{cast_type, column_type, element_type};
+
+/// What the syntax shows about the elements of an array.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Elements {
+    /// They have the type of a column or a cast.
+    Declared(DataType),
+    /// They have the common type of all operands, as those of `ARRAY[…]` do.
+    Inferred,
+}
+
+/// The part that an operand has in an operation.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Array,
+    Element,
+    /// A subscript or a delimiter.
+    Other(DataType),
+}
+
+/// An operand that is not converted to the element type yet.
+enum Unconverted {
+    /// The items of `ARRAY[…]`.
+    Items(Vec<TypedNode>),
+    Value(TypedNode),
+}
 
 impl Compiler<'_> {
     /// Compiles `ast` if it takes or returns an array.
     pub(super) fn array_expr(&mut self, ast: &E) -> Option<Result<TypedNode, Error>> {
         Some(match ast {
+            E::Array(list) => self
+                .use_level_17(ast)
+                .and_then(|()| self.list(&list.elem, ast)),
             E::IsNull(inner) | E::IsNotNull(inner) => {
-                self.element_of(inner)?;
+                self.elements_of(inner)?;
                 let test = self
                     .any_operand(inner)
                     .map(|array| boolean(Node::IsNull(Box::new(array))));
@@ -40,88 +70,116 @@ impl Compiler<'_> {
             }
             | E::IsDistinctFrom(left, right)
             | E::IsNotDistinctFrom(left, right) => {
-                let element = self.element_of(left).or_else(|| self.element_of(right))?;
-                self.array_equality([left, right], element, ast)
+                let elements = self.common_elements([&**left, &**right])?;
+                self.array_equality([left, right], elements, ast)
+            }
+            _ if let Some((function, arguments)) = text_splitter(ast) => {
+                self.uses.inferred_array = true;
+                let json = (self.use_level_17(ast))
+                    .and_then(|()| self.shared_call(function, &arguments, ast));
+                json.map(|json| call(Op::Cast, DataType::Text, vec![json]))
             }
             _ => match self.array_call(ast) {
-                Some((operation, element, written)) => self.operation(operation, element, &written),
+                Some((operation, elements, written)) => {
+                    self.operation(operation, elements, &written, ast)
+                }
                 None => {
                     let choices = choices(ast)?;
-                    let element = choices.iter().find_map(|choice| self.element_of(choice))?;
-                    self.array_choice(&choices, element, ast)
+                    let elements = self.common_elements(choices.iter().copied())?;
+                    self.array_choice(&choices, elements, ast)
                 }
             },
         })
     }
 
-    /// Compiles an `ARRAY[…]` that is assigned to a column, with the element type that the planner would choose.
-    pub(super) fn assigned_array(&mut self, items: &[E], ast: &E) -> Result<TypedNode, Error> {
+    /// Compiles `ARRAY[…]` without a cast, with the element type that the planner would choose.
+    pub(super) fn list(&mut self, items: &[E], ast: &E) -> Result<TypedNode, Error> {
         let items = items.iter().map(|item| self.expr(item));
         let items: Vec<_> = items.collect::<Result<_, _>>()?;
+        let element = self.inferred_element(items.iter().map(|item| item.ty), ast)?;
+        Ok(call(Op::Build, element, items))
+    }
+
+    fn inferred_element(
+        &mut self,
+        types: impl Iterator<Item = Ty>,
+        ast: &E,
+    ) -> Result<DataType, Error> {
+        self.uses.inferred_array = true;
         let common = |a, b| match a == b {
             true => Some(a),
             false => union_type(a, b).filter(|_| is_numeric(a) && is_numeric(b)),
         };
-        let element = match fold_types(items.iter().map(|item| item.ty), common) {
+        match fold_types(types, common) {
             Some(Ty::Known(own)) if is_decimal(own) && self.uses.declared_decimals == 0 => {
-                DataType::Double
+                Ok(DataType::Double)
             }
-            Some(Ty::Known(own)) => own,
-            Some(Ty::Null) => DataType::Text,
-            _ => return Err(needs_planner(ast)),
-        };
-        Ok(call(Op::Build, element, items))
-    }
-
-    /// Returns the element type if `ast` is an array, other than `ARRAY[…]` without a cast.
-    pub(super) fn element_of(&self, ast: &E) -> Option<DataType> {
-        match ast {
-            E::Nested(inner) => self.element_of(inner),
-            _ if let Some(operand) = self.resolved(ast) => operand.value.ty.element(),
-            E::Identifier(name) => self.column(&[name]).ok()?.ty.element(),
-            E::CompoundIdentifier(parts) => self.column(&Vec::from_iter(parts)).ok()?.ty.element(),
-            _ => match self.array_call(ast) {
-                Some((operation, element, _)) => operation.result_type(element).element(),
-                None => choices(ast)?
-                    .into_iter()
-                    .find_map(|choice| self.element_of(choice)),
-            },
+            Some(Ty::Known(own)) => Ok(own),
+            Some(Ty::Null) => Ok(DataType::Text),
+            _ => Err(needs_planner(ast)),
         }
     }
 
-    /// Returns the operation that `ast` stands for, with its element type and its arguments.
-    fn array_call<'e>(&self, ast: &'e E) -> Option<(Op, DataType, Vec<&'e E>)> {
-        use BinaryOperator::{ArrowAt, AtArrow, PGOverlap, StringConcat};
+    /// Returns `None` unless `ast` is an array.
+    pub(super) fn elements_of(&self, ast: &E) -> Option<Elements> {
+        let element = match ast {
+            E::Nested(inner) => return self.elements_of(inner),
+            _ if let Some(operand) = self.resolved(ast) => operand.value.ty.element(),
+            E::Identifier(name) => self.column(&[name]).ok()?.ty.element(),
+            E::CompoundIdentifier(parts) => self.column(&Vec::from_iter(parts)).ok()?.ty.element(),
+            _ if matches!(ast, E::Array(_)) || text_splitter(ast).is_some() => {
+                return Some(Elements::Inferred);
+            }
+            _ => match self.array_call(ast) {
+                Some((operation, ..)) if operation.returns_counts() => {
+                    return Some(Elements::Inferred);
+                }
+                Some((operation, elements, _)) => {
+                    return operation.returns_array().then_some(elements);
+                }
+                None => return self.common_elements(choices(ast)?),
+            },
+        };
+        element.map(Elements::Declared)
+    }
+
+    fn common_elements<'e>(&self, operands: impl IntoIterator<Item = &'e E>) -> Option<Elements> {
+        first_declared(
+            operands
+                .into_iter()
+                .map(|operand| self.elements_of(operand)),
+        )
+    }
+
+    /// Returns the operation that `ast` stands for, with its elements and its arguments.
+    fn array_call<'e>(&self, ast: &'e E) -> Option<(Op, Elements, Vec<&'e E>)> {
         let (operation, written): (_, Vec<&E>) = match ast {
             E::Cast {
                 expr, data_type, ..
             } => match element_type(data_type) {
                 Some(_) if self.named_enum(data_type).is_some() => {
-                    return Some((Op::Cast, DataType::Text, vec![expr]));
+                    return Some((Op::Cast, Elements::Declared(DataType::Text), vec![expr]));
                 }
                 Some(element) => {
                     let element = column_type(element)
                         .ok()
                         .filter(|own| own.max_chars.is_none())?;
-                    return Some((Op::Cast, element.data_type, vec![expr]));
+                    return Some((Op::Cast, Elements::Declared(element.data_type), vec![expr]));
                 }
                 None if cast_type(data_type) == Ok(DataType::Text) => (Op::ToText, vec![expr]),
                 None => return None,
             },
-            E::BinaryOp {
-                left,
-                op: op @ (StringConcat | AtArrow | ArrowAt | PGOverlap),
-                right,
-            } => {
-                let (first, second) = (self.element_of(left), self.element_of(right));
-                let element = first.or(second)?;
+            E::BinaryOp { left, op, right } => {
+                Op::of_operator(op, [true, true])?;
+                let (first, second) = (self.elements_of(left), self.elements_of(right));
+                let elements = first_declared([first, second].into_iter())?;
                 let may_be_array = [
                     first.is_some() || is_untyped(left),
                     second.is_some() || is_untyped(right),
                 ];
                 return Some((
                     Op::of_operator(op, may_be_array)?,
-                    element,
+                    elements,
                     vec![left, right],
                 ));
             }
@@ -161,66 +219,126 @@ impl Compiler<'_> {
             }
             _ => return None,
         };
-        let mut arrays = (0..written.len()).filter(|position| operation.takes_array(*position));
-        let element = arrays.find_map(|position| self.element_of(written[position]))?;
-        Some((operation, element, written))
+        let arrays = (0..written.len()).filter(|position| operation.takes_array(*position));
+        let elements = self.common_elements(arrays.map(|position| written[position]))?;
+        Some((operation, elements, written))
     }
 
     fn operation(
         &mut self,
         operation: Op,
-        element: DataType,
+        elements: Elements,
         written: &[&E],
+        ast: &E,
     ) -> Result<TypedNode, Error> {
-        operation.check(element)?;
+        if operation.needs_level_17() {
+            self.use_level_17(ast)?;
+        }
         if operation.orders_elements() {
             require(
                 self.first_enum(written.iter().copied()).is_none(),
                 written[1],
             )?;
         }
+        let role = |position| match operation.scalar_type(position) {
+            _ if operation.takes_array(position) => Role::Array,
+            Some(own) => Role::Other(own),
+            None => Role::Element,
+        };
+        let (element, mut arguments) = self.array_operands(written, role, elements, ast)?;
+        operation.check(element)?;
         if operation == Op::Cast {
-            return self.as_array(written[0], element);
-        }
-        let mut arguments = Vec::with_capacity(written.len());
-        for (position, ast) in written.iter().enumerate() {
-            let mut argument = match operation.takes_array(position) {
-                true => self.as_array(ast, element)?,
-                false => self.expr(ast)?,
-            };
-            if let Node::Parameter { data_type, .. } = &mut argument.node {
-                *data_type = Some(operation.scalar_type(element));
-            }
-            arguments.push(argument);
+            return Ok(arguments.remove(0));
         }
         self.uses.declared_decimals += usize::from(is_decimal(element));
-        Ok(call(operation, element, arguments))
+        self.uses.inferred_array |= operation.returns_counts();
+        let result = call(operation, element, arguments);
+        match operation {
+            // The planner counts the elements of its own lists as BIGINT.
+            Op::Position | Op::Length | Op::Cardinality if elements == Elements::Inferred => {
+                self.origin = Origin::Plain;
+                cast_to(result, DataType::BigInt, OnFailure::Error, ast)
+            }
+            _ => Ok(result),
+        }
     }
 
-    fn as_array(&mut self, ast: &E, element: DataType) -> Result<TypedNode, Error> {
+    /// Compiles the operands of an operation, and converts its arrays to one element type, which it also returns.
+    fn array_operands(
+        &mut self,
+        written: &[&E],
+        role: impl Fn(usize) -> Role,
+        elements: Elements,
+        ast: &E,
+    ) -> Result<(DataType, Vec<TypedNode>), Error> {
         self.uses.extended = true;
         require(self.use_revised_rules(), ast)?;
-        if let E::Array(list) = without_parentheses(ast) {
-            return self.operation(Op::Build, element, &Vec::from_iter(&list.elem));
+        let (mut operands, mut types) = (Vec::with_capacity(written.len()), Vec::new());
+        for (position, operand) in written.iter().enumerate() {
+            operands.push(match (role(position), without_parentheses(operand)) {
+                (Role::Array, E::Array(list)) => {
+                    let items = list.elem.iter().map(|item| self.expr(item));
+                    let items: Vec<_> = items.collect::<Result<_, _>>()?;
+                    types.extend(items.iter().map(|item| item.ty));
+                    Unconverted::Items(items)
+                }
+                (Role::Array, _) => {
+                    let array = self.any_operand(operand)?;
+                    types.extend(array.ty.element().map(Ty::Known));
+                    Unconverted::Value(array)
+                }
+                (role, _) => {
+                    let value = self.expr(operand)?;
+                    types.extend(
+                        (role == Role::Element && !is_untyped(operand)).then_some(value.ty),
+                    );
+                    Unconverted::Value(value)
+                }
+            });
         }
-        Ok(match self.any_operand(ast)? {
-            array if array.ty == Ty::Array(element) => array,
-            other => call(Op::Cast, element, vec![other]),
-        })
+        let element = match elements {
+            Elements::Declared(element) => element,
+            Elements::Inferred => {
+                self.use_level_17(ast)?;
+                self.inferred_element(types.into_iter(), ast)?
+            }
+        };
+        let typed = |mut value: TypedNode, expected| {
+            if let Node::Parameter { data_type, .. } = &mut value.node {
+                *data_type = Some(expected);
+            }
+            value
+        };
+        let convert = |(position, operand)| match (operand, role(position)) {
+            (Unconverted::Items(items), _) => {
+                self.uses.declared_decimals += usize::from(is_decimal(element));
+                call(
+                    Op::Build,
+                    element,
+                    Vec::from_iter(items.into_iter().map(|item| typed(item, element))),
+                )
+            }
+            (Unconverted::Value(array), Role::Array) if array.ty == Ty::Array(element) => array,
+            (Unconverted::Value(other), Role::Array) => call(Op::Cast, element, vec![other]),
+            (Unconverted::Value(value), Role::Element) => typed(value, element),
+            (Unconverted::Value(value), Role::Other(own)) => typed(value, own),
+        };
+        Ok((
+            element,
+            operands.into_iter().enumerate().map(convert).collect(),
+        ))
     }
 
     /// Compares the stored forms, which are the same for equal arrays.
     fn array_equality(
         &mut self,
-        [left, right]: [&E; 2],
-        element: DataType,
+        written: [&E; 2],
+        elements: Elements,
         ast: &E,
     ) -> Result<TypedNode, Error> {
+        let (element, operands) = self.array_operands(&written, |_| Role::Array, elements, ast)?;
         Op::Contains.check(element)?;
-        let operands = Box::new([
-            self.as_array(left, element)?,
-            self.as_array(right, element)?,
-        ]);
+        let operands = operands.try_into().map_err(|_| needs_planner(ast))?;
         let differs = boolean(match ast {
             E::BinaryOp { .. } => Node::Compare {
                 operator: Comparison::NotEqual,
@@ -241,12 +359,16 @@ impl Compiler<'_> {
     fn array_choice(
         &mut self,
         choices: &[&E],
-        element: DataType,
+        elements: Elements,
         ast: &E,
     ) -> Result<TypedNode, Error> {
-        let arguments = choices.iter().map(|choice| self.as_array(choice, element));
-        let mut arguments: Vec<_> = arguments.collect::<Result<_, _>>()?;
+        let (element, mut arguments) =
+            self.array_operands(choices, |_| Role::Array, elements, ast)?;
         let node = if let E::Case { conditions, .. } = ast {
+            if arguments.len() == conditions.len() {
+                self.use_level_17(ast)?;
+                arguments.push(constant(Value::Null));
+            }
             let otherwise = Box::new(arguments.remove(conditions.len()));
             let mut branches = Vec::new();
             for (when, result) in conditions.iter().zip(arguments) {
@@ -267,6 +389,38 @@ impl Compiler<'_> {
             node,
             ty: Ty::Array(element),
         })
+    }
+}
+
+/// Returns the elements of the first declared array, or else those of any array.
+fn first_declared(mut operands: impl Iterator<Item = Option<Elements>>) -> Option<Elements> {
+    let first = operands.find_map(|elements| elements)?;
+    let declared = std::iter::once(first)
+        .chain(operands.flatten())
+        .find(|own| *own != Elements::Inferred);
+    declared.or(Some(first))
+}
+
+/// Returns the function and the arguments of a call that cuts a string into an array. The function returns JSON.
+fn text_splitter(ast: &E) -> Option<(&'static functions::Function, Vec<&E>)> {
+    let E::Function(function) = ast else {
+        return None;
+    };
+    let (name, arguments) = simple_call(function)?;
+    let function = match &*name {
+        "string_to_array" => &functions::STRING_TO_ARRAY,
+        "regexp_match" => &functions::REGEXP_MATCH,
+        "regexp_split_to_array" => functions::named("regexp_split_to_json"),
+        _ => return None,
+    };
+    Some((function, arguments))
+}
+
+/// Converts an array as a cast to TEXT does, and returns any other value unchanged.
+pub(super) fn array_as_text(value: TypedNode) -> TypedNode {
+    match value.ty {
+        Ty::Array(element) => call(Op::ToText, element, vec![value]),
+        _ => value,
     }
 }
 
@@ -316,7 +470,7 @@ fn call(operation: Op, element: DataType, arguments: Vec<TypedNode>) -> TypedNod
     })
 }
 
-/// Returns the possible results of COALESCE, or of a searched CASE with ELSE.
+/// Returns the possible results of COALESCE, or of a searched CASE.
 fn choices(ast: &E) -> Option<Vec<&E>> {
     match ast {
         E::Function(function) => {
@@ -325,13 +479,13 @@ fn choices(ast: &E) -> Option<Vec<&E>> {
         E::Case {
             operand: None,
             conditions,
-            else_result: Some(last),
+            else_result,
             ..
         } => Some(
             conditions
                 .iter()
                 .map(|when| &when.result)
-                .chain([&**last])
+                .chain(else_result.as_deref())
                 .collect(),
         ),
         _ => None,
@@ -341,6 +495,6 @@ fn choices(ast: &E) -> Option<Vec<&E>> {
 fn is_untyped(ast: &E) -> bool {
     match without_parentheses(ast) {
         E::Value(own) if matches!(own.value, ast::Value::Null | ast::Value::Placeholder(_)) => true,
-        other => matches!(other, E::Array(_)) || string_literal(other).is_some(),
+        other => string_literal(other).is_some(),
     }
 }

@@ -208,6 +208,7 @@ impl Binder<'_> {
             Function::CurrentUser => Some(Value::Text(self.user.as_str().to_owned())),
             Function::Now => Some(Value::Timestamp(now()?.0)),
             Function::CurrentDate => Some(date_of(now()?)?),
+            Function::RoutineResult => now().map(|_| None)?,
             _ if function.is_volatile() => return Err(needs_planner(self.ast)),
             _ => None,
         };

@@ -1,6 +1,7 @@
 //! Compiles function calls, including those that SQL writes with keywords, such as `EXTRACT(year FROM day)`.
 
 use kalam_functions::result_types::is_integer;
+use kalam_functions::routine_results;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, BinaryOperator};
@@ -42,6 +43,9 @@ impl Compiler<'_> {
             let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
             return self.arithmetic(operator, [left, right], ast);
         }
+        if let Some(compiled) = self.level_17_call(&name, &arguments, ast) {
+            return self.use_level_17(ast).and(compiled);
+        }
         match built_in.or_else(|| Function::find_extended(&name, arguments.len())) {
             Some(function) if function.accepts_argument_count(arguments.len()) => {
                 self.call(function, &arguments, ast)
@@ -60,6 +64,30 @@ impl Compiler<'_> {
         }
     }
 
+    /// Compiles the calls that stand for a cast or for a function of the row evaluator since cluster level 17.
+    fn level_17_call(
+        &mut self,
+        name: &str,
+        arguments: &[&ast::Expr],
+        ast: &ast::Expr,
+    ) -> Option<Result<TypedNode, Error>> {
+        let cast = |value, target| cast_to(value, target, OnFailure::Error, ast);
+        Some(match (name, arguments) {
+            ("float8", [number]) => self.expr(number).and_then(|number| {
+                self.origin = Origin::Declared;
+                cast(number, DataType::Double)
+            }),
+            ("current_time", []) => {
+                (self.call(Function::Now, &[], ast)).and_then(|now| cast(now, DataType::Time))
+            }
+            ("random", []) => self.call(Function::Random, &[], ast),
+            (routine_results::LOOKUP, [_, _]) if !self.is_stored() => {
+                self.call(Function::RoutineResult, arguments, ast)
+            }
+            _ => return None,
+        })
+    }
+
     /// Compiles special syntax that stands for a function call.
     pub(super) fn special_call(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let (name, arguments) = plain_call(ast).ok_or_else(|| needs_planner(ast))?;
@@ -74,7 +102,19 @@ impl Compiler<'_> {
         arguments: &[&ast::Expr],
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let (arguments, holds_json) = self.operands_noting_json(arguments, Purpose::ExactResult)?;
+        let purpose = match function {
+            Function::Concat => Purpose::Text,
+            _ if function.common_type().is_some() => Purpose::Choice,
+            _ => Purpose::ExactResult,
+        };
+        let (arguments, holds_json) = self.operands_noting_json(arguments, purpose)?;
+        if arguments.iter().any(TypedNode::is_interval)
+            && let Some(choice) = functions::INTERVAL_CHOICES
+                .iter()
+                .find(|own| Function::find(own.name()) == Some(function))
+        {
+            return self.shared(choice, arguments, ast);
+        }
         self.uses.volatile |= function.is_volatile();
         self.uses.user |= function == Function::CurrentUser;
         if function == Function::Now {
@@ -130,8 +170,8 @@ impl Compiler<'_> {
             arguments.push(value);
         }
         if let ("round" | "trunc", [number, ..]) = (function.name(), written) {
-            let is_exact =
-                as_written_decimal(&mut arguments[0], number) || self.origin != Origin::Declared;
+            let is_exact = as_written_decimal(&mut arguments[0], number)
+                || !matches!(self.origin, Origin::Declared | Origin::Unconstrained);
             if is_exact && written.len() == 1 {
                 // With a number of places, ties are rounded away from zero.
                 arguments.push(constant(Value::BigInt(0)));
@@ -160,6 +200,9 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         self.uses.extended = true;
+        if function.needs_level_17() || has_level_17_arguments(function, &arguments) {
+            self.use_level_17(ast)?;
+        }
         if function.is_revised() && !self.use_revised_rules() {
             return Err(needs_planner(ast));
         }
@@ -169,6 +212,13 @@ impl Compiler<'_> {
             }
         }
         if matches!(function.name(), "concat" | "concat_ws") {
+            for bytes in arguments
+                .iter_mut()
+                .filter(|own| own.ty == Ty::Known(DataType::Bytes))
+            {
+                self.use_level_17(ast)?;
+                *bytes = cast_to(bytes.clone(), DataType::Text, OnFailure::Error, ast)?;
+            }
             self.keep_decimal_points(&mut arguments, ast)?;
         }
         if !function.is_portable() {
@@ -182,6 +232,7 @@ impl Compiler<'_> {
             _ => false,
         };
         let mut call = SharedCall::new(function);
+        call.is_frozen = self.is_stored() && !has_level_17_arguments(function, &arguments);
         if depends_on_rules && !self.use_revised_rules() {
             call.rules = ExpressionRules::Original;
         }
@@ -196,17 +247,21 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         match (function.parameter(index), ast) {
-            (Some(kind), _)
-                if (kind == Kind::Path
-                    || (kind == Kind::Any && function.name().contains("json")))
-                    && self.element_of(ast).is_some() =>
-            {
-                self.any_operand(ast).map(array_as_json)
-            }
             (Some(Kind::Path), ast::Expr::Array(list)) => {
                 let items = list.elem.iter().map(|item| self.expr(item));
                 let items = items.collect::<Result<_, _>>()?;
                 self.shared(named("json_build_array"), items, ast)
+            }
+            (Some(kind), _)
+                if (kind == Kind::Path
+                    || (kind == Kind::Any && function.name().contains("json")))
+                    && self.elements_of(ast).is_some() =>
+            {
+                self.any_operand(ast).map(array_as_json)
+            }
+            (Some(Kind::Printable), _) => self.printed(ast),
+            (Some(Kind::Any), _) if function.name() == "format" && !self.is_stored() => {
+                self.printed(ast)
             }
             (Some(Kind::Any), ast::Expr::Identifier(name)) if function.takes_rows() => {
                 match self.whole_row(name) {
@@ -222,7 +277,9 @@ impl Compiler<'_> {
             {
                 self.shared_call(named("bytea"), &[ast], ast)
             }
-            (Some(Kind::Any), _) => self.operand_keeping_json(ast),
+            (Some(Kind::Any), _) if function.name() != "date_trunc" => {
+                self.operand_keeping_json(ast)
+            }
             _ => self.operand(ast),
         }
     }
@@ -241,4 +298,28 @@ fn as_written_decimal(number: &mut TypedNode, ast: &ast::Expr) -> bool {
         _ => return false,
     }
     true
+}
+
+/// Returns whether a server below cluster level 17 has the function, but not for these arguments.
+fn has_level_17_arguments(function: &functions::Function, arguments: &[TypedNode]) -> bool {
+    fn text(argument: &TypedNode) -> Option<&str> {
+        match &argument.node {
+            Node::Constant(Value::Text(text)) => Some(text),
+            _ => None,
+        }
+    }
+    match (function.name(), arguments) {
+        ("bit_length" | "substr", [value, ..]) => value.ty == Ty::Known(DataType::Bytes),
+        ("make_time", [_, _, seconds]) => !seconds.ty.known().is_none_or(is_integer),
+        ("date_trunc", [_, value]) => value.is_interval(),
+        ("date_part", [field, value]) => {
+            value.is_interval()
+                && text(field).is_some_and(|name| name.to_ascii_lowercase().contains("quarter"))
+        }
+        ("encode" | "decode", [_, format]) => text(format) == Some("escape"),
+        (_, [_, pattern, ..]) if function.takes_pattern() => {
+            text(pattern).is_some_and(|text| text.replace(r"\\", "").contains(r"\y"))
+        }
+        _ => false,
+    }
 }

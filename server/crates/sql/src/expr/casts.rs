@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::functions::casts::TO_DECIMAL;
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
-use crate::functions::syntax::string_literal;
+use crate::functions::syntax::{rewritten_call, string_literal};
 use crate::type_names::{column_type, is_unconstrained_decimal, is_unsized_vector};
 use crate::vector_distance::parse_vector;
 
@@ -51,8 +51,15 @@ impl Compiler<'_> {
                 None => self.expr(inner),
             };
         }
+        if rewritten_call(ast).is_some() {
+            self.use_level_17(ast)?;
+            return self.special_call(ast);
+        }
         let mut target = self.cast_target(data_type, ast)?;
-        let mut input = self.expr(inner)?;
+        let mut input = match target {
+            DataType::Text => self.printed(inner)?,
+            _ => self.expr(inner)?,
+        };
         if *data_type == ast::DataType::Bytea
             && is_strict
             && may_have_escapes(&input)
@@ -75,7 +82,7 @@ impl Compiler<'_> {
         }
         if is_integer(target)
             && input.ty == Ty::Known(DataType::Double)
-            && self.origin != Origin::Declared
+            && self.origin < Origin::Declared
         {
             input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
         }

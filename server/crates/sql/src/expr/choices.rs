@@ -42,7 +42,7 @@ impl Compiler<'_> {
             .chain(otherwise)
             .collect();
         let (mut results, holds_json) =
-            self.operands_noting_json(&result_exprs, Purpose::ExactResult)?;
+            self.operands_noting_json(&result_exprs, Purpose::Choice)?;
         results.resize_with(conditions.len() + 1, || constant(Value::Null));
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,

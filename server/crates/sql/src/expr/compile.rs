@@ -121,6 +121,12 @@ impl<'a> Compiler<'a> {
         !matches!(self.stored_rules, Some(ExpressionRules::Original))
     }
 
+    /// Notes a form that needs cluster level 17. The original rules reject it.
+    pub(super) fn use_level_17(&mut self, ast: &ast::Expr) -> Result<(), Error> {
+        self.uses.level_17 = true;
+        require(self.use_revised_rules(), ast)
+    }
+
     pub(super) const fn is_stored(&self) -> bool {
         self.stored_rules.is_some()
     }
@@ -142,7 +148,7 @@ impl<'a> Compiler<'a> {
             Ty::Known(DataType::Text) if self.holds_json(root, ast) => SqlType::JsonText,
             Ty::Known(decimal @ DataType::Decimal { .. }) => match self.uses.declared_decimals {
                 0 => SqlType::Stored(decimal, Origin::Plain),
-                _ => SqlType::Stored(decimal, Origin::Declared),
+                _ => SqlType::Stored(decimal, self.origin.max(Origin::Declared)),
             },
             Ty::Known(data_type) => SqlType::Stored(data_type, self.origin),
             Ty::Array(DataType::Text) => SqlType::Array(DataType::Text, self.element_enum(ast)),
@@ -157,17 +163,13 @@ impl<'a> Compiler<'a> {
         if let ast::Expr::Array(list) = ast
             && allows_array
         {
-            return self.assigned_array(&list.elem, ast);
+            return self.list(&list.elem, ast);
         }
         let root = match self.any_operand(ast)? {
             // The planner returns a choice between UUIDs as TEXT.
             root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
             root if !root.is_interval() || matches!(ast, ast::Expr::Function(_)) => root,
-            // The planner carries the hours of a sum of timestamp differences into its days.
-            root if self.is_stored() || root.contains(&adds_intervals) => {
-                return Err(needs_planner(ast));
-            }
-            root => root,
+            root => self.use_level_17(ast).map(|()| root)?,
         };
         if self.times_without_seconds > 0 {
             // Casting such a literal to a timestamp is an extended function. Those that are still strings were not cast.
@@ -216,6 +218,7 @@ impl<'a> Compiler<'a> {
         let origin = match resolved {
             Some(operand) => operand.sql_type.origin(),
             None if matches!(ast, ast::Expr::Nested(_)) => self.origin,
+            None if self.is_unconstrained(&compiled, ast) => Origin::Unconstrained,
             None => self.origin.of_result(&compiled, ast),
         };
         self.origin = origin.max(earlier_origin);
@@ -242,7 +245,8 @@ impl<'a> Compiler<'a> {
 
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
-        if row_comparison::is_comparison(ast) && !self.is_stored() {
+        if row_comparison::is_comparison(ast) {
+            self.use_level_17(ast)?;
             return self.expr(&row_comparison::expanded(ast)?);
         }
         if let Some(compiled) = self.array_expr(ast) {
@@ -324,10 +328,6 @@ impl ResolvedOperand {
             _ => Ok(self.value.clone()),
         }
     }
-}
-
-fn adds_intervals(node: &Node) -> bool {
-    matches!(node, Node::Shared(call) if matches!(call.function.name(), "add_interval" | "subtract_interval"))
 }
 
 pub(super) const fn has_text_form(data_type: DataType) -> bool {

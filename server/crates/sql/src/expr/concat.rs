@@ -9,6 +9,7 @@ use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
 use super::json_operands::JSON;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
+use crate::functions::operators;
 use crate::scalar_functions::simple_call;
 
 impl Compiler<'_> {
@@ -18,9 +19,15 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let first = self.expr(left)?;
+        let first = self.printed(left)?;
         let first_holds_json = self.holds_json(&first, left);
-        let mut operands = [first, self.expr(right)?];
+        let mut operands = [first, self.printed(right)?];
+        let [left_type, right_type] = operands.each_ref().map(TypedNode::argument_type);
+        if let Some(function) =
+            operators::binary(&ast::BinaryOperator::StringConcat, left_type, right_type)
+        {
+            return self.shared(function, operands.into(), ast);
+        }
         let mut holds_json = [first_holds_json, self.holds_json(&operands[1], right)];
         // COALESCE returns TEXT, but `coalesce(settings, '{}') || …` is the usual way to extend a nullable column.
         let extends_column = self.is_json_column_with_default(left);

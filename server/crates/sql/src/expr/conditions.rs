@@ -4,9 +4,8 @@ use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, constant, fold, needs_planner, require};
-use super::literal;
 use super::operand_types::{Purpose, comparable_pair, unify_compared};
-use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode};
+use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode, literal};
 use crate::error::Error;
 use crate::functions::named;
 use crate::functions::operators::{INTERVAL_LENGTH, MATCHES};
@@ -172,10 +171,10 @@ impl Compiler<'_> {
     }
 
     fn is_null(&mut self, inner: &ast::Expr) -> Result<TypedNode, Error> {
-        let input = match self.is_stored() {
-            true => self.expr(inner)?,
-            false => self.operand(inner)?,
-        };
+        let input = self.operand(inner)?;
+        if input.is_interval() {
+            self.use_level_17(inner)?;
+        }
         Ok(boolean(Node::IsNull(Box::new(input))))
     }
 

@@ -147,7 +147,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    fn typed_columns(&self) -> &[ColumnDef] {
+    pub(super) fn typed_columns(&self) -> &[ColumnDef] {
         match self.scope {
             ColumnScope::Table { table, .. } | ColumnScope::TableAndExcluded { table, .. } => {
                 &table.columns

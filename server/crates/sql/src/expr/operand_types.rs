@@ -11,6 +11,7 @@ use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal
 use super::literal::{self, DecimalRecovery};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
+use crate::functions::operators::{INTERVAL_LENGTH, TO_INTERVAL};
 
 pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
 
@@ -18,8 +19,12 @@ pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Comparison,
-    /// `+`, `-`, `*`, and expressions that return one of their operands, such as CASE.
+    /// `+`, `-`, `*` and most functions.
     ExactResult,
+    /// An expression that returns one of its operands, such as CASE.
+    Choice,
+    /// A conversion to strings.
+    Text,
     /// `/` and `%`.
     Division,
 }
@@ -44,15 +49,55 @@ impl Compiler<'_> {
         let declared_before = self.uses.declared_decimals;
         let (mut operands, mut holds_json) = (Vec::with_capacity(written.len()), Vec::new());
         for ast in written {
-            let operand = self.expr(ast)?;
+            let operand = match purpose {
+                Purpose::Comparison | Purpose::Choice => self.operand(ast)?,
+                Purpose::Text => self.printed(ast)?,
+                Purpose::ExactResult | Purpose::Division => self.expr(ast)?,
+            };
             holds_json.push(self.holds_json(&operand, ast));
             operands.push(operand);
+        }
+        if operands.iter().any(TypedNode::is_interval) {
+            self.use_level_17(written[0])?;
+            let convert = if purpose == Purpose::Comparison {
+                &INTERVAL_LENGTH
+            } else {
+                &TO_INTERVAL
+            };
+            let converted = operands
+                .into_iter()
+                .map(|operand| self.shared(convert, vec![operand], written[0]));
+            return Ok((converted.collect::<Result<_, _>>()?, holds_json));
+        }
+        if purpose == Purpose::Choice {
+            self.dates_to_timestamps(&mut operands, written)?;
         }
         self.align_constants(&mut operands, written, purpose, declared_before)?;
         if purpose == Purpose::Comparison {
             self.compare_json_by_value(&mut operands, &holds_json, written)?;
         }
         Ok((operands, holds_json))
+    }
+
+    /// Converts the dates among the operands of a choice, if another operand is a timestamp.
+    fn dates_to_timestamps(
+        &mut self,
+        operands: &mut [TypedNode],
+        written: &[&ast::Expr],
+    ) -> Result<(), Error> {
+        if operands
+            .iter()
+            .any(|own| matches!(own.ty, Ty::Known(DataType::Timestamp | DataType::DateTime)))
+        {
+            for (operand, ast) in operands.iter_mut().zip(written) {
+                if operand.ty == Ty::Known(DataType::Date) {
+                    self.use_level_17(ast)?;
+                    *operand =
+                        cast_to(operand.clone(), DataType::Timestamp, OnFailure::Error, ast)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Applies the rule of [`operands`](Self::operands) to compiled operands. `declared_before` is the number of

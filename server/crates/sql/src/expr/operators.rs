@@ -40,7 +40,10 @@ impl Compiler<'_> {
                         .map(|number| self.number(number))
                         .ok_or_else(|| needs_planner(ast));
                 }
-                let input = self.expr(inner)?;
+                let input = self.operand(inner)?;
+                if input.is_interval() && op == UnaryOperator::Minus {
+                    return self.shared(&functions::operators::NEGATE_INTERVAL, vec![input], ast);
+                }
                 let numeric = input.ty.known().is_none_or(is_numeric);
                 match sign {
                     _ if !numeric => Err(needs_planner(ast)),

@@ -29,6 +29,7 @@ pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
     pub(super) rules: ExpressionRules,
+    pub(super) is_frozen: bool,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,
@@ -59,6 +60,7 @@ impl PartialEq for SharedCall {
     fn eq(&self, other: &Self) -> bool {
         self.function == other.function
             && self.rules == other.rules
+            && self.is_frozen == other.is_frozen
             && self.arguments == other.arguments
     }
 }
@@ -70,6 +72,7 @@ impl SharedCall {
             function,
             arguments: Vec::new(),
             rules: ExpressionRules::Revised,
+            is_frozen: false,
             result: Type::Unknown,
             patterns: Arc::default(),
         }
@@ -187,6 +190,7 @@ impl SharedCall {
             budget,
             patterns: &self.patterns,
             rules: self.rules,
+            is_frozen: self.is_frozen,
         };
         let datum = self.function.evaluate(&datums, result, resources)?;
         let value = datum.into_value(result)?;

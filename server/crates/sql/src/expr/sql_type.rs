@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_functions::library::operators::{INTERVAL_LENGTH, INTERVAL_TEXT};
 use kalam_link_core::DataType;
-use kalam_model::{DeclaredType, EnumType};
+use kalam_model::{DeclaredType, EnumType, TypeSynonym};
 use sqlparser::ast;
 
 use super::compile::cast_to;
@@ -41,6 +41,9 @@ impl SqlType {
             }
             Some(DeclaredType::Enum(of)) => Self::Enum(Arc::clone(of)),
             Some(DeclaredType::Char) => Self::Char,
+            Some(DeclaredType::Synonym(TypeSynonym::Numeric)) => {
+                Self::computed(data_type, Origin::Unconstrained)
+            }
             _ => Self::computed(data_type.value_type(), Origin::Declared),
         }
     }

@@ -79,10 +79,10 @@ fn literals_have_the_types_of_datafusion() {
     check_needs_planner(&[
         "9223372036854775808 + 1",
         "1 = 9223372036854775808",
-        "INTERVAL '1 day' + INTERVAL '1 hour'",
+        "INTERVAL '1 day' + 1",
         "DATE '2024-1-5'",
         "TIMESTAMP '2024-01-01 00:00:00.123456789'",
-        "random()",
+        "current_schema()",
         "(SELECT 1)",
     ]);
 }
@@ -233,7 +233,7 @@ fn concatenation_returns_text() {
         ("'t' || flag", text("ttrue")),
         ("CONCAT('a', NULL, 2, TRUE)", text("a2true")),
     ]);
-    check_needs_planner(&["1 || 2", "data || 'a'", "vector || 'a'", "CONCAT(data)"]);
+    check_needs_planner(&["1 || 2", "data || 'a'", "vector || 'a'", "CONCAT(vector)"]);
 }
 
 #[test]

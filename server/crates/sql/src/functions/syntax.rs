@@ -31,6 +31,30 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
             shorthand: false,
             ..
         } if is_string(pattern) => Some(("substring_match", borrowed([&**expr, &**pattern]))),
+        Expr::Cast {
+            expr,
+            data_type:
+                ast::DataType::Varchar(Some(length))
+                | ast::DataType::CharVarying(Some(length))
+                | ast::DataType::CharacterVarying(Some(length)),
+            ..
+        } => {
+            let length = match length {
+                ast::CharacterLength::IntegerLength { length, .. } => *length,
+                ast::CharacterLength::Max => i32::MAX.unsigned_abs().into(),
+            };
+            let text = Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr: expr.clone(),
+                data_type: ast::DataType::Text,
+                array: false,
+                format: None,
+            };
+            Some((
+                "left",
+                vec![Cow::Owned(text), Cow::Owned(number(&length.to_string()))],
+            ))
+        }
         Expr::Function(function) => match simple_call(function) {
             Some((name, arguments)) if name == "age" && arguments.len() == 1 => {
                 let today = crate::call(Ident::new("current_date").into(), Vec::new());

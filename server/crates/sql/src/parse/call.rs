@@ -24,6 +24,16 @@ pub struct Call {
     pub text: String,
 }
 
+impl Call {
+    #[must_use]
+    pub fn select(query: &Query) -> Self {
+        Self {
+            form: CallForm::Select,
+            text: canonical_query(query),
+        }
+    }
+}
+
 /// The keyword of a [`Call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallForm {
@@ -54,6 +64,14 @@ pub fn parse_unchecked(text: &str) -> Result<ast::Statement, Error> {
     super::dml::read_returning_after_limit(&mut input, &mut statement)?;
     input.expect_end()?;
     Ok(statement)
+}
+
+/// Like [`parse_unchecked`], for a query.
+pub fn parse_unchecked_query(text: &str) -> Result<Box<Query>, Error> {
+    match parse_unchecked(text)? {
+        ast::Statement::Query(query) => Ok(query),
+        _ => Err(Error::invalid("expected a query")),
+    }
 }
 
 /// Parses the type of a variable.
@@ -130,12 +148,9 @@ fn language(input: &mut TokenReader<'_>) -> Result<(), Error> {
 
 /// Returns the query as a [`Call`] if it calls a function that is not built in.
 pub(super) fn of_query(query: &Query) -> Option<Statement> {
-    walk::visit(query, &mut CallFinder).is_break().then(|| {
-        Statement::Call(Call {
-            form: CallForm::Select,
-            text: canonical_query(query),
-        })
-    })
+    walk::visit(query, &mut CallFinder)
+        .is_break()
+        .then(|| Statement::Call(Call::select(query)))
 }
 
 /// A visitor that stops at the first call of a routine.
@@ -159,7 +174,12 @@ impl Visitor for CallFinder {
                 name,
                 args: Some(_),
                 ..
-            } if routine_name(name).is_some() => ControlFlow::Break(()),
+            }
+            | TableFactor::Function { name, .. }
+                if routine_name(name).is_some() =>
+            {
+                ControlFlow::Break(())
+            }
             _ => ControlFlow::Continue(()),
         }
     }

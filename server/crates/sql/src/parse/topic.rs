@@ -13,6 +13,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, compile_stored};
+use crate::extended_functions::check_frozen_condition;
 use crate::parse::option_list::{self, HOURS_MAX};
 use crate::parse::{canonical, check_round_trip, parse_expr_with};
 use crate::predicate::Predicate;
@@ -171,6 +172,9 @@ pub fn bind_condition(
 ) -> Result<Predicate, Error> {
     let ast = parse_expr_with(condition, rules)?;
     let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None }, rules);
+    if let Ok(compiled) = &compiled {
+        check_frozen_condition(compiled, &ast)?;
+    }
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
         return Err(Error::unsupported_with_hint(
             format!("{function}() in the WHERE clause of a source"),

@@ -33,7 +33,13 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
             ExpressionRules::Revised => OTHER,
         },
         _ if rules.is_original() => return None,
-        T::StringConcat | T::Pipe | T::Ampersand | T::Sharp | T::ShiftLeft | T::ShiftRight => OTHER,
+        T::CaretAt
+        | T::StringConcat
+        | T::Pipe
+        | T::Ampersand
+        | T::Sharp
+        | T::ShiftLeft
+        | T::ShiftRight => OTHER,
         T::Spaceship
         | T::Tilde
         | T::TildeAsterisk
@@ -49,7 +55,7 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
     })
 }
 
-/// Returns the precedence of the prefix operators `|/` and `||/`.
+/// Returns the precedence of the prefix operators `|/`, `||/` and `@`.
 pub(super) const fn of_root(rules: ExpressionRules) -> u8 {
     match rules {
         ExpressionRules::Original => TEST,

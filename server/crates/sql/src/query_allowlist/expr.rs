@@ -2,9 +2,9 @@
 
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::{
-    AccessExpr, Array, CastKind, CeilFloorKind, CharacterLength, DataType, Expr, Function,
-    FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
-    Ident, Interval, TypedString, Value, WindowFrame, WindowSpec, WindowType,
+    AccessExpr, Array, CastKind, CeilFloorKind, DataType, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident,
+    Interval, TypedString, Value, WindowFrame, WindowSpec, WindowType,
 };
 
 use super::{check_order_list, reject_if, single_part};
@@ -200,15 +200,10 @@ fn check_cast(data_type: &DataType) -> Result<(), Error> {
                 "write the unit in the string: '3 days'::INTERVAL",
             ))
         }
-        DataType::Varchar(Some(length))
-        | DataType::Char(Some(length))
-        | DataType::Character(Some(length))
-        | DataType::CharVarying(Some(length))
-        | DataType::CharacterVarying(Some(length)) => {
-            let (CharacterLength::IntegerLength { .. } | CharacterLength::Max) = length;
+        DataType::Char(Some(_)) | DataType::Character(Some(_)) => {
             Err(Error::unsupported_with_hint(
                 format!("a cast to {data_type}"),
-                "cast to TEXT and truncate with left(text, n)",
+                "cast to VARCHAR(n), or pad with rpad(text, n)",
             ))
         }
         _ => Ok(()),

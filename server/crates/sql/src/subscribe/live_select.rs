@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow;
 
+use kalam_functions::routine_results;
 use kalam_link_core::message::SubscribeOptions;
 use kalam_link_core::statements::{line_and_column, split};
 use sqlparser::ast::{self, Expr, SetExpr, TableFactor, Visitor};
@@ -109,6 +110,12 @@ impl Visitor for DeterminismCheck {
             return ControlFlow::Continue(());
         };
         let name = last_name(&function.name).to_ascii_lowercase();
+        if name == routine_results::LOOKUP {
+            return ControlFlow::Break(Error::unsupported_with_hint(
+                "a stored function in a subscription",
+                "write its expression in the query",
+            ));
+        }
         let has_one_argument = || simple_call(function).is_some_and(|call| call.1.len() == 1);
         if CLOCK_FUNCTIONS.contains(&name.as_str())
             || volatile_function(&name).is_some()

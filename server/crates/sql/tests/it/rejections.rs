@@ -254,7 +254,7 @@ fn clauses_of_queries() {
         "TABLE t",
         "FROM t SELECT a",
         "SELECT a FROM t WHERE b ==",
-        "SELECT CAST(a AS VARCHAR(5)) FROM t",
+        "SELECT CAST(a AS CHAR(5)) FROM t",
         "SELECT SAFE_CAST(a AS INT) FROM t",
         "SELECT CONVERT(INT, a) FROM t",
         "SELECT a COLLATE x FROM t",

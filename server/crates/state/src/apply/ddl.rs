@@ -218,6 +218,9 @@ impl Applier {
         if !view.bindings.is_empty() {
             batch.use_format(5)?;
         }
+        if view.written.is_some() {
+            batch.use_format(20)?;
+        }
         system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
         Ok(ApplyResult::Done)
@@ -311,6 +314,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     }
     if table.has_char_column() {
         batch.use_format(18)?;
+    }
+    if kalam_sql::table_needs_level_17(table) {
+        batch.use_format(20)?;
     }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);

@@ -95,7 +95,12 @@ pub(crate) fn resolve_call(
 /// Returns whether DataFusion's version of the function rejects these arguments, or differs from PostgreSQL for them.
 fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
     let text = |index: usize| call.args.get(index)?.as_literal()?.try_as_str()?;
-    let is_interval = |value: &Expr| matches!(value.get_type(schema), Ok(ArrowType::Interval(_)));
+    let is_interval = |value: &Expr| {
+        matches!(
+            value.get_type(schema),
+            Ok(ArrowType::Interval(_) | ArrowType::Duration(_))
+        )
+    };
     let may_be_blank =
         |index: usize| index < call.args.len() && text(index).is_none_or(str::is_empty);
     match call.name() {
@@ -106,10 +111,17 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
         "regexp_count" | "regexp_instr" => {
             call.args.get(2).is_some_and(|start| *start != lit(1_i64))
         }
-        // Its years have 360 days.
-        "date_part" if text(0).is_some_and(|field| field.eq_ignore_ascii_case("epoch")) => {
+        // Its years have 360 days, and its intervals have no quarters.
+        "date_part"
+            if text(0).is_some_and(|field| {
+                ["epoch", "quarter"]
+                    .iter()
+                    .any(|own| field.eq_ignore_ascii_case(own))
+            }) =>
+        {
             call.args.iter().any(is_interval)
         }
+        "date_trunc" => call.args.iter().any(is_interval),
         "to_date" | "to_timestamp" => text(1).is_some_and(|pattern| !pattern.contains('%')),
         "date_part" => text(0).is_some_and(|field| {
             let field = field.trim_matches(['\'', '"']).to_ascii_lowercase();
@@ -229,6 +241,7 @@ impl SharedFunction {
             }
             let budget = ScanBudget::new(ScanBudget::LARGE);
             let resources = Resources {
+                is_frozen: false,
                 budget: &budget,
                 patterns: &patterns,
                 rules: ExpressionRules::Revised,

@@ -168,6 +168,36 @@ pub(super) fn name_json_keys(query: &mut Query) {
     }
 }
 
+/// Returns the query with PostgreSQL's names for the unnamed columns of its subqueries and CTEs, as in
+/// `SELECT count FROM (SELECT count(*) …)`. It is meant for a query that names a missing column, because these names would
+/// change the result columns of a query that works without them.
+#[must_use]
+pub fn with_implied_names(query: &Query) -> Query {
+    struct Names;
+
+    impl VisitorMut for Names {
+        type Break = ();
+
+        fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+            if let TableFactor::Derived { subquery, .. } = factor {
+                name_as_postgres(&mut subquery.body);
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+            for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+                name_as_postgres(&mut cte.query.body);
+            }
+            ControlFlow::Continue(())
+        }
+    }
+
+    let mut named = query.clone();
+    let _ = walk::visit_mut(&mut named, &mut Names);
+    named
+}
+
 /// Skips the columns whose names would not be unique, which DataFusion rejects.
 fn name_as_postgres(body: &mut SetExpr) {
     let Some(select) = first_select(body) else {

@@ -17,7 +17,7 @@ use kalam_sql::functions;
 use kalam_sql::functions::is_fractional_in_postgres;
 use kalam_store::arrow_types::arrow_type;
 
-use super::common_types::{CoercionContext, unify};
+use super::common_types::{CoercionContext, as_interval, unify};
 use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values};
@@ -140,6 +140,11 @@ impl<'a> ExprScope<'a> {
                         instant.cast(&arrow_type(DataType::DateTime));
                     }
                 }
+                if matches!(call.name(), "concat" | "concat_ws" | "format") {
+                    Operand::all(&mut call.args, &mut *parts)
+                        .iter_mut()
+                        .for_each(function_calls::print);
+                }
                 let is_json = |index: usize| parts[index].origin <= Origin::Json;
                 if let Some(shared) = resolve_call(call, is_json, &self.schema) {
                     return Ok(Some(shared));
@@ -201,6 +206,13 @@ impl<'a> ExprScope<'a> {
             Expr::Literal(..) => decimal_literal(expr)
                 .is_none_or(fits_double)
                 .then_some(Origin::Literal),
+            Expr::Cast(Cast { field, .. })
+                if field.name() == UNCONSTRAINED_DECIMAL
+                    && *field.data_type()
+                        == arrow_type(kalam_sql::unconstrained_decimal(None, None)) =>
+            {
+                Some(Origin::Unconstrained)
+            }
             Expr::Cast(_) | Expr::TryCast(_) if !is_implicit_cast(expr) => None,
             Expr::ScalarSubquery(subquery) => Some(self.origin_of(subquery)),
             Expr::ScalarFunction(call) if call.name() == "date_part" => Some(Origin::Extracted),
@@ -315,7 +327,7 @@ fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr
         return arithmetic(*own, sides);
     }
     match operator {
-        Operator::StringConcat => function_calls::format_timestamps_for_concat(sides),
+        Operator::StringConcat => function_calls::prepare_for_concat(sides),
         Operator::RegexMatch
         | Operator::RegexIMatch
         | Operator::RegexNotMatch
@@ -337,6 +349,15 @@ fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<
         {
             side.cast(&decimal_type(digits));
         }
+    }
+    // A sum of two differences would carry its hours into days.
+    if sides.iter().all(|side| {
+        matches!(
+            side.data_type(),
+            ArrowType::Duration(_) | ArrowType::Interval(_)
+        )
+    }) {
+        sides.iter_mut().for_each(as_interval);
     }
     let divides = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
     unify(

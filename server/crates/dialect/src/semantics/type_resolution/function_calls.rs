@@ -13,6 +13,8 @@ use datafusion::logical_expr::{
 };
 use kalam_link_core::Decimal;
 use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, with_exponent};
+use kalam_sql::functions::INTERVAL_CHOICES;
+use kalam_sql::functions::casts::{INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
@@ -26,6 +28,7 @@ use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::regexp_match::RegexpMatch;
 use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
+use crate::semantics::functions::shared;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
 use crate::semantics::functions::vector_distance::VectorDistance;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
@@ -64,8 +67,21 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         ("ceil", [number]) if number.is_decimal() => Some(call(DecimalRounding::Ceil, args)),
         ("floor", [number]) if number.is_decimal() => Some(call(DecimalRounding::Floor, args)),
         ("trunc", [number, ..]) if number.is_decimal() => truncated(function, args),
+        ("nullif", both)
+            if both.iter().all(|own| {
+                matches!(
+                    own.data_type(),
+                    ArrowType::Interval(_) | ArrowType::Duration(_)
+                )
+            }) =>
+        {
+            Some(shared::scalar_function(&INTERVAL_CHOICES[0]).call(take_arguments(args)))
+        }
         ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
-        ("regexp_match", [_, _] | [_, _, _]) => Some(call(RegexpMatch, args)),
+        ("regexp_match", [_, pattern] | [_, pattern, _]) => {
+            translate_anchors(pattern);
+            Some(call(RegexpMatch, args))
+        }
         ("date_trunc", [_, time]) if has_date(time) => Some(call(DateTrunc, args)),
         ("date_bin", [_, time] | [_, time, _]) if has_date(time) => Some(call(DateBin, args)),
         ("date_part", [part, time]) => extracted(function, part, time),
@@ -98,7 +114,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
     let is_declared = args.iter().any(Operand::is_declared_decimal);
     match (name, &mut *args) {
         ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
-        ("concat" | "concat_ws", _) => format_timestamps_for_concat(args),
+        ("concat" | "concat_ws", _) => prepare_for_concat(args),
         ("nvl2", [_, results @ ..]) => unify(results, CoercionContext::Choice)?,
         ("nvl", both) if both.iter().any(|arg| arg.data_type().is_string()) => {}
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
@@ -178,6 +194,9 @@ fn is_null(expr: &Expr) -> bool {
 
 /// Prepares the operand of an explicit cast.
 pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
+    if target.is_string() {
+        print(&mut input);
+    }
     if target.is_decimal()
         && let Some(number) = input.text().and_then(with_exponent)
     {
@@ -279,7 +298,21 @@ fn extracted(function: &ScalarUDF, part: &mut Operand<'_>, time: &mut Operand<'_
     Some(DecimalOperator(Arithmetic::Multiply).call(vec![micros, take(part.expr)]))
 }
 
-pub(super) fn format_timestamps_for_concat(parts: &mut [Operand<'_>]) {
+/// Converts an operand to a string, if Arrow would write it in another way than PostgreSQL.
+pub(super) fn print(operand: &mut Operand<'_>) {
+    as_interval(operand);
+    let function = match (operand.data_type(), operand.typed.origin) {
+        (ArrowType::Interval(_), _) => &INTERVAL_TO_TEXT,
+        (_, Origin::Unconstrained) => &NUMERIC_TO_TEXT,
+        _ => return,
+    };
+    operand.wrap(ArrowType::Utf8, |value| {
+        shared::scalar_function(function).call(vec![value])
+    });
+}
+
+pub(super) fn prepare_for_concat(parts: &mut [Operand<'_>]) {
+    parts.iter_mut().for_each(print);
     for part in parts
         .iter_mut()
         .filter(|part| matches!(part.data_type(), ArrowType::Timestamp(_, None)))
@@ -288,10 +321,13 @@ pub(super) fn format_timestamps_for_concat(parts: &mut [Operand<'_>]) {
     }
 }
 
-/// Lets a constant regular expression use `\Z`.
+/// Lets a constant regular expression use `\Z` and `\y`.
 pub(super) fn translate_anchors(pattern: &mut Operand<'_>) {
-    if let Some(text) = pattern.text().filter(|text| text.contains(r"\Z")) {
-        let translated = kalam_sql::functions::translate_end_anchors(text);
+    if let Some(text) = pattern
+        .text()
+        .filter(|text| text.contains(r"\Z") || text.contains(r"\y"))
+    {
+        let translated = kalam_sql::functions::translate_anchors(text);
         pattern.replace(ScalarValue::Utf8(Some(translated)));
     }
 }

@@ -4,7 +4,7 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, cast, lit};
 use kalam_link_core::Decimal;
-use kalam_sql::decimal_arithmetic::to_double;
+use kalam_sql::decimal_arithmetic::{DECIMAL_SCALE_DEFAULT, to_double};
 
 use crate::semantics::functions::decimal_arithmetic::decimal_of;
 
@@ -30,6 +30,8 @@ pub(super) enum Origin {
     /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.
     #[default]
     Declared,
+    /// A NUMERIC without a precision, or a decimal that is computed from one. Its scale is not a part of its value.
+    Unconstrained,
     /// A TIMESTAMP that denotes an instant, as NOW() does.
     Instant,
 }
@@ -48,6 +50,12 @@ impl TypeInfo {
     pub fn new(data_type: ArrowType, operand_origin: Origin) -> Self {
         let origin = match (&data_type, operand_origin) {
             (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,
+            (ArrowType::Decimal128(_, scale), Origin::Unconstrained)
+                if scale.unsigned_abs() >= DECIMAL_SCALE_DEFAULT =>
+            {
+                Origin::Unconstrained
+            }
+            (_, Origin::Unconstrained) => return Self::new(data_type, Origin::Declared),
             (ArrowType::Decimal128(..), _) => Origin::Declared,
             (own, Origin::Extracted) if own.is_integer() => Origin::Extracted,
             (ArrowType::Int64 | ArrowType::UInt64, Origin::BigInt | Origin::Declared) => {
@@ -90,7 +98,7 @@ impl<'a> Operand<'a> {
     }
 
     pub fn is_declared_decimal(&self) -> bool {
-        self.is_decimal() && self.typed.origin == Origin::Declared
+        self.is_decimal() && self.typed.origin >= Origin::Declared
     }
 
     pub fn text(&self) -> Option<&str> {

@@ -137,6 +137,7 @@ impl LogGenerator {
         Command::Meta(match self.random.below(4) {
             0 => MetaCommand::PutView {
                 view: ViewDef {
+                    written: None,
                     bindings: Vec::new(),
                     id,
                     columns: Vec::new(),

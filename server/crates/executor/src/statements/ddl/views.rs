@@ -7,7 +7,7 @@ mod wildcard_expansion;
 use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, TableId, ViewDef};
+use kalam_model::{Action, TableId, ViewDef, WrittenQuery};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::names::{table_lookup, visibility};
@@ -52,7 +52,9 @@ pub(crate) async fn create(
     if !env.params.is_empty() {
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
-    let mut query = statement.query.clone();
+    let mut bound = statement.query.clone();
+    let calls = kalam_routines::compile::bind_view_calls(&catalog, &id.namespace, &mut bound)?;
+    let mut query = kalam_sql::parse_query(&kalam_sql::canonical_query(&bound))?;
     let needs_expansion = |query: &Query| {
         let named = visibility::named_relations(query, &id.namespace);
         !statement.columns.is_empty() || named.iter().any(|id| catalog.view(id).is_some())
@@ -79,6 +81,10 @@ pub(crate) async fn create(
         id,
         columns: statement.columns.clone(),
         query: text,
+        written: (!calls.is_empty()).then(|| WrittenQuery {
+            sql: kalam_sql::canonical_query(&statement.query),
+            calls,
+        }),
         owner: env.caller.user.clone(),
         created_at: env.now,
     };

@@ -8,7 +8,9 @@ use kalam_model::{DataType, DeclaredType};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
-use kalam_sql::{ParameterType, cast_type, metric_of_function, metric_of_operator, walk};
+use kalam_sql::{
+    ParameterType, cast_type, metric_of_function, metric_of_operator, parameter_index, walk,
+};
 use serde_json::Value as Json;
 
 /// The protocol has no dimension for a parameter.
@@ -60,7 +62,7 @@ impl ParameterTypes {
                 .collect(),
             Expr::Function(call) if name_of(call) == "coalesce" => arguments(call),
             _ => {
-                return index_of(expr)
+                return parameter_index(expr)
                     .into_iter()
                     .for_each(|index| self.set(index, data_type));
             }
@@ -76,7 +78,7 @@ impl ParameterTypes {
         query: &ast::Query,
     ) -> Result<(), Error> {
         let _ = walk::visit(query, self);
-        if self.read_syntax(query) {
+        if self.read_syntax(query) || self.read_compiled(env, query) {
             return Ok(());
         }
         let context = StatementEnv {
@@ -106,6 +108,23 @@ impl ParameterTypes {
         Ok(())
     }
 
+    /// Records the types that the compiler of direct reads has found, provided that it has found one for every parameter that
+    /// lacks a type. Returns whether it has.
+    fn read_compiled(&mut self, env: &StatementEnv<'_>, query: &ast::Query) -> bool {
+        let mut types = Self(self.0.clone());
+        for (index, found) in kalam_query::read::compiled_parameters(env, query) {
+            types.set(index, found);
+        }
+        let is_untyped = |expr: &Expr| {
+            parameter_index(expr).is_some_and(|index| types.0.get(index) == Some(&None))
+        };
+        let is_complete = !walk::any_expression(query, is_untyped);
+        if is_complete {
+            *self = types;
+        }
+        is_complete
+    }
+
     /// Records the types that casts, logical operators and functions require. Returns whether every parameter in the tree
     /// has a type.
     pub(super) fn read_syntax(&mut self, tree: &impl ast::Visit) -> bool {
@@ -115,7 +134,7 @@ impl ParameterTypes {
                 // As in PostgreSQL, the first use of a parameter determines its type.
                 Expr::Cast {
                     expr, data_type, ..
-                } if index_of(expr).is_some_and(|index| !untyped.contains(&index)) => {
+                } if parameter_index(expr).is_some_and(|index| !untyped.contains(&index)) => {
                     self.read_cast(expr, data_type)
                 }
                 Expr::BinaryOp { left, op, right } if metric_of_operator(op).is_some() => {
@@ -157,9 +176,9 @@ impl ParameterTypes {
                         .for_each(|count| self.expect(count, DataType::Int));
                 }
                 Expr::Function(call) => self.read_call(call),
-                _ => {
-                    untyped.extend(index_of(expr).filter(|index| self.0.get(*index) == Some(&None)))
-                }
+                _ => untyped.extend(
+                    parameter_index(expr).filter(|index| self.0.get(*index) == Some(&None)),
+                ),
             }
             ControlFlow::<()>::Continue(())
         });
@@ -167,7 +186,8 @@ impl ParameterTypes {
     }
 
     fn read_cast(&mut self, operand: &Expr, written: &ast::DataType) {
-        let Some(slot @ None) = index_of(operand).and_then(|index| self.0.get_mut(index)) else {
+        let Some(slot @ None) = parameter_index(operand).and_then(|index| self.0.get_mut(index))
+        else {
             return;
         };
         *slot = match written {
@@ -242,17 +262,6 @@ const fn takes_doubles(left: &Expr, op: &BinaryOperator, right: &Expr) -> bool {
             )
             | (_, BinaryOperator::Multiply, Expr::Interval(_))
     )
-}
-
-/// Returns the 0-based index if the expression is a parameter.
-fn index_of(expr: &Expr) -> Option<usize> {
-    match expr {
-        Expr::Value(ast::ValueWithSpan {
-            value: ast::Value::Placeholder(name),
-            ..
-        }) => parameter_number(name)?.checked_sub(1),
-        _ => None,
-    }
 }
 
 fn name_of(call: &ast::Function) -> String {

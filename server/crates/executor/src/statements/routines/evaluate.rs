@@ -227,7 +227,13 @@ impl Interpreter<'_, '_> {
     ) -> Result<(), Error> {
         let call = pending_call(fragment, inputs, index)
             .ok_or(Error::internal("an expression has read a missing input"))?;
-        let value = match self.call_for_datum(call).await?.0 {
+        inputs.resolve(index, self.call_for_value(call).await?);
+        self.check_memory(row_bytes(&inputs.values))
+    }
+
+    /// Returns the result of a call inside an expression, where a record is a JSON object.
+    pub(super) async fn call_for_value(&mut self, call: &RoutineCall) -> Result<Value, Error> {
+        Ok(match self.call_for_datum(call).await?.0 {
             Datum::Scalar(value) => value,
             Datum::Record(columns, values) => kalam_sql::row_to_json(
                 columns
@@ -236,9 +242,7 @@ impl Interpreter<'_, '_> {
                 &values,
                 &self.env.eval(),
             )?,
-        };
-        inputs.resolve(index, value);
-        self.check_memory(row_bytes(&inputs.values))
+        })
     }
 
     /// Runs every remaining call once, and then the statement.
@@ -279,6 +283,10 @@ impl Interpreter<'_, '_> {
             cte_results: &tables,
             ..statement_env(self.env, prepared, &binding.sql, &params)
         };
+        if fragment.has_row_calls {
+            let rounds = self.run_in_rounds(fragment, env, prepared, wanted);
+            return Box::pin(rounds).await.map(Output::Rows);
+        }
         self.host.run(env, prepared, wanted).await.map(Output::Rows)
     }
 

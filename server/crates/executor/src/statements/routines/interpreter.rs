@@ -1,7 +1,9 @@
 //! Executes the instructions of one call: assignments, jumps, loops, RAISE and exception handlers.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::ops::{ControlFlow, Range};
+use std::pin::pin;
 use std::sync::Arc;
 
 use kalam_link_core::diagnostics::Notice;
@@ -21,6 +23,10 @@ use kalam_routines::values::{Column, Columns, Datum, Rows, convert_row, row_byte
 use super::evaluate::Output;
 use super::host::{Host, UNRESERVED_BYTES_MAX, Wanted, Writes, add_notice, reserve};
 use crate::statements::transaction::Checkpoint;
+
+/// Each level of nested calls and triggers takes stack space. One that finds less than the minimum continues on a new stack.
+const FREE_STACK_BYTES_MIN: usize = 1 << 20;
+const NEW_STACK_BYTES: usize = 8 << 20;
 
 /// The state of one call.
 pub(super) struct Interpreter<'a, 't> {
@@ -71,6 +77,16 @@ impl<'a, 't> Interpreter<'a, 't> {
 
     /// Runs the program, and returns the value of RETURN, or else the rows that it has collected.
     pub async fn run(&mut self) -> Result<Output, Error> {
+        let mut running = pin!(self.run_instructions());
+        poll_fn(|context| {
+            stacker::maybe_grow(FREE_STACK_BYTES_MIN, NEW_STACK_BYTES, || {
+                running.as_mut().poll(context)
+            })
+        })
+        .await
+    }
+
+    async fn run_instructions(&mut self) -> Result<Output, Error> {
         let program = self.frame.program;
         while let Some((line, instruction)) = program.instructions.get(self.next) {
             while self

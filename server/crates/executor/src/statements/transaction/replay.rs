@@ -49,6 +49,7 @@ pub(crate) async fn replay(
         let script = cache.script(
             &entry.namespace,
             PublicSchema::Literal,
+            &env.catalog(),
             &entry.sql,
             &entry.params,
         )?;

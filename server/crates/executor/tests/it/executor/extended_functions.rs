@@ -84,6 +84,51 @@ async fn i2_an_extended_routine_waits_for_the_cluster_level() {
 }
 
 #[tokio::test]
+async fn i11_calls_for_each_row_and_newer_stored_forms_need_level_17_and_format_20() {
+    const FUNCTION: &str = "CREATE FUNCTION f(n INT) RETURNS INT LANGUAGE sql AS 'SELECT n'";
+    for sql in [
+        "CREATE VIEW v AS SELECT f(id) FROM t",
+        "CREATE FUNCTION g() RETURNS INT LANGUAGE sql AS 'SELECT max(f(id)) FROM t'",
+        "ALTER TABLE t ADD CHECK (cardinality(string_to_array(s, ',')) < 3)",
+        "ALTER TABLE t ADD CHECK (coalesce(b - a, '1 day') > INTERVAL '1 hour')",
+        r"ALTER TABLE t ADD CHECK (s ~ '\ya')",
+        "ALTER TABLE t ALTER COLUMN s SET DEFAULT CAST(random() AS VARCHAR(4))",
+    ] {
+        let db = at_level(16).await;
+        db.run(&root(), FUNCTION).await;
+        assert_eq!(
+            outcome_of(&db, &root(), sql).await,
+            Err(ErrorCode::Unsupported),
+            "{sql}"
+        );
+        assert!(format_version(&db) < 20);
+        db.set_cluster_level(17);
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 20, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn i2_policies_and_sources_reject_the_forms_of_level_17() {
+    let db = at_level(17).await;
+    for condition in [
+        "string_to_array(s, ',') @> ARRAY['a']",
+        "encode(convert_to(s, 'UTF8'), 'escape') = s",
+    ] {
+        for sql in [
+            format!("ALTER TOPIC news ADD SOURCE t ON INSERT WHERE {condition}"),
+            format!("CREATE POLICY p ON t USING ({condition})"),
+        ] {
+            assert_eq!(
+                outcome_of(&db, &root(), &sql).await,
+                Err(ErrorCode::Unsupported),
+                "{sql}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
     for sql in [
         "CREATE INDEX ON t USING fulltext (s)",

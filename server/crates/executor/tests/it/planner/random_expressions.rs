@@ -365,6 +365,7 @@ fn evaluated(
     };
     let user = UserId::new("root").unwrap();
     let context = EvalContext {
+        routine_results: None,
         now: Timestamp(0),
         user: &user,
         params: &[],

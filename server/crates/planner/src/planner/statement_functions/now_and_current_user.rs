@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
-use kalam_model::{Namespace, Timestamp, UserId};
+use kalam_model::{Timestamp, UserId};
 
-pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [ScalarUDF; 3] {
+pub(super) fn all(user: &UserId, schema: &str, now: Timestamp) -> [ScalarUDF; 3] {
     let fixed = |name, value: ScalarValue| {
         let data_type = value.data_type();
         let body = Arc::new(move |_: &[ColumnarValue]| Ok(ColumnarValue::Scalar(value.clone())));
@@ -16,6 +16,6 @@ pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [Scal
     [
         fixed("now", time).with_aliases(["current_timestamp"]),
         fixed("current_user", ScalarValue::from(user.as_str())),
-        fixed("current_schema", ScalarValue::from(namespace.as_str())),
+        fixed("current_schema", ScalarValue::from(schema)),
     ]
 }

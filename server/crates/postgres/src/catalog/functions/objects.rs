@@ -54,7 +54,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     }),
     ("pg_get_viewdef(regclass, bool?) text", |call| {
         Ok(match relation(call).map(|one| &one.kind) {
-            Some(RelationKind::View(view)) => format!(" {};", view.def.query).into(),
+            Some(RelationKind::View(view)) => format!(" {};", view.def.shown_query()).into(),
             _ => Value::Null,
         })
     }),

@@ -76,6 +76,7 @@ fn json_build_object(call: &mut Call<'_, '_>) -> Result<Value> {
 fn evaluate(call: &Call<'_, '_>, argument: impl Fn(usize) -> Datum<'static>) -> Result<Value> {
     let arguments = Vec::from_iter((0..call.arguments.len()).map(argument));
     let resources = Resources {
+        is_frozen: false,
         budget: &ScanBudget::new(VALUE_BYTES_MAX),
         patterns: &PatternCache::default(),
         rules: ExpressionRules::Revised,

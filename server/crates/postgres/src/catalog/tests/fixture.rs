@@ -33,7 +33,7 @@ pub(crate) fn check(sql: &str, expected: &str) {
 }
 
 pub(crate) fn run(schema: &Schema, session: &mut TestSession, sql: &str) -> Result<String> {
-    let query = CatalogQuery::parse(sql)?.expect("a catalog query");
+    let query = CatalogQuery::parse(sql, sql)?.expect("a catalog query");
     let rows = query.run(schema, session, &[], &[], 64 << 20)?;
     let lines = rows.iter().map(|row| {
         Vec::from_iter(row.iter().map(|value| value.as_deref().unwrap_or("NULL"))).join("|")

@@ -213,11 +213,12 @@ impl<'a> Finder<'a> {
             if let Some(columns) = self.returned_columns(&parts) {
                 relation.columns = columns;
             }
-            if matches!(factor, TableFactor::Table { .. }) {
-                let (site, needs_alias) = (CallSite::From, alias.is_none());
-                let kind = ReferenceKind::Call { site, alias };
-                self.add(identifiers(name), kind, needs_alias);
-            }
+            let (site, needs_alias) = (CallSite::From, alias.is_none());
+            self.add(
+                identifiers(name),
+                ReferenceKind::Call { site, alias },
+                needs_alias,
+            );
         } else if self.view.is_some() {
             // A view can show the planner's name for the column of a series.
             let planned = ColumnList::implicit(Some("value".to_owned()));

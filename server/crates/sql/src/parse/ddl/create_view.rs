@@ -4,8 +4,8 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parse::dml::check_distinct;
-use crate::parse::{check_query_round_trip, checked_query, session};
-use crate::query_allowlist::check_stored;
+use crate::parse::{call, check_query_round_trip, session};
+use crate::query_allowlist::{check_query, check_stored};
 use crate::statement::{CreateView, Statement};
 use crate::token_reader::TokenReader;
 
@@ -26,9 +26,13 @@ pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<
     check_distinct(&columns)?;
     input.after("WITH", security_invoker)?;
     input.expect("AS")?;
-    let query = checked_query(input)?;
+    let mut query = input.query()?;
     check_stored(&query)?;
-    check_query_round_trip(&query)?;
+    // The executor checks a query with calls after it has replaced them.
+    if call::of_query(&query).is_none() {
+        check_query(&mut query)?;
+        check_query_round_trip(&query)?;
+    }
     Ok(Statement::CreateView(Box::new(CreateView {
         view,
         replace,

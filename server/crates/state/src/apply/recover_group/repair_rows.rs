@@ -304,6 +304,7 @@ impl Rewriter<'_> {
     /// Returns the row with its missed defaults, or `None` if that changes nothing.
     fn with_defaults(&self, user: &UserId, stored: &Row) -> Option<Row> {
         let context = EvalContext {
+            routine_results: None,
             now: self.now,
             user,
             params: &[],

@@ -16,8 +16,8 @@ use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
 };
-use kalam_sql::fold;
-use kalam_sql::walk;
+use kalam_sql::parse::call::parse_unchecked_query;
+use kalam_sql::{fold, walk};
 
 use super::sql_text::{identifier, qualified};
 
@@ -41,7 +41,7 @@ pub(super) fn statement(catalog: &Catalog, view: &ViewDef) -> Result<String, Err
 }
 
 fn current_query(catalog: &Catalog, view: &ViewDef) -> Result<String, Error> {
-    let usage = ColumnUsage::of(&view.query);
+    let usage = ColumnUsage::of(view.shown_query());
     let mut subqueries = BTreeMap::new();
     for binding in &view.bindings {
         if let Some(table) = catalog.table(&binding.table)
@@ -51,9 +51,9 @@ fn current_query(catalog: &Catalog, view: &ViewDef) -> Result<String, Error> {
         }
     }
     if subqueries.is_empty() {
-        return Ok(view.query.clone());
+        return Ok(view.shown_query().to_owned());
     }
-    let mut query = kalam_sql::parse_query(&view.query)?;
+    let mut query = parse_unchecked_query(view.shown_query())?;
     let mut replacer = TableReplacer {
         namespace: &view.id.namespace,
         subqueries,

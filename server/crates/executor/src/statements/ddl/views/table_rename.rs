@@ -3,6 +3,7 @@
 //! `FROM old` becomes `FROM ns.new AS old`, so that the rest of the query keeps its meaning.
 
 use std::convert::Infallible;
+use std::iter::once;
 use std::ops::ControlFlow;
 
 use kalam_dialect::{folded_name, visit_table_references};
@@ -14,6 +15,7 @@ use kalam_sql::ast::{
     Expr, Ident, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias,
     VisitorMut,
 };
+use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::walk;
 
 /// Returns the stored and the new definition of each view that changes when the table gets the name `to`.
@@ -25,8 +27,14 @@ pub(crate) fn changed_views(
     let (from, mut changed) = (&table.def.id, Vec::new());
     for view in catalog.views() {
         let mut new = ViewDef::clone(view);
-        if let Some(query) = renamed_query(view, from, to)? {
-            new.query = query;
+        for sql in once(&mut new.query).chain(new.written.as_mut().map(|written| &mut written.sql))
+        {
+            if let Some(renamed) = renamed_query(view, sql, from, to)? {
+                *sql = renamed;
+            }
+        }
+        if new.query != view.query {
+            kalam_sql::parse_query(&new.query)?;
         }
         if let Some(binding) = view.binding(from) {
             new.bindings
@@ -41,9 +49,14 @@ pub(crate) fn changed_views(
     Ok(changed)
 }
 
-/// Returns the view's query with the new name, or `None` if it does not read the table.
-fn renamed_query(view: &ViewDef, from: &TableId, to: &TableId) -> Result<Option<String>, Error> {
-    let Ok(mut query) = kalam_sql::parse_query(&view.query) else {
+/// Returns a query of the view with the new name, or `None` if it does not read the table.
+fn renamed_query(
+    view: &ViewDef,
+    sql: &str,
+    from: &TableId,
+    to: &TableId,
+) -> Result<Option<String>, Error> {
+    let Ok(mut query) = parse_unchecked_query(sql) else {
         return Ok(None);
     };
     let (mut reads_table, mut adds_alias, mut has_namesake) = (false, false, false);
@@ -81,9 +94,7 @@ fn renamed_query(view: &ViewDef, from: &TableId, to: &TableId) -> Result<Option<
     if adds_alias {
         let _ = walk::visit_mut(&mut *query, &mut NamespaceRemover(from));
     }
-    let text = kalam_sql::canonical_query(&query);
-    kalam_sql::parse_query(&text)?;
-    Ok(Some(text))
+    Ok(Some(kalam_sql::canonical_query(&query)))
 }
 
 fn quoted(name: &str) -> Ident {

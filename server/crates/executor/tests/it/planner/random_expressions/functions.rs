@@ -14,12 +14,12 @@ const NESTED_PREFIXES: [&str; 5] = ["array", "list_", "map", "union_", "make_lis
 /// The other deterministic functions that row expressions lack, grouped by the reason.
 const PLANNER_ONLY: [&str; 5] = [
     // They also take or return a list, a map or a struct.
-    "cardinality element_at empty flatten generate_series get_field make_array named_struct range regexp_match row \
-     string_to_array string_to_list struct",
+    "cardinality element_at empty flatten generate_series get_field make_array named_struct range row \
+     string_to_list struct",
     // They name Arrow's types and metadata, which rows do not have.
     "arrow_cast arrow_field arrow_metadata arrow_try_cast arrow_typeof cast_to_type try_cast_to_type with_metadata",
     // The planner's rewrites insert them, and users do not call them.
-    "float8 json_array_to_list json_array_to_text_list json_sort_key series_values vector_argument",
+    "json_array_to_list json_array_to_text_list json_sort_key series_values vector_argument",
     // A timestamp of a row has no nanoseconds.
     "to_timestamp_nanos",
     // Its result type depends on the value that it only tests. CASE does the same.

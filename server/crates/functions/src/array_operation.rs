@@ -2,16 +2,16 @@
 
 use std::cmp::Ordering;
 
-use kalam_functions::cast::{self, timestamp_in_text, to_text, wrong_type};
-use kalam_functions::coerce::assignment_cast::coerce_literal;
-use kalam_functions::result_types::Ty;
-use kalam_functions::{TEXT_BYTES_MAX, array, bytea};
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 
+use crate::cast::{self, timestamp_in_text, to_text, wrong_type};
+use crate::coerce::assignment_cast::coerce_literal;
+use crate::compare::{compare, integer};
 use crate::error::Error;
-use crate::eval::compare::{compare, integer};
-use crate::functions::{Datum, append_json};
+use crate::library::{Datum, append_json};
+use crate::result_types::Ty;
+use crate::{TEXT_BYTES_MAX, array, bytea};
 
 /// An operation on one-dimensional arrays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -24,7 +24,13 @@ pub enum ArrayOperation {
     Append,
     Prepend,
     Remove,
+    Replace,
     Position,
+    /// `array_position` with a start.
+    PositionFrom,
+    Positions,
+    /// A comparison of two arrays. It holds the result for a left array that is less than, equal to and greater than the right one.
+    Compare([bool; 3]),
     Contains,
     ContainedBy,
     Overlaps,
@@ -37,6 +43,10 @@ pub enum ArrayOperation {
     Slice,
     Length,
     Cardinality,
+    /// `array_ndims`.
+    Dimensions,
+    /// `array_dims`.
+    Lengths,
     /// `array_to_string`.
     Join,
     ToText,
@@ -61,6 +71,11 @@ impl ArrayOperation {
             ("array_prepend", 2) => Self::Prepend,
             ("array_remove", 2) => Self::Remove,
             ("array_position", 2) => Self::Position,
+            ("array_position", 3) => Self::PositionFrom,
+            ("array_positions", 2) => Self::Positions,
+            ("array_replace", 3) => Self::Replace,
+            ("array_ndims", 1) => Self::Dimensions,
+            ("array_dims", 1) => Self::Lengths,
             ("array_length", 2) => Self::Length,
             ("cardinality", 1) => Self::Cardinality,
             ("array_to_string", 2 | 3) => Self::Join,
@@ -79,6 +94,10 @@ impl ArrayOperation {
             (Op::StringConcat, [true, true]) => Self::Concat,
             (Op::StringConcat, [true, false]) => Self::Append,
             (Op::StringConcat, [false, true]) => Self::Prepend,
+            (Op::Lt, [true, true]) => Self::Compare([true, false, false]),
+            (Op::LtEq, [true, true]) => Self::Compare([true, true, false]),
+            (Op::Gt, [true, true]) => Self::Compare([false, false, true]),
+            (Op::GtEq, [true, true]) => Self::Compare([false, true, true]),
             (Op::AtArrow, [true, true]) => Self::Contains,
             (Op::ArrowAt, [true, true]) => Self::ContainedBy,
             (Op::PGOverlap, [true, true]) => Self::Overlaps,
@@ -97,25 +116,51 @@ impl ArrayOperation {
     pub const fn takes_array(self, position: usize) -> bool {
         match self {
             Self::Build => false,
-            Self::Concat | Self::Contains | Self::ContainedBy | Self::Overlaps => true,
+            Self::Concat
+            | Self::Compare(_)
+            | Self::Contains
+            | Self::ContainedBy
+            | Self::Overlaps => true,
             Self::Prepend | Self::Quantified { .. } => position == 1,
             _ => position == 0,
         }
     }
 
-    /// Returns the type of the arguments that are not arrays.
+    /// Returns the type of an argument that is not an array, or `None` if it is an element.
     #[must_use]
-    pub const fn scalar_type(self, element: DataType) -> DataType {
-        match self {
-            Self::Subscript | Self::Slice | Self::Length => DataType::Int,
-            Self::Join => DataType::Text,
-            _ => element,
+    pub const fn scalar_type(self, position: usize) -> Option<DataType> {
+        match (self, position) {
+            (Self::Subscript | Self::Slice | Self::Length, _) | (Self::PositionFrom, 2) => {
+                Some(DataType::Int)
+            }
+            (Self::Join, _) => Some(DataType::Text),
+            _ => None,
         }
+    }
+
+    /// Returns whether the row expressions of a server below cluster level 17 lack the operation.
+    #[must_use]
+    pub const fn needs_level_17(self) -> bool {
+        matches!(
+            self,
+            Self::Replace
+                | Self::PositionFrom
+                | Self::Positions
+                | Self::Compare(_)
+                | Self::Dimensions
+                | Self::Lengths
+        )
     }
 
     #[must_use]
     pub const fn orders_elements(self) -> bool {
-        matches!(self, Self::Quantified { holds: [less, _, greater], .. } if less != greater)
+        matches!(self, Self::Compare([less, _, greater]) | Self::Quantified { holds: [less, _, greater], .. } if less != greater)
+    }
+
+    /// Returns whether the result is an array of BIGINT, whatever the element type is.
+    #[must_use]
+    pub const fn returns_counts(self) -> bool {
+        matches!(self, Self::Positions | Self::Lengths)
     }
 
     #[must_use]
@@ -126,10 +171,14 @@ impl ArrayOperation {
     #[must_use]
     pub const fn result_type(self, element: DataType) -> Ty {
         Ty::Known(match self {
-            Self::Contains | Self::ContainedBy | Self::Overlaps | Self::Quantified { .. } => {
-                DataType::Boolean
-            }
+            Self::Compare(_)
+            | Self::Contains
+            | Self::ContainedBy
+            | Self::Overlaps
+            | Self::Quantified { .. } => DataType::Boolean,
             Self::Position | Self::Length | Self::Cardinality => DataType::Int,
+            Self::PositionFrom | Self::Dimensions => DataType::BigInt,
+            _ if self.returns_counts() => return Ty::Array(DataType::BigInt),
             Self::Join | Self::ToText => DataType::Text,
             Self::ToJson => DataType::Json,
             Self::Subscript => element,
@@ -139,8 +188,10 @@ impl ArrayOperation {
 
     /// Rejects a search among JSON values, whose stored text does not show whether they are equal.
     pub fn check(self, element: DataType) -> Result<(), Error> {
-        let compares = matches!(self, Self::Remove | Self::Position)
-            || self.result_type(element) == Ty::Known(DataType::Boolean);
+        let compares = matches!(
+            self,
+            Self::Remove | Self::Replace | Self::Position | Self::PositionFrom | Self::Positions
+        ) || self.result_type(element) == Ty::Known(DataType::Boolean);
         if compares && element == DataType::Json {
             let what = "comparing the elements of an array of JSON";
             return Err(Error::unsupported_with_hint(
@@ -188,6 +239,20 @@ impl ArrayOperation {
                     .cloned()
                     .collect()
             }
+            (Self::Replace, [List(items), Scalar(old), Scalar(new)]) => {
+                let (old, new) = (convert(old)?, convert(new)?);
+                let chosen = items
+                    .iter()
+                    .map(|item| if is_same(item, &old) { &new } else { item });
+                check_size(chosen.clone().map(Value::heap_bytes).sum())?;
+                chosen.cloned().collect()
+            }
+            (Self::Lengths, [List(items)]) if !items.is_empty() => {
+                vec![Value::BigInt(items.len() as i64)]
+            }
+            (Self::Positions, [List(items), Scalar(value)]) => positions(items, convert(value)?)
+                .map(Value::BigInt)
+                .collect(),
             (Self::Slice, [List(items), Scalar(first), Scalar(last)])
                 if !first.is_null() && !last.is_null() =>
             {
@@ -232,10 +297,30 @@ impl ArrayOperation {
                 result
             }
             (Self::Position, [List(items), Scalar(value)]) => {
-                let wanted = coerce_literal(value.clone(), element)?;
-                let found = items.iter().position(|item| is_same(item, &wanted));
-                found.map_or(Value::Null, |index| count(index + 1))
+                let found = positions(items, coerce_literal(value.clone(), element)?).next();
+                found.map_or(Value::Null, |position| count(position as usize))
             }
+            (Self::PositionFrom, [List(items), Scalar(value), Scalar(start)]) => {
+                let start =
+                    integer(start).ok_or_else(|| wrong_type("an integer as the start", start))?;
+                let mut found = positions(items, coerce_literal(value.clone(), element)?);
+                found
+                    .find(|position| *position >= start)
+                    .map_or(Value::Null, Value::BigInt)
+            }
+            (Self::Compare(holds), [List(left), List(right)]) => {
+                let mut orders = left.iter().zip(right).map(|(a, b)| {
+                    a.compare(b)
+                        .filter(|_| !a.is_null() && !b.is_null())
+                        .unwrap_or_else(|| a.is_null().cmp(&b.is_null()))
+                });
+                let order = orders.find(|order| order.is_ne());
+                Value::Boolean(
+                    holds[(order.unwrap_or(left.len().cmp(&right.len())) as isize + 1) as usize],
+                )
+            }
+            (Self::Dimensions, [List(items)]) if !items.is_empty() => Value::BigInt(1),
+
             (_, [_, Scalar(Value::Null), ..]) => Value::Null,
             (Self::Subscript, [List(items), Scalar(position)]) => {
                 let item = subscript(position)?
@@ -326,6 +411,13 @@ fn check_size(bytes: usize) -> Result<(), Error> {
 fn subscript(value: &Value) -> Result<usize, Error> {
     let position = integer(value).ok_or_else(|| wrong_type("an integer", value))?;
     Ok(usize::try_from(position).unwrap_or(0))
+}
+
+/// Returns the 1-based positions of the elements that are the same as `wanted`.
+fn positions(items: &[Value], wanted: Value) -> impl Iterator<Item = i64> {
+    (1..)
+        .zip(items)
+        .filter_map(move |(position, item)| is_same(item, &wanted).then_some(position))
 }
 
 fn is_same(left: &Value, right: &Value) -> bool {

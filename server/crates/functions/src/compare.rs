@@ -3,15 +3,13 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use kalam_functions::cast::cast;
-use kalam_functions::result_types::comparison_type;
 use kalam_link_core::cell::uuid_text;
 use kalam_link_core::value::compare_floats;
-use kalam_link_core::{Decimal, Value};
+use kalam_link_core::{DataType, Decimal, Value};
 
-use super::type_of;
+use crate::cast::{OnFailure, cast, wrong_type};
 use crate::error::Error;
-use crate::expr::OnFailure;
+use crate::result_types::comparison_type;
 
 const DAY_MICROS: i128 = 86_400_000_000;
 
@@ -67,7 +65,7 @@ fn compare_directly(left: &Value, right: &Value) -> Option<Ordering> {
 }
 
 #[inline]
-pub(crate) fn integer(value: &Value) -> Option<i64> {
+pub fn integer(value: &Value) -> Option<i64> {
     match value {
         Value::SmallInt(number) => Some(i64::from(*number)),
         Value::Int(number) => Some(i64::from(*number)),
@@ -82,7 +80,7 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
     reason = "DataFusion combines a BIGINT with a DOUBLE as DOUBLE"
 )]
 #[inline]
-pub(super) fn double(value: &Value) -> Option<f64> {
+pub fn double(value: &Value) -> Option<f64> {
     match value {
         Value::Double(number) => Some(*number),
         Value::Float(number) => Some(f64::from(*number)),
@@ -109,4 +107,11 @@ fn micros(value: &Value) -> Option<i128> {
         Value::Date(days) => Some(i128::from(*days) * DAY_MICROS),
         _ => None,
     }
+}
+
+/// Returns the type of an operand, which must not be NULL.
+pub fn type_of(value: &Value) -> Result<DataType, Error> {
+    value
+        .data_type()
+        .ok_or_else(|| wrong_type("a value", value))
 }

@@ -3,17 +3,24 @@
 
 use std::borrow::Cow;
 
-use kalam_functions::scan_budget::ScanBudget;
 use memchr::memmem;
 
 use crate::error::Error;
-use crate::expr::CaseSensitivity;
+use crate::scan_budget::ScanBudget;
+
+/// The case sensitivity of a pattern match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CaseSensitivity {
+    Sensitive,
+    /// ILIKE.
+    Insensitive,
+}
 
 /// The cost of comparing a single character, expressed in bytes of a bulk substring search.
 const BYTES_PER_COMPARISON: usize = 4;
 
 /// Returns whether `text` matches `pattern`. A trailing escape character matches itself.
-pub(crate) fn matches(
+pub fn matches(
     text: &str,
     pattern: &str,
     escape: char,

@@ -1,0 +1,49 @@
+//! Converts the operands whose text does not follow from their value alone, before they become strings.
+//!
+//! A stored expression keeps the text that older servers compute, such as `1.0` for the float 1, because a topic filter must
+//! have the same result on every node and in every replay of the log (I2).
+
+use kalam_functions::library::casts::{FLOAT_WITH_POINT, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
+use kalam_link_core::{DataType, Value};
+use sqlparser::ast;
+
+use super::compile::{Compiler, constant};
+use super::origin::Origin;
+use super::shared_call::SharedCall;
+use super::{Ty, TypedNode};
+use crate::Error;
+
+impl Compiler<'_> {
+    /// Compiles an operand that is about to become a string.
+    pub(super) fn printed(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        let (operand, origin) = self.with_origin(|this| this.any_operand(ast))?;
+        let function = match origin {
+            _ if operand.ty.element().is_some() => {
+                return self
+                    .use_level_17(ast)
+                    .map(|()| super::arrays::array_as_text(operand));
+            }
+            _ if operand.is_interval() => &INTERVAL_TO_TEXT,
+            Origin::Unconstrained if !self.is_stored() => &NUMERIC_TO_TEXT,
+            _ => return Ok(operand),
+        };
+        self.shared(function, vec![operand], ast)
+    }
+
+    /// In a stored expression, converts the floats among operands that are about to become strings.
+    pub(super) fn keep_decimal_points(
+        &self,
+        operands: &mut [TypedNode],
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        for operand in operands {
+            if self.is_stored()
+                && matches!(operand.ty, Ty::Known(DataType::Float | DataType::Double))
+            {
+                let number = std::mem::replace(operand, constant(Value::Null));
+                *operand = SharedCall::new(&FLOAT_WITH_POINT).with_arguments(vec![number], ast)?;
+            }
+        }
+        Ok(())
+    }
+}
