@@ -36,7 +36,7 @@ pub enum CallOutcome {
     Failed(usize),
 }
 
-/// What one execution of the query has asked for.
+/// The function calls that one execution of the query has looked up.
 #[derive(Debug, Default)]
 pub struct Round {
     pub missing: BTreeSet<CallKey>,

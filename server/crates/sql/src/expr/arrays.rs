@@ -20,7 +20,7 @@ use crate::functions::syntax::{array_comparison_as_list, string_literal, without
 use crate::scalar_functions::{Function, simple_call};
 use crate::type_names::{cast_type, column_type, element_type};
 
-/// What the syntax shows about the elements of an array.
+/// The element type of an array, as far as the syntax shows it.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Elements {
     /// They have the type of a column or a cast.
