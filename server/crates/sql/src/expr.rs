@@ -348,7 +348,7 @@ impl Expr {
     }
 
     /// Returns whether the expression has an array without a declared type. A query leaves such an array to the planner,
-    /// whose lists have other element types and can have several dimensions.
+    /// which infers other element types and supports multidimensional arrays.
     #[must_use]
     pub const fn has_inferred_array(&self) -> bool {
         self.uses.inferred_array
