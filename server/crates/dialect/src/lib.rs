@@ -21,7 +21,7 @@ mod optimizer_rules;
 mod semantics;
 mod workarounds;
 
-pub use common::identifiers::{folded_name, unqualified_name};
+pub use common::identifiers::unqualified_name;
 pub use common::lists::{planned_column, planned_field};
 pub use common::physical_rule::physical_rule;
 pub use common::plan_inspection::{contains_expr, is_comparison};

@@ -17,7 +17,7 @@ pub(crate) mod nested_operands;
 pub(crate) mod nested_types;
 pub(crate) mod plan_size;
 pub(crate) mod reduce_batch_rows;
-mod regex_search_time;
+pub(crate) mod regex_search_time;
 pub(crate) mod repeated_operands;
 pub(crate) mod sort_orders;
 pub mod spilling;

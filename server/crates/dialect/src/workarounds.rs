@@ -16,7 +16,7 @@ pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_nulls_in_simplifier;
 pub(crate) mod keep_sort_above_offset;
 pub(crate) mod lateral_unnest;
-pub(crate) mod lead_lag_ignore_nulls;
+
 pub(crate) mod qualify_wildcards;
 pub(crate) mod range_frames;
 pub(crate) mod remove_repeated_sort_keys;

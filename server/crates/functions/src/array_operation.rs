@@ -46,6 +46,8 @@ pub enum ArrayOperation {
     /// `array_ndims`.
     Dimensions,
     /// `array_dims`.
+    Bounds,
+    /// `array_dims` in a stored expression, which returns an array.
     Lengths,
     /// `array_to_string`.
     Join,
@@ -75,7 +77,7 @@ impl ArrayOperation {
             ("array_positions", 2) => Self::Positions,
             ("array_replace", 3) => Self::Replace,
             ("array_ndims", 1) => Self::Dimensions,
-            ("array_dims", 1) => Self::Lengths,
+            ("array_dims", 1) => Self::Bounds,
             ("array_length", 2) => Self::Length,
             ("cardinality", 1) => Self::Cardinality,
             ("array_to_string", 2 | 3) => Self::Join,
@@ -148,6 +150,7 @@ impl ArrayOperation {
                 | Self::Positions
                 | Self::Compare(_)
                 | Self::Dimensions
+                | Self::Bounds
                 | Self::Lengths
         )
     }
@@ -179,7 +182,7 @@ impl ArrayOperation {
             Self::Position | Self::Length | Self::Cardinality => DataType::Int,
             Self::PositionFrom | Self::Dimensions => DataType::BigInt,
             _ if self.returns_counts() => return Ty::Array(DataType::BigInt),
-            Self::Join | Self::ToText => DataType::Text,
+            Self::Join | Self::ToText | Self::Bounds => DataType::Text,
             Self::ToJson => DataType::Json,
             Self::Subscript => element,
             _ => return Ty::Array(element),
@@ -320,6 +323,9 @@ impl ArrayOperation {
                 )
             }
             (Self::Dimensions, [List(items)]) if !items.is_empty() => Value::BigInt(1),
+            (Self::Bounds, [List(items)]) if !items.is_empty() => {
+                Value::Text(format!("[1:{}]", items.len()))
+            }
 
             (_, [_, Scalar(Value::Null), ..]) => Value::Null,
             (Self::Subscript, [List(items), Scalar(position)]) => {

@@ -10,7 +10,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use crate::TEXT_BYTES_MAX;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS, TimePrecision, parse_date, parse_date_time,
-    parse_time, with_seconds, without_time,
+    parse_time, with_microseconds, with_seconds, without_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -70,6 +70,16 @@ pub fn completed_time(value: &Value, target: DataType) -> Option<Value> {
     match (value, target) {
         (Value::Text(text), DataType::Timestamp | DataType::DateTime) => {
             with_seconds(text).map(Value::Text)
+        }
+        _ => None,
+    }
+}
+
+/// Returns `value` rounded to microseconds, if it is a string with more digits and `target` is a timestamp.
+pub fn rounded_time(value: &Value, target: DataType) -> Option<Value> {
+    match (value, target) {
+        (Value::Text(text), DataType::Timestamp | DataType::DateTime) => {
+            with_microseconds(text).map(Value::Text)
         }
         _ => None,
     }
@@ -413,6 +423,18 @@ pub fn join(joined: &mut String, value: &Value, operation: &'static str) -> Resu
     }
     joined.push_str(&more);
     Ok(())
+}
+
+/// Appends an argument of `concat`, which is not cast to TEXT but written as a client would receive it.
+pub fn join_argument(joined: &mut String, value: &Value) -> Result<(), Error> {
+    match value {
+        Value::Boolean(flag) => join(
+            joined,
+            &Value::Text((if *flag { "t" } else { "f" }).to_owned()),
+            "concat()",
+        ),
+        other => join(joined, other, "concat()"),
+    }
 }
 
 pub fn wrong_type(expected: &str, given: &Value) -> Error {

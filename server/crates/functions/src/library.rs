@@ -33,18 +33,21 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 
-pub use call::{PatternCache, Resources};
+pub use call::{Compatibility, PatternCache, Resources};
 pub use datum::Datum;
+pub use encoding::INT_TO_HEX;
 pub use interval::{INTERVAL_CHOICES, Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
 pub(crate) use json::normalize_jsonb;
 pub use json::order::{JSON_ORDER_KEY, json_choice};
-pub use regexp::{REGEXP_MATCH, translate_anchors};
+pub use regexp::REGEXP_MATCH;
+pub use regexp::search::{SearchTimer, translate_anchors};
 pub use signature::{Argument, Kind, Type};
 pub use strings::STRING_TO_ARRAY;
 
 use crate::error::Error;
 use call::Call;
+use kalam_link_core::DataType;
 use signature::Returns;
 
 /// The computation of a function for one row.
@@ -111,6 +114,16 @@ pub fn is_fractional_in_postgres(name: &str) -> bool {
         name,
         "date_part" | "round" | "trunc" | "ceil" | "floor" | "sign" | "div" | "factorial"
     )
+}
+
+/// Returns whether PostgreSQL converts the arguments of a call to DOUBLE, where ours would compute with a FLOAT.
+#[must_use]
+pub fn widens_floats(name: &str, arguments: &[Option<DataType>]) -> bool {
+    match (name, arguments) {
+        ("ceil" | "floor" | "round" | "sign" | "trunc", [Some(DataType::Float)]) => true,
+        ("nullif", [Some(first), Some(DataType::Float)]) => crate::result_types::is_integer(*first),
+        _ => false,
+    }
 }
 
 /// Returns a function that this crate defines.
@@ -254,6 +267,17 @@ impl Function {
         match self.returns {
             Returns::Fixed(ty) => Some(ty),
             Returns::Computed(rule) => rule(arguments),
+            Returns::Widened(_) => Some(Type::Of(DataType::Double)),
+        }
+    }
+
+    /// Works like [`result_type`](Self::result_type), for a call that [keeps its results](Compatibility::keeps_results).
+    #[must_use]
+    pub fn stored_result_type(&self, arguments: &[Argument<'_>]) -> Option<Type> {
+        let current = self.result_type(arguments)?;
+        match self.returns {
+            Returns::Widened(rule) => rule(arguments),
+            _ => Some(current),
         }
     }
 

@@ -10,7 +10,7 @@ use kalam_model::{ConstraintRule, TableDef};
 use sqlparser::ast::{self, Ident};
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Node, compile_stored};
+use crate::expr::{ColumnScope, Node, compile_constraint};
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
 use crate::token_reader::{fold, quoted};
@@ -26,8 +26,7 @@ impl CheckCondition {
         // Older nodes cannot evaluate a row comparison, so the stored text compares its values.
         let condition = &row_comparison::expanded(condition).map_err(explain)?;
         let scope = ColumnScope::Table { table, alias: None };
-        let compiled =
-            compile_stored(condition, &scope, ExpressionRules::Revised).map_err(explain)?;
+        let compiled = compile_constraint(condition, &scope).map_err(explain)?;
         let (mut columns, mut reads_seq) = (BTreeSet::new(), false);
         compiled.root.visit(&mut |node| match node {
             Node::Column(position) => columns.extend([table.columns[*position].id]),
@@ -47,7 +46,11 @@ impl CheckCondition {
     }
 
     pub fn compile(sql: &str, table: &TableDef) -> Result<Self, Error> {
-        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table, ExpressionRules::Revised);
+        let ast = parse_expr(sql)?;
+        let compiled = compile_constraint(&ast, &ColumnScope::Table { table, alias: None });
+        let predicate = compiled.and_then(|compiled| {
+            Predicate::bind_for_all_users(compiled, &ast, ExpressionRules::Revised)
+        });
         predicate.map(Self).map_err(explain)
     }
 

@@ -1,10 +1,9 @@
 //! Compiles column defaults, which the catalog stores as SQL text.
 
 use kalam_model::ColumnDef;
-use kalam_model::topic::ExpressionRules;
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Expr, compile_stored};
+use crate::expr::{ColumnScope, Expr, compile_constraint};
 
 /// Compiles the default of `column`, if it has one. Evaluate it with [`Expr::assign`] and `RowValues::NONE`.
 ///
@@ -13,10 +12,9 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     let Some(text) = column.default.as_ref().filter(|_| !column.is_serial()) else {
         return Ok(None);
     };
-    compile_stored(
+    compile_constraint(
         &crate::parse_expr(text)?,
         &ColumnScope::TypesOf(std::slice::from_ref(column)),
-        ExpressionRules::Revised,
     )
     .map(Some)
 }

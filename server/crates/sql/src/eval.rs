@@ -117,6 +117,7 @@ impl TypedNode {
                 input,
                 target,
                 on_failure,
+                rounds_time,
             } => {
                 if let Node::Parameter { index, .. } = input.node {
                     params::check_unit(context.statement()?.params, index, *target)?;
@@ -131,6 +132,8 @@ impl TypedNode {
                     cast::completed_time(&value, *target)
                         .or_else(|| cast::local_date(&value, *target))
                 });
+                let completed = completed
+                    .or_else(|| rounds_time.then(|| cast::rounded_time(&value, *target))?);
                 cast::cast(completed.map_or(value, Cow::Owned), *target, *on_failure)?
             }
             Node::AddInterval { input, by } => {
@@ -138,9 +141,11 @@ impl TypedNode {
             }
             Node::Shared(call) => return call.eval(rows, context).map(Cow::Owned),
             Node::Negate(input) => arithmetic::negate(&*input.eval(rows, context)?)?,
-            Node::Arithmetic { operator, operands } => {
-                calculate(*operator, operands, rows, context)?
-            }
+            Node::Arithmetic {
+                operator,
+                operands,
+                checks_floats,
+            } => calculate(*operator, operands, *checks_floats, rows, context)?,
             Node::Concat(operands) => concat(operands, rows, context)?,
             Node::Case {
                 operand,
@@ -219,13 +224,17 @@ fn read_column<'a>(
 
 fn calculate(
     operator: Arithmetic,
-    operands: &[TypedNode; 2],
+    [left, right]: &[TypedNode; 2],
+    checks_floats: bool,
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Value, Error> {
-    let [left, right] = operands;
     let values = [left.eval(rows, context)?, right.eval(rows, context)?];
-    arithmetic::apply(operator, &values[0], &values[1], [left.ty, right.ty])
+    let result = arithmetic::apply(operator, &values[0], &values[1], [left.ty, right.ty])?;
+    if checks_floats {
+        arithmetic::check_float(operator, [&values[0], &values[1]], &result)?;
+    }
+    Ok(result)
 }
 
 fn not_boolean(value: &Value) -> Error {

@@ -17,6 +17,7 @@ use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::Context;
+use crate::functions::Compatibility;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
@@ -180,7 +181,7 @@ pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> 
 
 /// Works like [`compile`] for a value that other expressions read, so an interval stays one.
 pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, None)
+    compile::compile_root(ast, scope, ExpressionRules::Revised, Compatibility::None)
 }
 
 /// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form
@@ -190,7 +191,14 @@ pub(crate) fn compile_stored(
     scope: &ColumnScope<'_>,
     rules: ExpressionRules,
 ) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, Some(rules))?.with_interval_as_text(ast)
+    compile::compile_root(ast, scope, rules, Compatibility::ResultsAndErrors)?
+        .with_interval_as_text(ast)
+}
+
+/// Works like [`compile_stored`] for a default or a CHECK constraint, which only the node that runs the statement evaluates.
+pub(crate) fn compile_constraint(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+    compile::compile_root(ast, scope, ExpressionRules::Revised, Compatibility::Results)?
+        .with_interval_as_text(ast)
 }
 
 impl Expr {
@@ -478,6 +486,8 @@ pub enum Node {
         input: Box<TypedNode>,
         target: DataType,
         on_failure: OnFailure,
+        /// Whether a fraction of a microsecond in a string is rounded. A stored expression truncates it.
+        rounds_time: bool,
     },
     /// A date or timestamp plus an interval.
     AddInterval {
@@ -488,6 +498,8 @@ pub enum Node {
     Arithmetic {
         operator: Arithmetic,
         operands: Box<[TypedNode; 2]>,
+        /// Whether it is an error if a float overflows or is divided by zero.
+        checks_floats: bool,
     },
     Concat(Box<[TypedNode; 2]>),
     Compare {

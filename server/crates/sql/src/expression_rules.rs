@@ -71,6 +71,14 @@ mod tests {
             "concat(1::REAL, length(span)::REAL) = '1.08.0'",
             "CASE WHEN span = '' THEN span ELSE 1e0 END = '1.0'",
             "('[1]'::JSON || '2') LIKE '[1]2'",
+            "concat(span <> '') || concat_ws('', span = '') = 'truefalse'",
+            "length(span)::FLOAT8 / 0 > 1",
+            "isnan(sign('NaN'::FLOAT8))",
+            "sqrt(2::REAL)::TEXT = '1.4142135'",
+            "to_hex(-1) = 'ffffffffffffffff'",
+            "to_char(2.5::FLOAT8, 'FM9') = '3'",
+            r"regexp_replace(span, '0|01', '\&') = '\&1:00:00'",
+            "regexp_replace(span, '.*', 'x', 'g') = 'x'",
         ] {
             assert_eq!(results(sql), [Some(true); 2], "{sql}");
         }
@@ -78,10 +86,13 @@ mod tests {
 
     #[test]
     fn i2_a_source_rejects_the_values_that_older_servers_reject() {
-        assert_eq!(
-            results("length(decode(' ' || left(span, 2), 'hex')) = 1"),
-            [None; 2]
-        );
+        for sql in [
+            "length(decode(' ' || left(span, 2), 'hex')) = 1",
+            "(length(span) || '.5')::JSON::INT = 9",
+            "'[]'::JSON #- ARRAY[span] IS NOT NULL",
+        ] {
+            assert_eq!(results(sql), [None; 2], "{sql}");
+        }
     }
 
     #[test]

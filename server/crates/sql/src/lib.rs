@@ -60,7 +60,7 @@ pub use index_mapping::{ConflictTarget, declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
-pub use kalam_functions::coerce::time::{with_seconds, without_time};
+pub use kalam_functions::coerce::time::{with_microseconds, with_seconds, without_time};
 pub use kalam_functions::coerce::{check_json, coerce};
 pub use kalam_functions::json_operators::{
     JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,

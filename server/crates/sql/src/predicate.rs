@@ -111,8 +111,15 @@ impl Predicate {
         rules: ExpressionRules,
     ) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
+        Self::bind_for_all_users(compile_stored(filter, &scope, rules)?, filter, rules)
+    }
+
+    pub(crate) fn bind_for_all_users(
+        compiled: Expr,
+        filter: &ast::Expr,
+        rules: ExpressionRules,
+    ) -> Result<Self, Error> {
         let mut depends_on_statement = false;
-        let compiled = compile_stored(filter, &scope, rules)?;
         compiled.root.visit(&mut |node| {
             depends_on_statement |= matches!(
                 node,

@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use kalam_functions::cast::{join, wrong_type};
+use kalam_functions::cast::join_argument;
+use kalam_functions::cast::wrong_type;
 use kalam_functions::coerce::time::DAY_MICROS;
 use kalam_functions::compare::compare;
 use kalam_functions::json_operators::{JsonKey, json_text, json_value};
@@ -378,7 +379,7 @@ fn concat(
     for argument in arguments {
         let value = argument.eval(rows, context)?;
         if !value.is_null() {
-            join(&mut joined, &value, "concat()")?;
+            join_argument(&mut joined, &value)?;
         }
     }
     Ok(Value::Text(joined))

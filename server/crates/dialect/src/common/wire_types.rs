@@ -108,3 +108,8 @@ pub fn wire_type_of(arrow: &ArrowType) -> DataType {
         | ArrowType::Interval(_) => DataType::Text,
     }
 }
+
+/// Returns whether the type is an interval or the difference of two timestamps.
+pub(crate) const fn is_time_span(data_type: &ArrowType) -> bool {
+    matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
+}

@@ -15,7 +15,6 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-use super::regex_search_time::{RegexSearch, STEPS_MAX};
 use super::{VALUES_BYTES_MAX, cancellation, memory, nested_types};
 use crate::common::udf::forward_to_inner;
 
@@ -49,8 +48,7 @@ enum Growth {
     Pad,
     /// `replace(text, from, to)`
     Replace,
-    /// `regexp_replace(text, pattern, replacement)`
-    RegexReplace,
+
     /// `concat(a, b, …)`, `make_array(a, b, …)`
     Sum,
     /// `upper(text)`, `array_sort(array)`: the result is no larger than the arguments, so it only needs memory
@@ -62,8 +60,6 @@ enum Growth {
     Series,
     /// `levenshtein(a, b)`: the CPU time grows, not the result.
     Quadratic,
-    /// `regexp_count(text, pattern)`: limited in time by [`RegexSearch`].
-    Search,
 }
 
 impl Growth {
@@ -72,12 +68,12 @@ impl Growth {
             "repeat" | "array_repeat" => Self::Repeat,
             "lpad" | "rpad" | "array_resize" => Self::Pad,
             "replace" => Self::Replace,
-            "regexp_replace" => Self::RegexReplace,
+
             "concat" | "concat_ws" | "array_append" | "array_concat" | "array_prepend"
             | "make_array" => Self::Sum,
             "btrim" | "decode" | "encode" | "initcap" | "left" | "lower" | "ltrim" | "overlay"
-            | "regexp_match" | "reverse" | "right" | "rtrim" | "split_part" | "substr"
-            | "substr_index" | "translate" | "upper" => Self::Copy,
+            | "reverse" | "right" | "rtrim" | "split_part" | "substr" | "substr_index"
+            | "translate" | "upper" => Self::Copy,
             "array_compact" | "array_distinct" | "array_element" | "array_except"
             | "array_intersect" | "array_pop_back" | "array_pop_front" | "array_remove"
             | "array_remove_all" | "array_remove_n" | "array_reverse" | "array_slice"
@@ -86,7 +82,7 @@ impl Growth {
             "array_to_string" => Self::Join,
             "range" | "generate_series" => Self::Series,
             "levenshtein" => Self::Quadratic,
-            "regexp_count" | "regexp_instr" => Self::Search,
+
             _ => return None,
         })
     }
@@ -102,13 +98,10 @@ impl Growth {
                 [text, from, to, ..] => text.replaced(row, from, to),
                 _ => 0,
             },
-            Self::RegexReplace => bytes(0)
-                .saturating_add(1)
-                .saturating_mul(bytes(2).saturating_add(1)),
             Self::Sum => {
                 (0..args.len()).fold(0, |sum: u64, index| sum.saturating_add(bytes(index)))
             }
-            Self::Copy | Self::Search => 0,
+            Self::Copy => 0,
             Self::Join => bytes(0).saturating_mul(bytes(1).saturating_add(24)),
             Self::Series => series_bytes(args, row),
             Self::Quadratic => bytes(0).saturating_mul(bytes(1)) / STEPS_PER_BYTE,
@@ -232,18 +225,6 @@ fn series_bytes(args: &[Argument], row: usize) -> u64 {
     u64::try_from((span / step).saturating_add(1).saturating_mul(8)).unwrap_or(u64::MAX)
 }
 
-/// Returns the number of steps that the regular expression search of one row may take.
-fn steps_of(search: &mut RegexSearch, args: &[Argument], row: usize) -> Result<u64> {
-    let text = |index: usize| args.get(index).and_then(|arg| arg.text(row));
-    match (text(0), text(1)) {
-        (Some(searched), Some(pattern)) => {
-            let flags = text(search.flags_index).unwrap_or_default();
-            search.steps(searched, pattern, flags)
-        }
-        _ => Ok(0),
-    }
-}
-
 /// A wrapper that enforces the result size limit of a scalar function.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct SizeLimitedFunction {
@@ -260,11 +241,7 @@ impl SizeLimitedFunction {
     }
 
     /// Splits the batch into parts that each stay within the limit, and returns the end row of each part.
-    fn parts(
-        &self,
-        args: &ScalarFunctionArgs,
-        search: &mut Option<RegexSearch>,
-    ) -> Result<Vec<usize>> {
+    fn parts(&self, args: &ScalarFunctionArgs) -> Result<Vec<usize>> {
         if self.growth == Growth::Copy {
             return Ok(vec![args.number_rows]);
         }
@@ -279,12 +256,8 @@ impl SizeLimitedFunction {
             .map(|arg| Argument::new(arg, rows))
             .collect::<Result<Vec<_>>>()?;
         let mut ends = Vec::new();
-        let (mut bytes, mut steps) = (0_u64, 0_u64);
+        let mut bytes = 0_u64;
         for row in 0..rows {
-            let more_steps = match search {
-                Some(search) => steps_of(search, &arguments, row)?,
-                None => 0,
-            };
             let more = self.growth.estimate(&arguments, row);
             if more > VALUES_BYTES_MAX as u64 {
                 return self.too_large();
@@ -294,14 +267,9 @@ impl SizeLimitedFunction {
                     return self.too_large();
                 }
                 ends.push(row);
-                (bytes, steps) = (0, 0);
-            }
-            if steps > 0 && steps + more_steps > STEPS_MAX {
-                ends.push(row);
-                (bytes, steps) = (0, 0);
+                bytes = 0;
             }
             bytes += more;
-            steps = steps.saturating_add(more_steps);
         }
         ends.push(args.number_rows);
         Ok(ends)
@@ -319,8 +287,8 @@ impl ScalarUDFImpl for SizeLimitedFunction {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         cancellation::check()?;
-        let mut search = RegexSearch::begin(self.inner.name());
-        let (ends, rows) = (self.parts(&args, &mut search)?, args.number_rows);
+
+        let (ends, rows) = (self.parts(&args)?, args.number_rows);
         if ends.len() == 1 {
             return memory::track_result(self.inner.invoke_with_args(args)?, rows);
         }
@@ -347,9 +315,6 @@ impl ScalarUDFImpl for SizeLimitedFunction {
             parts.push(values);
             start = end;
             cancellation::check()?;
-            if let Some(search) = &search {
-                search.check_time()?;
-            }
         }
         let parts = parts.iter().map(AsRef::as_ref).collect::<Vec<_>>();
         memory::track_result(ColumnarValue::Array(concat(&parts)?), rows)

@@ -10,10 +10,9 @@ use kalam_sql::ast::{
     Expr, GroupByExpr, ObjectName, Query, Select, SelectItem, UnaryOperator, Value, Visitor,
     WindowType,
 };
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use super::plan_size::check_growth;
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// The number of nodes that the operators of one query count for.
@@ -116,7 +115,7 @@ impl Visitor for SyntaxSize {
             .as_ref()
             .map_or(&[][..], |with| &with.cte_tables[..]);
         for cte in ctes {
-            let name = folded_name(&cte.alias.name);
+            let name = fold(&cte.alias.name);
             self.definitions.insert(&raw const *cte.query, name);
         }
         check_count(ctes.len(), CTES_MAX, "queries in a WITH clause")
@@ -124,7 +123,7 @@ impl Visitor for SyntaxSize {
 
     fn post_visit_query(&mut self, query: &Query) -> ControlFlow<Error> {
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
-            if let Some(sizes) = self.ctes.get_mut(&folded_name(&cte.alias.name)) {
+            if let Some(sizes) = self.ctes.get_mut(&fold(&cte.alias.name)) {
                 sizes.pop();
             }
         }
@@ -155,8 +154,7 @@ impl Visitor for SyntaxSize {
     fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<Error> {
         if let [name] = &name.0[..]
             && let Some(name) = name.as_ident()
-            && let Some(&(nodes, levels)) =
-                (self.ctes.get(&folded_name(name))).and_then(|all| all.last())
+            && let Some(&(nodes, levels)) = (self.ctes.get(&fold(name))).and_then(|all| all.last())
         {
             // A CTE of VALUES may have no SELECT.
             self.add(0, nodes.saturating_add(1));
@@ -291,7 +289,7 @@ fn copied_result_nodes(select: &Select) -> usize {
         });
         sizes.insert(position.to_string(), nodes);
         if let SelectItem::ExprWithAlias { alias, .. } = item {
-            sizes.insert(folded_name(alias), nodes);
+            sizes.insert(fold(alias), nodes);
         }
     }
     let size = |name: String| sizes.get(&name).copied().unwrap_or(0);
@@ -300,7 +298,7 @@ fn copied_result_nodes(select: &Select) -> usize {
     for clause in groups.iter().chain(&select.having).chain(&select.qualify) {
         let _ = walk::expressions(clause, |expr| {
             if let Expr::Identifier(name) = expr {
-                copied += size(folded_name(name));
+                copied += size(fold(name));
             }
             ControlFlow::<()>::Continue(())
         });

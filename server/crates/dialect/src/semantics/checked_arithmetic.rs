@@ -2,7 +2,7 @@
 //!
 //! DataFusion's integer operators wrap around silently. After type coercion, this rule replaces:
 //! - `+`, `-`, `*` and unary minus on integers, so that an overflow is an error;
-//! - all float arithmetic, so that results have only one NaN and one zero;
+//! - all float arithmetic, so that an overflow or a division by zero is an error, and results have only one NaN and one zero;
 //! - `||` on strings, so that it fails before memory runs out.
 //!
 //! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
@@ -10,7 +10,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array as _, ArrayRef, AsArray as _, StringBuilder};
+use arrow::array::{Array as _, ArrayRef, AsArray as _, Float64Array, StringBuilder};
 use arrow::compute::cast;
 use arrow::compute::kernels::numeric;
 use arrow::datatypes::{DataType as ArrowType, Float32Type, Float64Type};
@@ -23,10 +23,11 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
+use kalam_sql::decimal_arithmetic::check_float_operands;
 
 use super::canonical_floats::canonical_call;
 use super::functions::date_time::ArrowText;
-use super::functions::scalar_function::Kernel as _;
+use super::functions::scalar_function::{Kernel as _, sql_error};
 use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
@@ -245,6 +246,32 @@ struct CheckedFunction {
     signature: Signature,
 }
 
+impl CheckedFunction {
+    fn check_floats(&self, args: &[ColumnarValue], result: &ArrayRef) -> Result<()> {
+        let doubles = |column: &ArrayRef| -> Result<Float64Array> {
+            Ok(cast(column, &ArrowType::Float64)?.as_primitive().clone())
+        };
+        let results = doubles(result)?;
+        if results.values().iter().all(|number| number.is_finite()) {
+            return Ok(());
+        }
+        let (left, right) = (
+            doubles(&args[0].to_array(result.len())?)?,
+            doubles(&args[1].to_array(result.len())?)?,
+        );
+        let is_division = matches!(
+            self.operation,
+            CheckedOperator::Divide | CheckedOperator::Remainder
+        );
+        let mut rows = (0..result.len())
+            .filter(|row| results.is_valid(*row) && !results.value(*row).is_finite());
+        rows.try_for_each(|row| {
+            check_float_operands(is_division, left.value(row), right.value(row))
+        })
+        .map_err(sql_error)
+    }
+}
+
 impl ScalarUDFImpl for CheckedFunction {
     fn name(&self) -> &str {
         match self.operation {
@@ -281,6 +308,9 @@ impl ScalarUDFImpl for CheckedFunction {
             CheckedOperator::Remainder => on_columns(&args.args, numeric::rem)?,
         };
         let result = canonical(result);
+        if is_float(result.data_type()) {
+            self.check_floats(&args.args, &result)?;
+        }
         let result = shaped_like(&args.args, result)?;
         match self.operation {
             CheckedOperator::Concat => memory::track_result(result, args.number_rows),

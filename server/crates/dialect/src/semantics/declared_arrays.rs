@@ -22,6 +22,7 @@ use kalam_store::arrow_types::{DECLARED_METADATA, arrow_type, typed_field};
 
 use super::functions::array_call::ArrayCall;
 use super::functions::scalar_function::sql_error;
+use super::syntax::expression_builders::{binary, take as take_expr};
 use crate::common::identifiers::unqualified_name;
 use crate::common::lists::list_field;
 use crate::common::preserve_column_names::rewrite_expressions;
@@ -75,11 +76,12 @@ pub(super) fn mark_array_expressions(query: &mut ast::Query) {
 }
 
 fn mark(expr: &mut ast::Expr, comparison: String) {
-    *expr = ast::Expr::BinaryOp {
-        left: Box::new(std::mem::replace(expr, ast::Expr::value(ast::Value::Null))),
-        op: BinaryOperator::Custom(MARKER.to_owned()),
-        right: Box::new(ast::Expr::value(ast::Value::SingleQuotedString(comparison))),
-    };
+    let comparison = ast::Expr::value(ast::Value::SingleQuotedString(comparison));
+    *expr = binary(
+        take_expr(expr),
+        BinaryOperator::Custom(MARKER.to_owned()),
+        comparison,
+    );
 }
 
 /// The expression planner. It must come before all others.
@@ -108,12 +110,7 @@ impl ExprPlanner for DeclaredArrays {
                 compared(left, right, schema)?;
                 call(Op::of_operator(op, [true; 2]), vec![left, right], schema)?
             }
-            B::StringConcat if *right == lit(ScalarValue::Null) && is_list(left, schema) => {
-                Some(take(left))
-            }
-            B::StringConcat if *left == lit(ScalarValue::Null) && is_list(right, schema) => {
-                Some(take(right))
-            }
+            B::StringConcat if let Some(list) = list_beside_null(left, right, schema) => Some(list),
             B::StringConcat | B::AtArrow | B::ArrowAt | B::PGOverlap
                 if element_of(left, schema)
                     .or_else(|| element_of(right, schema))
@@ -222,6 +219,12 @@ fn marked(expr: &mut Expr, comparison: &str, schema: &DFSchema) -> Result<Option
             return Ok(None);
         }
         Expr::ScalarFunction(function) => {
+            if function.name() == "array_concat"
+                && let [left, right] = &mut function.args[..]
+                && let Some(list) = list_beside_null(left, right, schema)
+            {
+                return Ok(Some(list));
+            }
             if let operation @ Some(_) = Op::of_function(function.name(), function.args.len()) {
                 return call(operation, function.args.iter_mut().collect(), schema);
             }
@@ -352,6 +355,17 @@ fn corrected_element(operation: Op, lists: &[&Expr], schema: &DFSchema) -> Optio
     let first = element(&lists[0])?;
     let differs = operation != Op::Join || !matches!(first, DataType::BigInt | DataType::Text);
     (differs && lists[1..].iter().all(|list| element(list) == Some(first))).then(|| first.into())
+}
+
+/// Moves a list out of a concatenation whose other operand is a bare NULL.
+fn list_beside_null(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Option<Expr> {
+    let null = lit(ScalarValue::Null);
+    let other = match (*left == null, *right == null) {
+        (_, true) => left,
+        (true, _) => right,
+        _ => return None,
+    };
+    is_list(other, schema).then(|| take(other))
 }
 
 fn is_list(expr: &Expr, schema: &DFSchema) -> bool {

@@ -12,8 +12,8 @@ pub(crate) mod decimal_arithmetic;
 pub(crate) mod decimal_to_float;
 pub(crate) mod generate_series;
 mod json_operators;
-mod list_conversions;
-pub(crate) mod regexp_match;
+pub(crate) mod list_conversions;
+
 pub(crate) mod round_to_even;
 pub(crate) mod scalar_function;
 pub(crate) mod shared;
@@ -22,6 +22,7 @@ mod time_zones;
 mod to_char;
 pub(crate) mod vector_distance;
 pub(crate) mod vectors;
+pub(crate) mod window_offsets;
 
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
         list_conversions::JoinJson::Array.function(),
         list_conversions::JoinJson::CompactArray.function(),
         list_conversions::JoinJson::Object.function(),
+        list_conversions::JoinDelimited.function(),
         list_conversions::JsonSortKey.function(),
         list_conversions::MostFrequent.function(),
         list_conversions::SplitJson::Json.function(),
@@ -98,6 +100,7 @@ pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     planners.push(Arc::new(super::scope_operators::ScopeOperators));
     planners.insert(0, Arc::new(array_operators::ArrayOperators));
     planners.insert(0, Arc::new(BoundedConstructors));
+    planners.push(Arc::new(super::overloads::Overloads));
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(shared::SharedOperators));
     planners.push(Arc::new(vectors::CosineOperator));

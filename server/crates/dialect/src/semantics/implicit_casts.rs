@@ -56,15 +56,15 @@ fn typed_literal(
     schema: &DFSchema,
 ) -> Option<Expr> {
     use BinaryOperator as Op;
-    if *op == Op::StringConcat
-        && [operand, other]
-            .iter()
-            .all(|side| matches!(side, Expr::Literal(ScalarValue::Null, _)))
-    {
-        return Some(lit(ScalarValue::Utf8(None)));
+    let other_type = || other.get_type(schema).ok();
+    if *op == Op::StringConcat && matches!(operand, Expr::Literal(ScalarValue::Null, _)) {
+        let is_printed =
+            |own: ArrowType| own.is_null() || own.is_primitive() || own == ArrowType::Boolean;
+        return other_type()
+            .is_some_and(is_printed)
+            .then(|| lit(ScalarValue::Utf8(None)));
     }
     let text = operand.as_literal()?.try_as_str()??;
-    let other_type = || other.get_type(schema).ok();
     match op {
         Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => match other_type()? {
             ArrowType::Boolean => Some(cast(lit(text), ArrowType::Boolean)),

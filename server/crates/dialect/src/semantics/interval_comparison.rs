@@ -1,4 +1,4 @@
-//! Compares and sorts intervals by their length.
+//! Compares intervals by their length.
 //!
 //! DataFusion compares months first, then days, then nanoseconds. 300 hours would be less than one day, and
 //! `now() - created_at > INTERVAL '1 day'` would never be true. Here, as in PostgreSQL, a day has 24 hours and a month
@@ -15,17 +15,15 @@ use arrow::datatypes::{
 };
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::functions_aggregate::first_last::first_value_udaf;
-use datafusion::logical_expr::expr::{InList, ScalarFunction, Sort};
+use datafusion::logical_expr::expr::{InList, ScalarFunction};
 use datafusion::logical_expr::{
     Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility, WindowFrameUnits,
+    ScalarUDFImpl, Signature, Volatility,
 };
 
 use super::functions::date_time::{INTERVAL, as_intervals};
 use crate::common::plan_inspection::is_comparison;
 use crate::common::udf::shaped_like;
-use crate::workarounds::range_frames::has_offset;
 
 /// Rewrites a comparison of intervals into a comparison of their lengths. Returns any other expression unchanged.
 pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
@@ -52,43 +50,9 @@ pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> 
     Transformed::new_transformed(expr, is_interval)
 }
 
-/// Replaces the intervals among sort keys with their lengths.
-pub(super) fn order_by_length(keys: &mut [Sort], schema: &DFSchema) {
-    for key in keys
-        .iter_mut()
-        .filter(|key| has_interval_type(&key.expr, schema))
-    {
-        key.expr = LENGTH.call(vec![std::mem::take(&mut key.expr).unalias()]);
-    }
-}
-
-/// Makes an aggregate or a window order intervals by their lengths. `min` and `max` become the first value in that order.
-pub(super) fn order_call_by_length(expr: &mut Expr, schema: &DFSchema) {
-    match expr {
-        Expr::AggregateFunction(call) => {
-            if matches!(call.func.name(), "min" | "max")
-                && let [value] = &call.params.args[..]
-                && has_interval_type(value, schema)
-            {
-                call.params.order_by =
-                    vec![Sort::new(value.clone(), call.func.name() == "min", false)];
-                call.params.distinct = false;
-                call.func = first_value_udaf();
-            }
-            // With DISTINCT, the sort keys must be the arguments.
-            if !call.params.distinct {
-                order_by_length(&mut call.params.order_by, schema);
-            }
-        }
-        Expr::WindowFunction(call) => {
-            // The offset of a RANGE frame is added to the sort key, which must then stay an interval.
-            let frame = &call.params.window_frame;
-            if frame.units != WindowFrameUnits::Range || !has_offset(frame) {
-                order_by_length(&mut call.params.order_by, schema);
-            }
-        }
-        _ => {}
-    }
+/// Returns the number by which an interval is compared, sorted and grouped.
+pub(super) fn length_of(interval: Expr) -> Expr {
+    LENGTH.call(vec![interval])
 }
 
 /// Returns the replacement of a call of `greatest` or `least` whose arguments have been coerced to intervals.
@@ -103,7 +67,7 @@ pub(super) fn choose_by_length(call: &ScalarFunction, schema: &DFSchema) -> Opti
     has_interval_type(call.args.first()?, schema).then(|| function.call(call.args.clone()))
 }
 
-fn has_interval_type(expr: &Expr, schema: &DFSchema) -> bool {
+pub(super) fn has_interval_type(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(expr.get_type(schema), Ok(ArrowType::Interval(_)))
 }
 

@@ -13,7 +13,7 @@
 
 mod cte_scopes;
 pub(crate) mod enum_casts;
-mod expression_builders;
+pub(super) mod expression_builders;
 pub(crate) mod from_clause;
 mod from_sources;
 mod function_aliases;
@@ -41,10 +41,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::column_names::contains_subquery;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 use kalam_store::arrow_types::SEQ_COLUMN;
 
-use crate::common::identifiers::folded_name;
 use crate::common::plan_inspection::contains_expr;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
@@ -217,10 +216,10 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
 
 fn mentions_seq(query: &Query) -> bool {
     contains_expr(query, |expr| match expr {
-        Expr::Identifier(ident) => is_system_column(&folded_name(ident)),
+        Expr::Identifier(ident) => is_system_column(&fold(ident)),
         Expr::CompoundIdentifier(parts) => parts
             .last()
-            .is_some_and(|last| is_system_column(&folded_name(last))),
+            .is_some_and(|last| is_system_column(&fold(last))),
         _ => false,
     })
 }

@@ -19,7 +19,7 @@ mod union_and_values;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::datatypes::FieldRef;
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::utils::merge_schema;
@@ -29,7 +29,7 @@ use kalam_store::arrow_types::UNCONSTRAINED_METADATA;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
 use crate::semantics::declared_arrays::type_unnested_elements;
-use crate::semantics::interval_comparison::order_by_length;
+use crate::semantics::sort_keys::{correct_sort_keys, use_length};
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
 use operand::{Operand, Origin};
@@ -116,7 +116,14 @@ impl TypeResolver {
         .data;
         match &mut plan {
             LogicalPlan::Join(join) => self.join_keys(join, outer)?,
-            LogicalPlan::Sort(sort) => order_by_length(&mut sort.expr, sort.input.schema()),
+            LogicalPlan::Sort(sort) => correct_sort_keys(&mut sort.expr, sort.input.schema()),
+            LogicalPlan::Distinct(Distinct::On(on)) => {
+                let order = on.sort_expr.iter_mut().flatten().map(|term| &mut term.expr);
+                on.on_expr
+                    .iter_mut()
+                    .chain(order)
+                    .for_each(|key| use_length(key, on.input.schema()));
+            }
             LogicalPlan::Subquery(subquery) => {
                 subquery.outer_ref_columns.iter_mut().for_each(|column| {
                     ExprScope::new(DFSchema::empty(), &self.inputs[..outer]).update_outer(column);
@@ -166,9 +173,16 @@ impl TypeResolver {
                 scopes[1].describe(right, &[]),
             ];
             unify(
-                &mut Operand::all([left, right], &mut types),
+                &mut Operand::all([&mut *left, &mut *right], &mut types),
                 CoercionContext::Comparison,
             )?;
+            if types
+                .iter()
+                .all(|own| matches!(own.data_type, ArrowType::Interval(_)))
+            {
+                use_length(left, &scopes[0].schema);
+                use_length(right, &scopes[1].schema);
+            }
         }
         Ok(())
     }

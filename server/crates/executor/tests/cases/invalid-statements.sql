@@ -72,7 +72,7 @@ select id::decimal(2,2) from customers;
 select abs();
 select array_agg(distinct id order by name) from customers;
 select percentile_cont(2) within group (order by id) from customers;
-select string_agg(name, city) from customers;
+select string_agg(distinct name, city order by id) from customers;
 select lenght(name) from customers;
 select md5(1);
 select row_numbr() over ();

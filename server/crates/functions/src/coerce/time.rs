@@ -95,6 +95,21 @@ pub fn with_seconds(text: &str) -> Option<String> {
     lacks_seconds.then(|| format!("{up_to_minutes}:00{rest}"))
 }
 
+/// Rounds a date and time that has digits below one microsecond. Returns `None` for any other string.
+#[must_use]
+pub fn with_microseconds(text: &str) -> Option<String> {
+    let (_, after_point) = text.split_once('.')?;
+    let time =
+        parse_date_time(text).filter(|time| time.precision == TimePrecision::SubMicrosecond)?;
+    let (digits, zone) =
+        after_point.split_at(after_point.bytes().take_while(u8::is_ascii_digit).count());
+    let micros = (format!("0.{digits}").parse::<f64>().ok()? * 1e6).round_ties_even() as i64;
+    let second = time.local_micros - time.local_micros.rem_euclid(SECOND_MICROS);
+    // The largest values of .NET and SQL Server end in seven nines, which must not be rounded to the year 10000.
+    let rounded = crate::cast::timestamp_in_text(second + micros).ok()? + zone;
+    parse_date_time(&rounded).map(|_| rounded)
+}
+
 /// Returns the date of a string that also has a time. As in PostgreSQL, a UTC offset does not change the date.
 #[must_use]
 pub fn without_time(text: &str) -> Option<&str> {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use kalam_link_core::{DataType, Decimal};
 use kalam_model::topic::ExpressionRules;
 
-use super::regexp::RegexCache;
+use super::regexp::search::{RegexCache, SearchTimer};
 use super::text_search::QueryCache;
 use super::{Datum, Function, Interval, Type};
 use crate::TEXT_BYTES_MAX;
@@ -23,8 +23,43 @@ pub struct Resources<'a> {
     pub patterns: &'a PatternCache,
     /// A body may depend on the rules only for the calls that the expression compiler knows to do so.
     pub rules: ExpressionRules,
-    /// Whether the call is in a stored expression that older servers evaluate too. It must reject the values that they reject.
-    pub is_frozen: bool,
+    pub compatibility: Compatibility,
+}
+
+impl<'a> Resources<'a> {
+    /// Returns the resources of a call in a statement.
+    #[must_use]
+    pub const fn new(budget: &'a ScanBudget, patterns: &'a PatternCache) -> Self {
+        Self {
+            budget,
+            patterns,
+            rules: ExpressionRules::Revised,
+            compatibility: Compatibility::None,
+        }
+    }
+}
+
+/// The behaviour of older releases that an expression must keep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compatibility {
+    /// A statement, which has every correction.
+    None,
+    /// A default or a CHECK constraint, which may accept more values.
+    Results,
+    /// A policy or a topic source, which must fail for the same rows on every node (I2).
+    ResultsAndErrors,
+}
+
+impl Compatibility {
+    #[must_use]
+    pub const fn keeps_results(self) -> bool {
+        !matches!(self, Self::None)
+    }
+
+    #[must_use]
+    pub const fn keeps_errors(self) -> bool {
+        matches!(self, Self::ResultsAndErrors)
+    }
 }
 
 /// The compiled form of a call's regular expression or search query, which is usually the same in every row.
@@ -32,6 +67,18 @@ pub struct Resources<'a> {
 pub struct PatternCache {
     pub(super) regex: RegexCache,
     pub(super) query: QueryCache,
+    pub(super) timer: Option<Box<dyn SearchTimer>>,
+}
+
+impl PatternCache {
+    /// Returns a cache whose regular expressions are limited by `timer`, instead of by their size and the budget.
+    #[must_use]
+    pub fn with_timer(timer: Option<Box<dyn SearchTimer>>) -> Self {
+        Self {
+            timer,
+            ..Self::default()
+        }
+    }
 }
 
 /// The input of a function's body.
@@ -46,6 +93,14 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    pub const fn keeps_results(&self) -> bool {
+        self.resources.compatibility.keeps_results()
+    }
+
+    pub const fn keeps_errors(&self) -> bool {
+        self.resources.compatibility.keeps_errors()
+    }
+
     /// Reads an optional argument with one of the other accessors.
     pub fn optional<T>(
         &self,

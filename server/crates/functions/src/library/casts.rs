@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kalam_link_core::{DataType, Value};
+use kalam_link_core::{DataType, Decimal, Value};
 
 use super::Kind::{Any, Bytes, Text, Timestamp};
 use super::signature::{BYTES, DATE, INTERVAL, Returns, TEXT};
@@ -10,7 +10,7 @@ use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
 use crate::cast::{OnFailure, cast, invalid, to_text_with_point};
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
-use crate::decimal_arithmetic::{unconstrained_decimal, with_exponent};
+use crate::decimal_arithmetic::{PrecisionScale, round, unconstrained_decimal, with_exponent};
 use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -53,6 +53,21 @@ pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], 
         text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
     }
     Ok(Datum::text(text))
+});
+
+/// The step before a cast of JSON to an integer, which rounds a number. The cast rejects any other value.
+pub static ROUND_JSON: Function = Function::new("round_json", &[Text], TEXT, |call| {
+    let json = call.text(0)?;
+    let digits = PrecisionScale {
+        precision: Decimal::PRECISION_MAX,
+        scale: 0,
+    };
+    let whole = json
+        .trim_ascii()
+        .parse()
+        .ok()
+        .and_then(|number| round(number, digits).ok());
+    Ok(whole.map_or(Datum::text(json), |whole| Datum::text(whole.to_string())))
 });
 
 fn to_bytea<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {

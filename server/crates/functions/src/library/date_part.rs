@@ -118,7 +118,7 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         (Field::Minute, _) => Some(clock_micros / MINUTE_MICROS % 60),
         (Field::Hour, _) => Some(clock_micros / MINUTE_MICROS / 60),
         (_, Datum::Time(_)) => None,
-        (Field::Quarter, Datum::Interval(_)) if call.resources.is_frozen => None,
+        (Field::Quarter, Datum::Interval(_)) if call.keeps_errors() => None,
         (_, Datum::Interval(interval)) => interval_field(field, *interval).map(i64::from),
         _ => date_field(field, call.timestamp(1)?)?.map(i64::from),
     };

@@ -42,6 +42,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// `to_hex` of an integer that has 32 bits in PostgreSQL, although it may have 64 here.
+pub static INT_TO_HEX: Function = Function::new("int_to_hex", &[Integer], TEXT, |call| {
+    let number = call.integer(0)?;
+    Ok(Datum::text(match i32::try_from(number) {
+        Ok(narrow) => format!("{narrow:x}"),
+        Err(_) => format!("{number:x}"),
+    }))
+});
+
 fn hashed<'a>(call: &Call<'a>) -> Result<&'a [u8], Error> {
     let bytes = call.bytes(0)?;
     call.spend(bytes.len() * (HASH_COST - 1))?;
@@ -63,7 +72,7 @@ fn encode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         "hex" => hex(bytes),
         "base64" => STANDARD_NO_PAD.encode(bytes),
         "base64pad" => STANDARD.encode(bytes),
-        "escape" if !call.resources.is_frozen => bytes.iter().copied().map(escaped).collect(),
+        "escape" if !call.keeps_errors() => bytes.iter().copied().map(escaped).collect(),
         other => return Err(unknown_encoding(other)),
     }))
 }
@@ -78,7 +87,7 @@ fn escaped(byte: u8) -> String {
 
 fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (mut text, encoding) = (Cow::Borrowed(call.bytes(0)?), call.text(1)?);
-    let is_current = !call.resources.is_frozen;
+    let is_current = !call.keeps_errors();
     if is_current && text.iter().any(u8::is_ascii_whitespace) {
         text.to_mut().retain(|byte| !byte.is_ascii_whitespace());
     }

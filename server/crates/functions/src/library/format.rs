@@ -7,7 +7,7 @@ use kalam_link_core::quote;
 use super::Kind::{Any, Printable, Text};
 use super::signature::TEXT;
 use super::{Call, Datum, Function, Type};
-use crate::cast::{join, timestamp_in_text, to_text};
+use crate::cast::{join_argument, timestamp_in_text, to_text};
 use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -78,7 +78,7 @@ fn concatenate<'a>(
             joined.push_str(separator);
         }
         let value = part.clone().into_value(Type::Unknown)?;
-        join(&mut joined, &value, "concat()")?;
+        join_argument(&mut joined, &value)?;
         call.check_size(joined.len())?;
     }
     Ok(Datum::text(joined))

@@ -117,7 +117,8 @@ impl Interval {
         })
     }
 
-    pub(super) fn plus(self, other: Self) -> Option<Self> {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Option<Self> {
         Some(Self {
             months: self.months.checked_add(other.months)?,
             days: self.days.checked_add(other.days)?,
@@ -135,7 +136,7 @@ impl Interval {
 
     /// Applies `scale` to each component. As in PostgreSQL, a fraction of a month becomes days, and a fraction of a day
     /// becomes hours.
-    pub(super) fn scaled(self, scale: impl Fn(f64) -> f64) -> Result<Self, Error> {
+    pub fn scaled(self, scale: impl Fn(f64) -> f64) -> Result<Self, Error> {
         let in_micros = |number: f64| (number * 1e6).round_ties_even() / 1e6;
         let (months, days) = (scale(self.months.into()), scale(self.days.into()));
         let month_days = in_micros(months.fract() * f64::from(MONTH_DAYS));
@@ -158,7 +159,8 @@ impl Interval {
     }
 
     /// Returns the length in microseconds by which intervals are compared.
-    pub(super) fn length(self) -> i128 {
+    #[must_use]
+    pub fn length(self) -> i128 {
         let days = i128::from(self.months) * i128::from(MONTH_DAYS) + i128::from(self.days);
         days * i128::from(DAY_MICROS) + i128::from(self.micros)
     }

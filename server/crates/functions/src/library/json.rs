@@ -12,7 +12,6 @@ pub(crate) mod order;
 mod path_match;
 
 use kalam_link_core::DataType;
-use kalam_model::topic::ExpressionRules;
 
 use super::Kind::{Any, Boolean, Json, Path, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT};
@@ -171,12 +170,9 @@ pub(crate) fn normalize_jsonb(json: &str) -> Result<Option<String>, Error> {
     ) {
         return Ok(None);
     }
-    let resources = Resources {
-        is_frozen: false,
-        budget: &ScanBudget::new(ScanBudget::SMALL + 3 * json.len()),
-        patterns: &PatternCache::default(),
-        rules: ExpressionRules::Revised,
-    };
+    let budget = ScanBudget::new(ScanBudget::SMALL + 3 * json.len());
+    let patterns = PatternCache::default();
+    let resources = Resources::new(&budget, &patterns);
     let arguments = [Datum::Json(json.into())];
     match named("to_jsonb").evaluate(&arguments, Type::Of(DataType::Json), resources) {
         Ok(Datum::Json(normalized)) => Ok(Some(normalized.into_owned())),

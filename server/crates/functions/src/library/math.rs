@@ -1,6 +1,7 @@
 //! Mathematical functions. Those that round are in `rounding`.
 //!
-//! A function of one FLOAT computes with 32 bits and returns a FLOAT. Any other number is converted to DOUBLE.
+//! They compute with DOUBLE, and fail if the result is undefined or overflows. A stored expression instead computes a FLOAT
+//! with 32 bits, and returns NaN or infinity.
 
 use kalam_link_core::{DataType, Decimal};
 
@@ -13,64 +14,65 @@ use crate::error::Error;
 /// The result type that is FLOAT if all arguments are, and DOUBLE otherwise.
 const FLOATING: Returns = Returns::Computed(floating_type);
 
-/// Defines a function of one number from an expression that is valid for both `f32` and `f64`.
+const WIDENED: Returns = Returns::Widened(floating_type);
+
+/// Defines a function of one number from an expression that is valid for both `f32` and `f64`. `check` validates the result.
 macro_rules! float_function {
-    ($name:literal, |$number:ident| $result:expr) => {
-        Function::new($name, &[Number], FLOATING, |call| {
-            if let Datum::Float($number) = call.arguments[0] {
+    ($name:literal, $check:expr, |$number:ident| $result:expr) => {
+        Function::new($name, &[Number], WIDENED, |call| {
+            if let (Datum::Float($number), Type::Of(DataType::Float)) =
+                (call.arguments[0].clone(), call.result)
+            {
                 return Ok(Datum::Float($result));
             }
             let $number = call.double(0)?;
-            Ok(Datum::Double($result))
+            $check(call, $result)
         })
-        .with_kernel()
     };
 }
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    float_function!("acos", |x| x.acos()).platform_dependent(),
-    float_function!("acosh", |x| x.acosh()).platform_dependent(),
-    float_function!("asin", |x| x.asin()).platform_dependent(),
-    float_function!("asinh", |x| x.asinh()).platform_dependent(),
-    float_function!("atan", |x| x.atan()).platform_dependent(),
-    float_function!("atanh", |x| x.atanh()).platform_dependent(),
-    float_function!("cbrt", |x| x.cbrt()).platform_dependent(),
-    float_function!("cos", |x| x.cos()).platform_dependent(),
-    float_function!("cosh", |x| x.cosh()).platform_dependent(),
-    float_function!("cot", |x| x.tan().recip()).platform_dependent(),
-    float_function!("exp", |x| x.exp()).platform_dependent(),
-    float_function!("ln", |x| x.ln()).platform_dependent(),
-    float_function!("log10", |x| x.log10()).platform_dependent(),
-    float_function!("log2", |x| x.log2()).platform_dependent(),
-    float_function!("sin", |x| x.sin()).platform_dependent(),
-    float_function!("sinh", |x| x.sinh()).platform_dependent(),
-    float_function!("tan", |x| x.tan()).platform_dependent(),
-    float_function!("tanh", |x| x.tanh()).platform_dependent(),
-    float_function!("degrees", |x| x.to_degrees()),
-    float_function!("radians", |x| x.to_radians()),
-    float_function!("signum", |x| if x == 0.0 { x } else { x.signum() }),
-    Function::new("sqrt", &[Number], FLOATING, |call| {
-        match call.double(0)? {
-            number if number < 0.0 => Err(Error::argument(
-                "cannot take square root of a negative number",
-            )),
-            number => Ok(Datum::Double(number.sqrt())),
-        }
-    })
-    .with_kernel(),
-    Function::new("power pow", &[Number, Number], DOUBLE, power)
-        .with_kernel()
-        .platform_dependent(),
-    Function::new("log", &[Number, Number], Returns::Computed(log_type), log)
+    float_function!("acos", defined, |x| x.acos()).platform_dependent(),
+    float_function!("acosh", defined, |x| x.acosh()).platform_dependent(),
+    float_function!("asin", defined, |x| x.asin()).platform_dependent(),
+    float_function!("asinh", defined, |x| x.asinh()).platform_dependent(),
+    float_function!("atan", defined, |x| x.atan()).platform_dependent(),
+    float_function!("atanh", defined, |x| x.atanh()).platform_dependent(),
+    float_function!("cbrt", defined, |x| x.cbrt()).platform_dependent(),
+    float_function!("cos", defined, |x| x.cos()).platform_dependent(),
+    float_function!("cosh", defined, |x| x.cosh()).platform_dependent(),
+    float_function!("cot", defined, |x| x.tan().recip()).platform_dependent(),
+    float_function!("exp", finite, |x| x.exp()).platform_dependent(),
+    float_function!("ln", logarithm, |x| x.ln()).platform_dependent(),
+    float_function!("log10", logarithm, |x| x.log10()).platform_dependent(),
+    float_function!("log2", logarithm, |x| x.log2()).platform_dependent(),
+    float_function!("sin", defined, |x| x.sin()).platform_dependent(),
+    float_function!("sinh", defined, |x| x.sinh()).platform_dependent(),
+    float_function!("tan", defined, |x| x.tan()).platform_dependent(),
+    float_function!("tanh", defined, |x| x.tanh()).platform_dependent(),
+    float_function!("degrees", finite, |x| x.to_degrees()),
+    float_function!("radians", finite, |x| x.to_radians()),
+    Function::new("signum", &[Number], FLOATING, |call| {
+        call.double(0).map(signum)
+    }),
+    Function::new("sqrt", &[Number], WIDENED, |call| match call.double(0)? {
+        number if number < 0.0 => Err(Error::argument(
+            "cannot take square root of a negative number",
+        )),
+        number => Ok(Datum::Double(number.sqrt())),
+    }),
+    Function::new("power pow", &[Number, Number], DOUBLE, power).platform_dependent(),
+    Function::new("log", &[Number, Number], Returns::Widened(log_type), log)
         .optional(1)
         .platform_dependent(),
-    Function::new("atan2", &[Number, Number], FLOATING, |call| {
-        Ok(match call.arguments {
-            [Datum::Float(y), Datum::Float(x)] => Datum::Float(y.atan2(*x)),
+    Function::new("atan2", &[Number, Number], WIDENED, |call| {
+        Ok(match (call.arguments, call.result) {
+            ([Datum::Float(y), Datum::Float(x)], Type::Of(DataType::Float)) => {
+                Datum::Float(y.atan2(*x))
+            }
             _ => Datum::Double(call.double(0)?.atan2(call.double(1)?)),
         })
     })
-    .with_kernel()
     .platform_dependent(),
     Function::new("pi", &[], DOUBLE, |_| {
         Ok(Datum::Double(std::f64::consts::PI))
@@ -126,6 +128,51 @@ fn floating_type(arguments: &[Argument<'_>]) -> Option<Type> {
     })
 }
 
+/// Returns whether the call reports errors, and all of its arguments satisfy `test`.
+fn is_checked(call: &Call<'_>, test: fn(f64) -> bool) -> bool {
+    !call.keeps_results()
+        && (0..call.arguments.len()).all(|index| call.double(index).is_ok_and(test))
+}
+
+/// Rejects the result for arguments outside the function's domain.
+fn defined(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
+    if result.is_nan() && is_checked(call, |number| !number.is_nan()) {
+        let name = call.function.name();
+        return Err(Error::argument(format!(
+            "the input of {name}() is out of range"
+        )));
+    }
+    Ok(Datum::Double(result))
+}
+
+/// Works like [`defined`], and also rejects an overflow.
+fn finite(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
+    if result.is_infinite() && is_checked(call, f64::is_finite) {
+        return Err(Error::out_of_range(DataType::Double));
+    }
+    defined(call, result)
+}
+
+/// Rejects the result if the number or the base is not positive, or if the base is 1.
+fn logarithm(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
+    if call.keeps_results() {
+        return Ok(Datum::Double(result));
+    }
+    if !is_checked(call, |number| number > 0.0 || number.is_nan()) {
+        return Err(Error::argument(
+            "cannot take logarithm of zero or a negative number",
+        ));
+    }
+    if call.arguments.len() == 2 && call.double(0)? == 1.0 {
+        return Err(Error::DivisionByZero);
+    }
+    Ok(Datum::Double(result))
+}
+
+const fn signum(number: f64) -> Datum<'static> {
+    Datum::Double(if number == 0.0 { 0.0 } else { number.signum() })
+}
+
 fn checked(number: Option<u64>) -> Result<Datum<'static>, Error> {
     let number = number.and_then(|number| i64::try_from(number).ok());
     number.map(Datum::Integer).ok_or(Error::Overflow)
@@ -146,7 +193,7 @@ fn power<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
             "zero raised to a negative power is undefined",
         ));
     }
-    Ok(Datum::Double(base.powf(exponent)))
+    finite(call, base.powf(exponent))
 }
 
 /// Returns the type of `log([base,] number)`, which follows the number.
@@ -161,13 +208,14 @@ fn log<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         _ => call.double(0)?,
     };
     // A quotient of two logarithms is not exact for powers of the base: log(1000) would be 2.9999999999999996.
-    Ok(Datum::Double(if base == 10.0 {
+    let result = if base == 10.0 {
         number.log10()
     } else if base == 2.0 {
         number.log2()
     } else {
         number.log(base)
-    }))
+    };
+    logarithm(call, result)
 }
 
 fn nanvl<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
@@ -194,8 +242,8 @@ fn sign<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         Datum::Integer(number) => Datum::Integer(number.signum()),
         Datum::Decimal(number) => Datum::Decimal(Decimal::from(number.unscaled().signum() as i64)),
         _ => match call.double(0)? {
-            0.0 => Datum::Double(0.0),
-            number => Datum::Double(number.signum()),
+            number if number.is_nan() && !call.keeps_results() => Datum::Double(0.0),
+            number => signum(number),
         },
     })
 }

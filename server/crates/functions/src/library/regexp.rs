@@ -1,27 +1,16 @@
 //! Functions and operators that take a regular expression. As in PostgreSQL, `.` also matches a newline.
 
-use std::sync::{Arc, Mutex, PoisonError};
+pub(super) mod search;
 
-use regex::{Captures, Regex, RegexBuilder};
+use regex_automata::Span;
 
-use super::Kind::{Integer, Pattern, Text};
+use super::Kind::{Integer, MatchOption, Pattern, Text};
 use super::json::build::append_json_string;
 use super::signature::{BIGINT, BOOLEAN, JSON, TEXT};
 use super::strings::{json_strings, offset_after, position_of};
 use super::{Call, Datum, Function};
 use crate::error::Error;
-
-/// The size classes of a compiled expression: its maximum size in bytes, and the worst-case cost of searching one byte.
-const SIZE_CLASSES: [(usize, usize); 2] = [(128 << 10, 16), (2 << 20, 256)];
-
-/// The cost of compiling, per byte of the size class.
-const COMPILATION_COST: usize = 4;
-
-/// The maximum length of a pattern. Parsing a pattern takes time that the size classes do not limit.
-const PATTERN_BYTES_MAX: usize = 4 << 10;
-
-/// The memory that a search may use for its automaton.
-const AUTOMATON_BYTES_MAX: usize = 256 << 10;
+use search::{Matches, Wanted, compiled};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("regexp_like", &[Text, Pattern, Pattern], BOOLEAN, |call| {
@@ -35,45 +24,46 @@ pub(super) const FUNCTIONS: &[Function] = &[
         TEXT,
         replace,
     )
-    .optional(1)
-    .with_kernel(),
+    .optional(1),
     Function::new(
         "regexp_count",
         &[Text, Pattern, Integer, Pattern],
         BIGINT,
         count,
     )
-    .optional(2)
-    .with_kernel(),
+    .optional(2),
     Function::new(
         "regexp_instr",
-        &[Text, Pattern, Integer, Integer, Pattern],
+        &[
+            Text,
+            Pattern,
+            Integer,
+            Integer,
+            MatchOption,
+            MatchOption,
+            Integer,
+        ],
         BIGINT,
-        |call| {
-            let (text, found) = (call.text(0)?, nth_match(call)?);
-            let position = found.map_or(0, |(start, _)| position_of(text, start));
-            Ok(Datum::count(position))
-        },
+        position,
     )
-    .optional(3)
-    .with_kernel(),
+    .optional(5),
     Function::new(
         "regexp_substr",
-        &[Text, Pattern, Integer, Integer, Pattern],
+        &[Text, Pattern, Integer, Integer, Pattern, Integer],
         TEXT,
         |call| {
-            let (text, found) = (call.text(0)?, nth_match(call)?);
-            Ok(found.map_or(Datum::Null, |(start, end)| Datum::text(&text[start..end])))
+            let (text, found) = (call.text(0)?, nth_match(call, 4)?);
+            Ok(found.map_or(Datum::Null, |found| Datum::text(&text[found])))
         },
     )
-    .optional(3),
+    .optional(4),
     // `substring(text FROM pattern)`
     Function::new("substring_match", &[Text, Pattern], TEXT, |call| {
-        let text = call.text(0)?;
-        let regex = compiled(call, "", text)?;
-        let group = usize::from(regex.captures_len() > 1);
-        let found = regex.captures(text).and_then(|groups| groups.get(group));
-        Ok(found.map_or(Datum::Null, |found| Datum::text(found.as_str())))
+        let (text, mut matches) = (call.text(0)?, Matches::new(call, "", 0, Wanted::Groups)?);
+        let found = matches
+            .advance()?
+            .and(matches.group(matches.group_count().min(1)));
+        Ok(found.map_or(Datum::Null, |found| Datum::text(&text[found])))
     }),
     // The rows of `regexp_split_to_table`.
     Function::new(
@@ -91,103 +81,21 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// `regexp_match`, whose groups are returned as a JSON array.
 pub static REGEXP_MATCH: Function =
     Function::new("regexp_match", &[Text, Pattern, Pattern], JSON, |call| {
-        let text = call.text(0)?;
-        let regex = compiled(call, single_match_flags(call, 2)?, text)?;
-        let Some(groups) = regex.captures(text) else {
+        let (text, flags) = (call.text(0)?, single_match_flags(call, 2)?);
+        let mut matches = Matches::new(call, flags, 0, Wanted::Groups)?;
+        if matches.advance()?.is_none() {
             return Ok(Datum::Null);
-        };
-        let groups = groups.iter().skip(usize::from(regex.captures_len() > 1));
-        json_strings(call, groups.map(|group| Some(group?.as_str())))
+        }
+        let groups = matches.group_count().min(1)..=matches.group_count();
+        json_strings(call, groups.map(|index| Some(&text[matches.group(index)?])))
     })
     .optional(1)
     .since_level_17();
 
-/// The expression that one call compiled last.
-#[derive(Debug, Default)]
-pub(super) struct RegexCache(Mutex<Option<Compiled>>);
-
-/// A compiled expression.
-#[derive(Debug)]
-struct Compiled {
-    pattern: String,
-    flags: String,
-    regex: Arc<Regex>,
-    /// The cost of searching one byte.
-    cost: usize,
-}
-
-/// Returns the call's second argument as an expression, and charges for one search of `text`.
-fn compiled(call: &Call<'_>, flags: &str, text: &str) -> Result<Arc<Regex>, Error> {
-    let pattern = call.text(1)?;
-    let cache = call.resources.patterns.regex.0.lock();
-    let mut cache = cache.unwrap_or_else(PoisonError::into_inner);
-    let known = match cache.take() {
-        Some(known) if known.pattern == pattern && known.flags == flags => known,
-        _ => compile(call, pattern, flags)?,
-    };
-    let known = cache.insert(known);
-    call.spend(text.len().saturating_mul(known.cost))?;
-    Ok(Arc::clone(&known.regex))
-}
-
-/// Compiles a pattern in the smallest size class that holds it.
-fn compile(call: &Call<'_>, pattern: &str, flags: &str) -> Result<Compiled, Error> {
-    let too_large = || Error::NeedsPlanner("a regular expression of this size".to_owned());
-    if pattern.len() + flags.len() > PATTERN_BYTES_MAX {
-        return Err(too_large());
-    }
-    let translated = translate_anchors(pattern);
-    let mut builder = match flags.replace('g', "") {
-        flags if flags.is_empty() => RegexBuilder::new(&translated),
-        flags => RegexBuilder::new(&format!("(?{flags}){translated}")),
-    };
-    builder
-        .dot_matches_new_line(!flags.contains('m'))
-        .dfa_size_limit(AUTOMATON_BYTES_MAX);
-    for (size, cost) in SIZE_CLASSES {
-        call.spend(size * COMPILATION_COST)?;
-        match builder.size_limit(size).build() {
-            Ok(regex) => {
-                return Ok(Compiled {
-                    pattern: pattern.to_owned(),
-                    flags: flags.to_owned(),
-                    regex: Arc::new(regex),
-                    cost,
-                });
-            }
-            Err(regex::Error::CompiledTooBig(_)) => {}
-            Err(error) => {
-                let report = error.to_string();
-                let reason = report.rsplit("error: ").next().unwrap_or_default();
-                return Err(Error::argument(format!(
-                    "invalid regular expression: {reason}"
-                )));
-            }
-        }
-    }
-    Err(too_large())
-}
-
-/// Replaces PostgreSQL's `\Z` (the end of the string) and `\y` (a word boundary) by the `\z` and `\b` of the `regex` crate.
-#[must_use]
-pub fn translate_anchors(pattern: &str) -> String {
-    let mut is_escaped = false;
-    let translate = |character| {
-        let translated = match (is_escaped, character) {
-            (true, 'Z') => 'z',
-            (true, 'y') => 'b',
-            _ => character,
-        };
-        is_escaped = !is_escaped && character == '\\';
-        translated
-    };
-    pattern.chars().map(translate).collect()
-}
-
 /// Returns whether the first argument contains a match of the second.
 pub(super) fn is_match(call: &Call<'_>, flags: &str) -> Result<bool, Error> {
     let text = call.text(0)?;
-    Ok(compiled(call, flags, text)?.is_match(text))
+    Ok(compiled(call, flags, text.len(), Wanted::Existence)?.is_match(text))
 }
 
 fn single_match_flags<'a>(call: &Call<'a>, index: usize) -> Result<&'a str, Error> {
@@ -201,12 +109,6 @@ fn single_match_flags<'a>(call: &Call<'a>, index: usize) -> Result<&'a str, Erro
     Ok(flags)
 }
 
-/// Charges for the next search after a match that ends at `end`. Each search may read all of the remaining text, as it
-/// does for `.*[^A-Z]|[A-Z]`.
-fn charge_next_search(call: &Call<'_>, text: &str, end: usize) -> Result<(), Error> {
-    call.spend(text.len() - end)
-}
-
 /// Returns the byte offset at which the search starts, or `None` if the start position is beyond the end.
 fn search_start(call: &Call<'_>) -> Result<Option<usize>, Error> {
     let (text, position) = (call.text(0)?, call.optional(2, Call::integer)?.unwrap_or(1));
@@ -217,124 +119,121 @@ fn search_start(call: &Call<'_>) -> Result<Option<usize>, Error> {
     Ok((skipped <= text.chars().count() as u64).then(|| offset_after(text, skipped)))
 }
 
-/// Returns the byte ranges of the matches from the offset `start`. Only under the original rules does `^` match there.
-fn matches_from<'a>(
-    call: &Call<'a>,
-    regex: &'a Regex,
-    start: usize,
-) -> Result<impl Iterator<Item = (usize, usize)> + use<'a>, Error> {
-    let hidden = if call.resources.rules.is_original() {
-        start
-    } else {
-        0
-    };
-    let text = &call.text(0)?[hidden..];
-    let matches = std::iter::successors(regex.find_at(text, start - hidden), move |last| {
-        let next = regex.find_at(text, last.end())?;
-        if next.end() > last.end() {
-            return Some(next);
-        }
-        // Like `Regex::find_iter`, this skips an empty match directly after another match.
-        regex.find_at(
-            text,
-            last.end() + text[last.end()..].chars().next()?.len_utf8(),
-        )
-    });
-    Ok(matches.map(move |found| (hidden + found.start(), hidden + found.end())))
-}
-
 fn count<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let Some(start) = search_start(call)? else {
-        return Ok(Datum::Integer(0));
-    };
-    let text = &call.text(0)?[start..];
-    let regex = compiled(call, single_match_flags(call, 3)?, text)?;
-    let mut matches = 0;
-    for (_, end) in matches_from(call, &regex, start)? {
-        charge_next_search(call, text, end - start)?;
-        matches += 1;
+    let mut count = 0;
+    if let Some(start) = search_start(call)? {
+        let mut matches =
+            Matches::new(call, single_match_flags(call, 3)?, start, Wanted::Position)?;
+        while matches.advance()?.is_some() {
+            count += 1;
+        }
     }
-    Ok(Datum::Integer(matches))
+    Ok(Datum::Integer(count))
 }
 
-/// Returns the byte range of the match that the third to fifth arguments select: the start, the number and the flags.
-fn nth_match(call: &Call<'_>) -> Result<Option<(usize, usize)>, Error> {
-    let wanted = call.optional(3, Call::integer)?.unwrap_or(1);
-    if wanted < 1 {
+/// Evaluates `regexp_instr`. PostgreSQL's fifth argument selects the start or the end of the match, and may be left out here.
+fn position<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let (is_end, flags_index) = match call.arguments.get(4) {
+        Some(Datum::Integer(option @ (0 | 1))) => (*option == 1, 5),
+        Some(Datum::Integer(_)) => {
+            return Err(Error::argument(
+                "the endoption of regexp_instr() must be 0 or 1",
+            ));
+        }
+        _ if call.arguments.len() > 6 => return Err(call.unsupported()),
+        _ => (false, 4),
+    };
+    let (text, found) = (call.text(0)?, nth_match(call, flags_index)?);
+    Ok(Datum::count(found.map_or(0, |found| {
+        position_of(text, if is_end { found.end } else { found.start })
+    })))
+}
+
+/// Returns the byte range that the arguments select: the start, the number of the match, the flags, and after them the group.
+fn nth_match(call: &Call<'_>, flags_index: usize) -> Result<Option<Span>, Error> {
+    let number = call.optional(3, Call::integer)?.unwrap_or(1);
+    if number < 1 {
         return Err(Error::argument(
             "the number of the match must be at least 1",
         ));
     }
+    let group = usize::try_from(call.optional(flags_index + 1, Call::integer)?.unwrap_or(0))
+        .map_err(|_| Error::argument("the number of the group must not be negative"))?;
     let Some(start) = search_start(call)? else {
         return Ok(None);
     };
-    let text = &call.text(0)?[start..];
-    let regex = compiled(call, single_match_flags(call, 4)?, text)?;
-    for (number, (begin, end)) in (1..).zip(matches_from(call, &regex, start)?) {
-        if wanted == number {
-            return Ok(Some((begin, end)));
+    let wanted = if group == 0 {
+        Wanted::Position
+    } else {
+        Wanted::Groups
+    };
+    let mut matches = Matches::new(call, single_match_flags(call, flags_index)?, start, wanted)?;
+    for _ in 1..number {
+        if matches.advance()?.is_none() {
+            return Ok(None);
         }
-        charge_next_search(call, text, end - start)?;
     }
-    Ok(None)
+    let found = matches.advance()?;
+    // In a pattern without groups, the first group is the whole match.
+    let is_whole = group == 0 || (group == 1 && matches.group_count() == 0);
+    Ok(if is_whole {
+        found
+    } else {
+        found.and(matches.group(group))
+    })
 }
 
 fn replace<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let (text, template) = (call.text(0)?, with_named_groups(call.text(2)?));
+    let (text, template) = (call.text(0)?, template(call)?);
     let flags = call.optional(3, Call::text)?.unwrap_or_default();
-    let regex = compiled(call, flags, text)?;
+    let mut matches = Matches::new(call, flags, 0, Wanted::Groups)?;
     let references = template.matches('$').count();
     let (mut result, mut copied) = (String::new(), 0);
-    for groups in regex.captures_iter(text) {
-        let found = whole_match(&groups);
+    while let Some(found) = matches.advance()? {
         let expanded_max = references.saturating_mul(found.len());
         call.check_size(expanded_max.saturating_add(result.len() + template.len()))?;
         call.spend(template.len())?;
-        result.push_str(&text[copied..found.start()]);
-        groups.expand(&template, &mut result);
-        copied = found.end();
+        result.push_str(&text[copied..found.start]);
+        matches.expand(&template, &mut result);
+        copied = found.end;
         if !flags.contains('g') {
             break;
         }
-        charge_next_search(call, text, copied)?;
     }
     Ok(Datum::text(result + &text[copied..]))
 }
 
-fn whole_match<'t>(groups: &Captures<'t>) -> regex::Match<'t> {
-    groups.get(0).expect("group 0 is the whole match")
-}
-
-/// Rewrites the group references `\1` and `\\1` as `${1}`.
-fn with_named_groups(mut rest: &str) -> String {
+/// Returns the replacement with `${1}` in place of `\1` and `\\1`, `${0}` in place of `\&`, and one backslash in place of two.
+fn template(call: &Call<'_>) -> Result<String, Error> {
+    let mut rest = call.text(2)?;
     let mut template = String::with_capacity(rest.len());
     while let Some((before, after)) = rest.split_once('\\') {
-        template.push_str(before);
         let digits = after.strip_prefix('\\').unwrap_or(after);
         let (group, following) =
             digits.split_at(digits.bytes().take_while(u8::is_ascii_digit).count());
-        if group.is_empty() {
-            template.push('\\');
-            rest = after;
-        } else {
-            template.extend(["${", group, "}"]);
-            rest = following;
-        }
+        let parts;
+        (parts, rest) = match after.split_at_checked(1).filter(|_| !call.keeps_results()) {
+            _ if !group.is_empty() => (["${", group, "}"], following),
+            Some(("&", following)) => (["${", "0", "}"], following),
+            Some(("\\", following)) => (["\\", "", ""], following),
+            _ => (["\\", "", ""], after),
+        };
+        template.push_str(before);
+        template.extend(parts);
     }
-    template + rest
+    Ok(template + rest)
 }
 
 /// Splits at each match. As in PostgreSQL, an empty match counts only between two characters of a part.
 fn split<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let text = call.text(0)?;
-    let regex = compiled(call, single_match_flags(call, 2)?, text)?;
+    let mut matches = Matches::new(call, single_match_flags(call, 2)?, 0, Wanted::Position)?;
     let (mut json, mut start) = (String::from("["), 0);
-    for found in regex.find_iter(text) {
-        charge_next_search(call, text, found.end())?;
-        if found.start() < text.len() && found.end() > start {
-            append_json_string(&text[start..found.start()], &mut json);
+    while let Some(found) = matches.advance()? {
+        if found.start < text.len() && found.end > start {
+            append_json_string(&text[start..found.start], &mut json);
             json.push(',');
-            start = found.end();
+            start = found.end;
         }
     }
     append_json_string(&text[start..], &mut json);

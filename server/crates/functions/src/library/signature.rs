@@ -56,6 +56,8 @@ pub enum Kind {
     Text,
     /// A regular expression, or its flags.
     Pattern,
+    /// The flags of a regular expression, or an integer that selects a part of its match.
+    MatchOption,
     /// Bytes, or a string, which stands for its UTF-8 bytes.
     Bytes,
     /// JSON, a string that holds JSON, a number or a boolean.
@@ -69,7 +71,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub(super) fn accepts(self, ty: Type) -> bool {
+    #[must_use]
+    pub fn accepts(self, ty: Type) -> bool {
         use DataType as D;
         let own = match ty {
             Type::Unknown => return true,
@@ -85,7 +88,7 @@ impl Kind {
             Self::Text | Self::Pattern => is_text(own),
             Self::Bytes => is_text(own) || own == D::Bytes,
             Self::Json => matches!(own, D::Json | D::Text | D::Boolean) || is_numeric(own),
-            Self::Path => is_text(own) || is_integer(own),
+            Self::Path | Self::MatchOption => is_text(own) || is_integer(own),
             Self::Timestamp => matches!(own, D::Timestamp | D::DateTime | D::Date | D::Text),
             Self::Interval => own == D::Text,
         }
@@ -98,6 +101,8 @@ pub(super) enum Returns {
     Fixed(Type),
     /// A rule that may also reject the arguments. Their number has already been checked.
     Computed(fn(&[Argument<'_>]) -> Option<Type>),
+    /// DOUBLE, with the rule by which a stored expression may get a FLOAT instead.
+    Widened(fn(&[Argument<'_>]) -> Option<Type>),
 }
 
 const fn fixed(data_type: DataType) -> Returns {

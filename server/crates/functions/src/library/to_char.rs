@@ -10,8 +10,10 @@ use std::fmt::Write as _;
 pub use number_patterns::NumberPattern;
 pub use time_patterns::{TimeParts, TimePattern};
 
+use super::Kind::{Number, Text};
 use super::calendar::to_date_time;
-use super::{Call, Datum, Interval, Type};
+use super::signature::TEXT;
+use super::{Call, Datum, Function, Interval, Type};
 use crate::cast::to_text_with_point;
 use crate::error::Error;
 
@@ -39,10 +41,23 @@ pub fn is_strftime(pattern: &str) -> bool {
     matches!(pattern, "pretty" | "ISO8601") || pattern.split('%').skip(1).any(is_specifier)
 }
 
-pub(super) fn to_char<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let (value, pattern) = (&call.arguments[0], call.text(1)?);
+/// `to_char` of a number that is a float in PostgreSQL too.
+pub static FLOAT_TO_CHAR: Function =
+    Function::new("float_to_char", &[Number, Text], TEXT, |call| {
+        let pattern = NumberPattern::parse(read_pattern(call)?)?;
+        let shortest = to_text_with_point(&call.arguments[0].clone().into_value(Type::Unknown)?)?;
+        Ok(Datum::text(pattern.write_float(call.double(0)?, &shortest)))
+    });
+
+fn read_pattern<'a>(call: &Call<'a>) -> Result<&'a str, Error> {
+    let pattern = call.text(1)?;
     check_pattern_length(pattern)?;
     call.spend(pattern.len() * PARSING_COST)?;
+    Ok(pattern)
+}
+
+pub(super) fn to_char<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let (value, pattern) = (&call.arguments[0], read_pattern(call)?);
     let parts = match *value {
         Datum::Integer(_) | Datum::Float(_) | Datum::Double(_) | Datum::Decimal(_) => {
             let number = to_text_with_point(&value.clone().into_value(Type::Unknown)?)?;

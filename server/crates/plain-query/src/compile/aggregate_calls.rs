@@ -132,7 +132,7 @@ impl Compiler<'_, '_> {
         if let Some(text) = syntax.separator {
             let id = self.value(text)?.id;
             let root = self.current.block.root(id);
-            // The planner supports only a constant.
+
             separator =
                 Some((root.ty.known() == Some(DataType::Text) && !root.reads_row()).then_some(id)?);
         }

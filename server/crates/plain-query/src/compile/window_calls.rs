@@ -27,7 +27,7 @@ impl Compiler<'_, '_> {
         let frame = frame(window.window_frame.as_ref())?;
         let position = self.current.block.add_column();
         self.allowing(Calls::Aggregates, |this| {
-            let (function, result) = this.window_function(call, frame, Node::Column(position))?;
+            let (function, result) = this.window_function(call, Node::Column(position))?;
             let (mut order, mut order_values) = (Vec::new(), Vec::new());
             for term in few(&window.partition_by)? {
                 order.push(OrderColumn::ascending(order.len()));
@@ -77,16 +77,11 @@ impl Compiler<'_, '_> {
     fn window_function(
         &mut self,
         call: &ast::Function,
-        frame: Frame,
         result: Node,
     ) -> Option<(WindowFunction, BoundValue)> {
         use WindowFunction as F;
         if let Some(syntax) = AggregateSyntax::of_call(call) {
-            // The planner cannot move the start of this frame, so the query would begin to fail when its table grows.
-            let is_small_only = syntax.function == Aggregate::StringAgg
-                && !matches!(frame.start, FrameBound::Unbounded);
             let is_plain = syntax.function != Aggregate::ArrayAgg
-                && !is_small_only
                 && !syntax.is_distinct
                 && syntax.order_by.is_empty();
             let (aggregate, sql_type) = self.aggregate_call(Some(&syntax).filter(|_| is_plain)?)?;
@@ -152,13 +147,17 @@ impl Compiler<'_, '_> {
 
     /// Compiles the default of `lag` or `lead`, which must fit the type of `value` exactly.
     fn default_of(&mut self, value: &Operand, ast: &ast::Expr) -> Option<ExprId> {
-        let (id, SqlType::Stored(target, _)) = (self.expr(ast)?.id, &value.sql_type) else {
+        let (Operand { id, sql_type, .. }, SqlType::Stored(target, _)) =
+            (self.expr(ast)?, &value.sql_type)
+        else {
             return None;
         };
         let root = &mut self.current.block.exprs[id.0].root;
         let fits = match (&root.node, root.ty, target) {
-            (Node::Constant(Value::Null), ..)
-            | (Node::Constant(Value::BigInt(_)), _, DataType::SmallInt | DataType::Int) => true,
+            (Node::Constant(Value::Null), ..) => true,
+            (Node::Constant(Value::BigInt(_)), _, DataType::SmallInt | DataType::Int) => {
+                sql_type.origin() == Origin::Plain
+            }
             (Node::Constant(_), Ty::Known(own), _) => {
                 own == *target
                     || (*target != DataType::Text && union_type(own, *target) == Some(*target))

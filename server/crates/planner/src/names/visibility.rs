@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
-use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
 use kalam_model::{Action, Caller, Namespace, TableId, TableKind, ViewDef};
 use kalam_sql::text_search_call::searched_tables;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use crate::error::Error;
 use crate::error::name_suggestions::nearest;
@@ -183,7 +182,7 @@ pub fn relation_id(name: &ast::ObjectName, namespace: &Namespace) -> Option<Tabl
     let parts = name
         .0
         .iter()
-        .map(|part| part.as_ident().map(folded_name))
+        .map(|part| part.as_ident().map(fold))
         .collect::<Option<Vec<_>>>()?;
     match parts.as_slice() {
         [table] => TableId::new(namespace.clone(), table).ok(),

@@ -7,7 +7,8 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, ObjectName, OrderByExpr, OrderByKind, OrderByOptions, Query, Select,
     SelectItem, SetExpr, TableFactor,
 };
-use kalam_dialect::{FunctionKind, contains_expr, folded_name, unqualified_name};
+use kalam_dialect::{FunctionKind, contains_expr, unqualified_name};
+use kalam_sql::fold;
 use kalam_sql::query_shape::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
@@ -86,11 +87,11 @@ fn has_aggregate(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> Funct
 fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
     match term {
         Expr::Identifier(name) if select.from[0].joins.is_empty() => {
-            Some(folded_name(name)).filter(|name| !is_renamed(select, name))
+            Some(fold(name)).filter(|name| !is_renamed(select, name))
         }
         Expr::CompoundIdentifier(parts) => match &parts[..] {
-            [.., table, name] if Some(folded_name(table)) == qualifier.last().map(folded_name) => {
-                Some(folded_name(name))
+            [.., table, name] if Some(fold(table)) == qualifier.last().map(fold) => {
+                Some(fold(name))
             }
             _ => None,
         },
@@ -102,7 +103,7 @@ fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String
 /// name.
 fn is_renamed(select: &Select, column: &str) -> bool {
     select.projection.iter().any(
-        |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded_name(alias) == column),
+        |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if fold(alias) == column),
     )
 }
 

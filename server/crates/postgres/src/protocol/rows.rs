@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::{BufMut, BytesMut};
-use kalam_model::{ColumnType, DataType, DeclaredType, Field};
+use kalam_model::{ColumnType, DataType, DeclaredType, Field, Value};
+use kalam_sql::array_operation::text_of;
 use kalam_sql::functions::Interval;
 use postgres_types::{Kind, Type};
 use serde_json::value::RawValue;
@@ -130,7 +131,7 @@ fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, 
     };
     Some(match data_type {
         DataType::Boolean => cell.get(..1)?.into(),
-        DataType::Float | DataType::Double => cell.strip_suffix(".0").map_or(text, Cow::from),
+        DataType::Float | DataType::Double => float_text(text, data_type)?,
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
             let (number, pg_type) = (text.parse().ok()?, types::pg_type(data_type));
             match time::infinity(number, &pg_type) {
@@ -145,6 +146,23 @@ fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, 
         DataType::Embedding(_) => vector_text(&text).into(),
         _ => text,
     })
+}
+
+/// Converts a JSON number to PostgreSQL's notation, which changes to an exponent at other magnitudes.
+fn float_text(json: Cow<'_, str>, data_type: DataType) -> Option<Cow<'_, str>> {
+    let digits = json.trim_start_matches('-');
+    let is_ordinary = digits.find('.').is_some_and(|point| point <= 6)
+        && !digits.starts_with("0.0000")
+        && !digits.contains('e');
+    match json {
+        Cow::Borrowed(json) if is_ordinary => Some(json.strip_suffix(".0").unwrap_or(json).into()),
+        _ if data_type == DataType::Float => text_of(&Value::Float(json.parse().ok()?))
+            .ok()
+            .map(Cow::Owned),
+        _ => text_of(&Value::Double(json.parse().ok()?))
+            .ok()
+            .map(Cow::Owned),
+    }
 }
 
 fn vector_text(json: &str) -> String {

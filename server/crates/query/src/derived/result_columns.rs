@@ -2,14 +2,14 @@
 
 use std::ops::ControlFlow;
 
-use kalam_dialect::{folded_name, has_join};
+use kalam_dialect::has_join;
 use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, Select, SelectItem,
     SelectItemQualifiedWildcardKind,
 };
 use kalam_sql::query_shape::is_plain_wildcard;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 /// The result columns of a query.
@@ -60,7 +60,7 @@ impl<'a> ResultColumns<'a> {
     /// Returns the column that an unqualified name refers to in ORDER BY.
     pub(super) fn named(&self, expr: &Expr) -> Option<usize> {
         match expr {
-            Expr::Identifier(name) => self.with_name(&folded_name(name)),
+            Expr::Identifier(name) => self.with_name(&fold(name)),
             _ => None,
         }
     }
@@ -74,7 +74,7 @@ impl<'a> ResultColumns<'a> {
             let name = match (item, expression_of(item)) {
                 (_, Some(own)) if !self.is_same(own, expr) => return None,
                 (_, Some(_)) if is_one_each => return Some(position),
-                (SelectItem::ExprWithAlias { alias, .. }, _) => folded_name(alias),
+                (SelectItem::ExprWithAlias { alias, .. }, _) => fold(alias),
                 (_, Some(own)) => column_parts(own)?.pop()?,
                 (wildcard, None) => self.name_in_wildcard(wildcard, expr)?,
             };
@@ -124,7 +124,7 @@ impl<'a> ResultColumns<'a> {
                 SelectItemQualifiedWildcardKind::ObjectName(own),
                 options,
             ) => {
-                let own = own.0.iter().map(|part| part.as_ident().map(folded_name));
+                let own = own.0.iter().map(|part| part.as_ident().map(fold));
                 let own = own.collect::<Option<Vec<_>>>()?;
                 is_plain_wildcard(options) && !table.is_empty() && is_same_name(&own, &table)
             }
@@ -154,8 +154,8 @@ pub(super) const fn expression_of(item: &SelectItem) -> Option<&Expr> {
 /// Returns the folded parts of a column reference.
 fn column_parts(expr: &Expr) -> Option<Vec<String>> {
     match expr {
-        Expr::Identifier(name) => Some(vec![folded_name(name)]),
-        Expr::CompoundIdentifier(parts) => Some(parts.iter().map(folded_name).collect()),
+        Expr::Identifier(name) => Some(vec![fold(name)]),
+        Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
         _ => None,
     }
 }
@@ -169,7 +169,7 @@ fn is_same_name(a: &[String], b: &[String]) -> bool {
 fn mentions_alias(expr: &Expr, items: &[SelectItem]) -> bool {
     let is_alias = |name: &Ident| {
         items.iter().any(|item| {
-            matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded_name(alias) == folded_name(name))
+            matches!(item, SelectItem::ExprWithAlias { alias, .. } if fold(alias) == fold(name))
         })
     };
     let found = walk::expressions(expr, |part| match part {

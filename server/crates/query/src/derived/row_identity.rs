@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
-use kalam_dialect::{aggregate_functions, folded_name, is_rewritten_scalar};
+use kalam_dialect::{aggregate_functions, is_rewritten_scalar};
 use kalam_engine::Catalog;
 use kalam_model::{Field, Namespace, OrderColumn, TableKind};
 use kalam_planner::names::visibility;
@@ -21,7 +21,7 @@ use kalam_sql::ast::{
 };
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::text_search_call::TextSearchCall;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::result_columns::ResultColumns;
@@ -194,7 +194,7 @@ fn primary_keys(
             None => visibility::relation_id(name, namespace)?,
         };
         let mut ctes = query.with.iter().flat_map(|with| &with.cte_tables);
-        if ctes.any(|cte| folded_name(&cte.alias.name) == *id.name) {
+        if ctes.any(|cte| fold(&cte.alias.name) == *id.name) {
             return None;
         }
         let table = &catalog.table(&id)?.def;
@@ -261,7 +261,7 @@ fn own_calls(select: &Select) -> Vec<String> {
                 && function.over.is_none()
             {
                 let name = function.name.0.last().and_then(|part| part.as_ident());
-                self.names.extend(name.map(folded_name));
+                self.names.extend(name.map(fold));
             }
             ControlFlow::Continue(())
         }

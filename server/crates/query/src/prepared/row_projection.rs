@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use kalam_dialect::folded_name;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Field, Row, TableDef};
@@ -13,7 +12,7 @@ use kalam_planner::output::json_encoding::append_value;
 use kalam_planner::output::result::EncodedColumns;
 use kalam_planner::output::row_writer::RowWriter;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
-use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
+use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, fold, walk};
 
 use crate::request::idempotency::SEQ_PLACEHOLDER;
 use crate::request::statement_env::StatementEnv;
@@ -68,11 +67,7 @@ impl RowProjection {
                     options,
                 ) => {
                     require_plain(options)?;
-                    let named = name
-                        .0
-                        .last()
-                        .and_then(|part| part.as_ident())
-                        .map(folded_name);
+                    let named = name.0.last().and_then(|part| part.as_ident()).map(fold);
                     if name.0.len() != 1 || named.as_deref() != Some(alias.unwrap_or(&def.id.name))
                     {
                         return Err(Error::Plan {
@@ -86,7 +81,7 @@ impl RowProjection {
                 }
                 SelectItem::UnnamedExpr(expr) => output.push(expr, None, def, &scope)?,
                 SelectItem::ExprWithAlias { expr, alias } => {
-                    output.push(expr, Some(folded_name(alias)), def, &scope)?
+                    output.push(expr, Some(fold(alias)), def, &scope)?
                 }
                 other => return Err(kalam_sql::Error::NeedsPlanner(other.to_string()).into()),
             }
@@ -158,9 +153,9 @@ impl RowProjection {
         }
         let index = self.items.len();
         let is_seq = match expr {
-            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
+            ast::Expr::Identifier(ident) => fold(ident) == SEQ,
             ast::Expr::CompoundIdentifier(parts) => {
-                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
+                parts.last().is_some_and(|ident| fold(ident) == SEQ)
             }
             _ => false,
         };
@@ -330,9 +325,9 @@ pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
     use std::ops::ControlFlow;
     let found = walk::expressions(tree, |inner| {
         let named = match inner {
-            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
+            ast::Expr::Identifier(ident) => fold(ident) == SEQ,
             ast::Expr::CompoundIdentifier(parts) => {
-                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
+                parts.last().is_some_and(|ident| fold(ident) == SEQ)
             }
             _ => false,
         };

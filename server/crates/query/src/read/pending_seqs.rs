@@ -5,12 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use kalam_dialect::{folded_name, has_join};
+use kalam_dialect::has_join;
 use kalam_model::TableId;
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_sql::ast::{self, Visitor};
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 use kalam_store::Slice;
 use sqlparser::tokenizer::Span;
 
@@ -88,5 +88,5 @@ impl Visitor for SeqSearch {
 /// The server adds `_seq` to the query that finds the rows of an UPDATE or DELETE, but that identifier has no position
 /// in a text.
 fn is_seq(ident: &ast::Ident) -> bool {
-    ident.span != Span::empty() && folded_name(ident) == SEQ
+    ident.span != Span::empty() && fold(ident) == SEQ
 }

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use kalam_dialect::folded_name;
 use kalam_engine::{Catalog, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, RowKey, TableKind};
@@ -13,7 +12,7 @@ use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::query_shape::QueryShape;
-use kalam_sql::{EvalContext, Limit, ScanBudget};
+use kalam_sql::{EvalContext, Limit, ScanBudget, fold};
 use kalam_store::RowCaching;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
@@ -224,9 +223,7 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
 
 fn alias_of(select: &ast::Select) -> Option<String> {
     match select.from.first().map(|from| &from.relation) {
-        Some(TableFactor::Table { alias, .. }) => {
-            alias.as_ref().map(|alias| folded_name(&alias.name))
-        }
+        Some(TableFactor::Table { alias, .. }) => alias.as_ref().map(|alias| fold(&alias.name)),
         _ => None,
     }
 }

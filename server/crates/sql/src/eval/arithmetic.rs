@@ -1,5 +1,5 @@
-//! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors for integers and decimals. Floats
-//! follow IEEE 754.
+//! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors, except for the floats of a stored
+//! expression, which follow IEEE 754.
 
 use kalam_functions::cast::{date_of, wrong_type};
 use kalam_functions::coerce::{normalize_f32, normalize_f64};
@@ -51,6 +51,21 @@ pub fn apply(
             if integer(left).is_ok() { right } else { left },
         )),
     }
+}
+
+/// Rejects the `result` of [`apply`] if it is a float that has overflowed or was divided by zero.
+pub(crate) fn check_float(
+    operator: Arithmetic,
+    [left, right]: [&Value; 2],
+    result: &Value,
+) -> Result<(), Error> {
+    match result {
+        Value::Float(number) if !number.is_finite() => {}
+        Value::Double(number) if !number.is_finite() => {}
+        _ => return Ok(()),
+    }
+    let is_division = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
+    decimal_arithmetic::check_float_operands(is_division, double(left)?, double(right)?)
 }
 
 /// Adds an interval to a timestamp.

@@ -215,7 +215,10 @@ impl Compiler<'_> {
             },
             E::Function(function) => {
                 let (name, arguments) = simple_call(function)?;
-                (Op::of_function(&name, arguments.len())?, arguments)
+                match Op::of_function(&name, arguments.len())? {
+                    Op::Bounds if self.is_stored() => (Op::Lengths, arguments),
+                    operation => (operation, arguments),
+                }
             }
             _ => return None,
         };

@@ -48,13 +48,15 @@ impl Binder<'_> {
                 input,
                 target,
                 on_failure,
+                rounds_time,
             } => {
                 if let Node::Parameter { index, .. } = input.node
                     && let Some(value) = params::check_unit(self.params, index, target)?
                 {
                     return Ok(constant(value));
                 }
-                return cast_to(self.expr(*input)?, target, on_failure, self.ast);
+                let cast = cast_to(self.expr(*input)?, target, on_failure, self.ast)?;
+                return Ok(cast.with_rounded_time(rounds_time));
             }
             Node::AddInterval { input, by } => {
                 let input = Box::new(self.expr(*input)?);
@@ -66,11 +68,22 @@ impl Binder<'_> {
                 let ty = input.ty;
                 (Node::Negate(Box::new(input)), ty)
             }
-            Node::Arithmetic { operator, operands } => {
+            Node::Arithmetic {
+                operator,
+                operands,
+                checks_floats,
+            } => {
                 let operands = self.pair(*operands)?;
                 let ty = arithmetic_type(operator, operands[0].ty, operands[1].ty)
                     .ok_or_else(|| needs_planner(self.ast))?;
-                (Node::Arithmetic { operator, operands }, ty)
+                (
+                    Node::Arithmetic {
+                        operator,
+                        operands,
+                        checks_floats,
+                    },
+                    ty,
+                )
             }
             Node::Concat(operands) => {
                 let [left, right] = *operands;

@@ -14,7 +14,7 @@ use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call};
-use crate::functions::{self, Kind, named};
+use crate::functions::{self, Compatibility, Kind, named};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
 
@@ -107,7 +107,12 @@ impl Compiler<'_> {
             _ if function.common_type().is_some() => Purpose::Choice,
             _ => Purpose::ExactResult,
         };
-        let (arguments, holds_json) = self.operands_noting_json(arguments, purpose)?;
+        let (mut arguments, holds_json) = self.operands_noting_json(arguments, purpose)?;
+        match function {
+            Function::Concat => self.keep_boolean_words(&mut arguments, ast)?,
+            Function::NullIf => self.widen_floats("nullif", &mut arguments, ast)?,
+            _ => {}
+        }
         if arguments.iter().any(TypedNode::is_interval)
             && let Some(choice) = functions::INTERVAL_CHOICES
                 .iter()
@@ -153,7 +158,7 @@ impl Compiler<'_> {
     /// Compiles the arguments of a shared function, and then its call.
     pub(super) fn shared_call(
         &mut self,
-        function: &'static functions::Function,
+        mut function: &'static functions::Function,
         written: &[&ast::Expr],
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
@@ -167,8 +172,12 @@ impl Compiler<'_> {
             {
                 value = cast_to(value, DataType::DateTime, OnFailure::Error, ast)?;
             }
+            if index == 0 && !self.is_stored() {
+                function = for_origin(function, (&value, argument), origin);
+            }
             arguments.push(value);
         }
+        self.widen_floats(function.name(), &mut arguments, ast)?;
         if let ("round" | "trunc", [number, ..]) = (function.name(), written) {
             let is_exact = as_written_decimal(&mut arguments[0], number)
                 || !matches!(self.origin, Origin::Declared | Origin::Unconstrained);
@@ -192,6 +201,21 @@ impl Compiler<'_> {
         Ok(call)
     }
 
+    fn widen_floats(
+        &self,
+        name: &str,
+        arguments: &mut [TypedNode],
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty.known()));
+        if !self.is_stored() && functions::widens_floats(name, &types) {
+            for argument in arguments {
+                *argument = cast_to(argument.clone(), DataType::Double, OnFailure::Error, ast)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Builds the call of a shared function from compiled arguments.
     pub(super) fn shared(
         &mut self,
@@ -200,7 +224,8 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         self.uses.extended = true;
-        if function.needs_level_17() || has_level_17_arguments(function, &arguments) {
+        let has_new_arguments = has_level_17_arguments(function, &arguments);
+        if function.needs_level_17() || has_new_arguments {
             self.use_level_17(ast)?;
         }
         if function.is_revised() && !self.use_revised_rules() {
@@ -220,6 +245,7 @@ impl Compiler<'_> {
                 *bytes = cast_to(bytes.clone(), DataType::Text, OnFailure::Error, ast)?;
             }
             self.keep_decimal_points(&mut arguments, ast)?;
+            self.keep_boolean_words(&mut arguments, ast)?;
         }
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
@@ -232,7 +258,10 @@ impl Compiler<'_> {
             _ => false,
         };
         let mut call = SharedCall::new(function);
-        call.is_frozen = self.is_stored() && !has_level_17_arguments(function, &arguments);
+        call.compatibility = match self.compatibility {
+            Compatibility::ResultsAndErrors if has_new_arguments => Compatibility::Results,
+            other => other,
+        };
         if depends_on_rules && !self.use_revised_rules() {
             call.rules = ExpressionRules::Original;
         }
@@ -285,6 +314,22 @@ impl Compiler<'_> {
     }
 }
 
+/// Returns the variant of a function for the type that its first argument has in PostgreSQL.
+fn for_origin(
+    function: &'static functions::Function,
+    (value, ast): (&TypedNode, &ast::Expr),
+    origin: Origin,
+) -> &'static functions::Function {
+    let is_float = matches!(value.ty, Ty::Known(DataType::Float | DataType::Double));
+    match function.name() {
+        "to_hex" if origin == Origin::Plain || value.ty == Ty::Unknown => &functions::INT_TO_HEX,
+        "to_char" if is_float && origin == Origin::Declared && numeric_literal(ast).is_none() => {
+            &functions::to_char::FLOAT_TO_CHAR
+        }
+        _ => function,
+    }
+}
+
 /// Treats a parameter or a literal with an exponent as the decimal that the client wrote. Returns whether it is one.
 fn as_written_decimal(number: &mut TypedNode, ast: &ast::Expr) -> bool {
     match number.node {
@@ -317,6 +362,11 @@ fn has_level_17_arguments(function: &functions::Function, arguments: &[TypedNode
                 && text(field).is_some_and(|name| name.to_ascii_lowercase().contains("quarter"))
         }
         ("encode" | "decode", [_, format]) => text(format) == Some("escape"),
+        ("regexp_instr" | "regexp_substr", [_, _, _, _, option, more @ ..])
+            if !more.is_empty() || !option.ty.may_be_text() =>
+        {
+            true
+        }
         (_, [_, pattern, ..]) if function.takes_pattern() => {
             text(pattern).is_some_and(|text| text.replace(r"\\", "").contains(r"\y"))
         }

@@ -9,9 +9,10 @@ use sqlparser::ast::{self, TimezoneInfo};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
+use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::casts::TO_DECIMAL;
+use crate::functions::casts::{ROUND_JSON, TO_DECIMAL};
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
 use crate::functions::syntax::{rewritten_call, string_literal};
@@ -86,6 +87,13 @@ impl Compiler<'_> {
         {
             input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
         }
+        if is_integer(target)
+            && input.ty == Ty::Known(DataType::Json)
+            && is_strict
+            && !self.compatibility.keeps_errors()
+        {
+            input = SharedCall::new(&ROUND_JSON).with_arguments(vec![input], ast)?;
+        }
         if let Some(number) = string_literal(inner).and_then(with_exponent)
             && is_decimal(target)
             && self.use_revised_rules()
@@ -96,7 +104,11 @@ impl Compiler<'_> {
             self.keep_decimal_points(std::slice::from_mut(&mut input), ast)?;
         }
         self.drop_time(&mut input, target);
-        cast_to(input, target, on_failure, ast)
+        let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);
+        Ok(
+            cast_to(input, target, on_failure, ast)?
+                .with_rounded_time(is_time && !self.is_stored()),
+        )
     }
 
     /// Converts the string literals among operands that are compared with BYTES or with a DATE.

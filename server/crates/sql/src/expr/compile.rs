@@ -15,21 +15,24 @@ use super::sql_type::SqlType;
 use super::{ColumnScope, Expr, Node, OnFailure, ResolvedOperand, Ty, TypedNode, Usage};
 use crate::error::Error;
 use crate::eval::Context;
+use crate::functions::Compatibility;
 use crate::row_comparison;
 use crate::scalar_functions::Function;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
 
-/// Compiles a whole expression. Only a stored expression has `stored_rules`.
+/// Compiles a whole expression.
 pub(super) fn compile_root(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
-    stored_rules: Option<ExpressionRules>,
+    rules: ExpressionRules,
+    compatibility: Compatibility,
 ) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
-        stored_rules,
+        rules,
+        compatibility,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -103,7 +106,8 @@ pub fn constant(value: Value) -> TypedNode {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
-    stored_rules: Option<ExpressionRules>,
+    rules: ExpressionRules,
+    pub(super) compatibility: Compatibility,
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.
@@ -118,7 +122,7 @@ impl<'a> Compiler<'a> {
     /// Notes that the expression depends on the rules, and returns whether the revised ones apply.
     pub(super) const fn use_revised_rules(&mut self) -> bool {
         self.uses.revised = true;
-        !matches!(self.stored_rules, Some(ExpressionRules::Original))
+        !self.rules.is_original()
     }
 
     /// Notes a form that needs cluster level 17. The original rules reject it.
@@ -128,7 +132,7 @@ impl<'a> Compiler<'a> {
     }
 
     pub(super) const fn is_stored(&self) -> bool {
-        self.stored_rules.is_some()
+        self.compatibility.keeps_results()
     }
 
     /// Returns the operand that the surrounding query has resolved for `ast`.
@@ -360,11 +364,21 @@ pub fn cast_to(
         input: Box::new(input),
         target,
         on_failure,
+        rounds_time: false,
     };
     Ok(fold(TypedNode {
         node,
         ty: Ty::Known(target),
     }))
+}
+
+impl TypedNode {
+    pub(super) const fn with_rounded_time(mut self, rounds: bool) -> Self {
+        if let Node::Cast { rounds_time, .. } = &mut self.node {
+            *rounds_time = rounds;
+        }
+        self
+    }
 }
 
 /// Folds a node whose children are all constants. A node that fails is left unchanged, so that it fails only for rows

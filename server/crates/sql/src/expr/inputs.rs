@@ -45,6 +45,7 @@ pub fn compile_with_inputs(ast: &ast::Expr, inputs: &[InputType]) -> Result<Expr
                     },
                     ty: Ty::Unknown,
                 }),
+                rounds_time: false,
                 target: data_type,
                 on_failure: super::OnFailure::Error,
             },

@@ -142,6 +142,7 @@ impl Compiler<'_> {
             node: Node::Arithmetic {
                 operator,
                 operands: Box::new(operands),
+                checks_floats: !self.is_stored(),
             },
             ty,
         })

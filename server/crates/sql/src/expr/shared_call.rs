@@ -17,7 +17,8 @@ use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::functions::{
-    Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, named, text_search,
+    Argument, Compatibility, Datum, Function, Interval, Kind, PatternCache, Resources, Type, named,
+    text_search,
 };
 
 /// The budget for replacing a call by its result. It is small, because a statement may have thousands of calls.
@@ -29,7 +30,7 @@ pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
     pub(super) rules: ExpressionRules,
-    pub(super) is_frozen: bool,
+    pub(super) compatibility: Compatibility,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,
@@ -60,7 +61,7 @@ impl PartialEq for SharedCall {
     fn eq(&self, other: &Self) -> bool {
         self.function == other.function
             && self.rules == other.rules
-            && self.is_frozen == other.is_frozen
+            && self.compatibility == other.compatibility
             && self.arguments == other.arguments
     }
 }
@@ -72,7 +73,7 @@ impl SharedCall {
             function,
             arguments: Vec::new(),
             rules: ExpressionRules::Revised,
-            is_frozen: false,
+            compatibility: Compatibility::None,
             result: Type::Unknown,
             patterns: Arc::default(),
         }
@@ -121,7 +122,7 @@ impl SharedCall {
         for (index, argument) in arguments.iter().enumerate() {
             match (self.function.parameter(index)?, argument.constant()) {
                 // Compiling a pattern for each row would take too long.
-                (Kind::Pattern, _) if argument.reads_row() => return None,
+                (Kind::Pattern | Kind::MatchOption, _) if argument.reads_row() => return None,
                 (Kind::Interval, Some(Value::Text(text))) if Interval::parse(text).is_none() => {
                     return None;
                 }
@@ -131,7 +132,14 @@ impl SharedCall {
                 }),
             }
         }
-        self.function.result_type(&described)
+        self.type_for(&described)
+    }
+
+    fn type_for(&self, arguments: &[Argument<'_>]) -> Option<Type> {
+        match self.compatibility.keeps_results() {
+            true => self.function.stored_result_type(arguments),
+            false => self.function.result_type(arguments),
+        }
     }
 
     /// Returns the result if it is the same for every row. A call that fails is kept, so that it fails only for the rows
@@ -190,7 +198,7 @@ impl SharedCall {
             budget,
             patterns: &self.patterns,
             rules: self.rules,
-            is_frozen: self.is_frozen,
+            compatibility: self.compatibility,
         };
         let datum = self.function.evaluate(&datums, result, resources)?;
         let value = datum.into_value(result)?;
@@ -209,7 +217,7 @@ impl SharedCall {
             let constant = (!argument.reads_row()).then(|| datum.clone());
             described.push(Argument { ty, constant });
         }
-        self.function.result_type(&described).ok_or_else(|| {
+        self.type_for(&described).ok_or_else(|| {
             Error::NeedsPlanner(format!("{}() with these arguments", self.function.name()))
         })
     }
@@ -235,7 +243,9 @@ pub(crate) fn compile_patterns(filter: &TypedNode, budget: &ScanBudget) -> Resul
         let mut values = Vec::new();
         for (index, argument) in call.arguments.iter().enumerate() {
             values.push(match call.function.parameter(index) {
-                Some(Kind::Pattern) => argument.eval(&RowValues::NONE, context)?,
+                Some(Kind::Pattern | Kind::MatchOption) => {
+                    argument.eval(&RowValues::NONE, context)?
+                }
                 Some(Kind::Integer) => Cow::Owned(Value::BigInt(1)),
                 _ => Cow::Owned(Value::Text(String::new())),
             });

@@ -140,11 +140,10 @@ fn integer_arithmetic_is_checked() {
 }
 
 #[test]
-fn float_arithmetic_follows_ieee() {
+fn float_arithmetic_rejects_overflow_and_division_by_zero() {
     check_all(&[
         ("1 / 2e0", V::Double(0.5)),
-        ("1e0 / 0", V::Double(f64::INFINITY)),
-        ("-1e0 / 0", V::Double(f64::NEG_INFINITY)),
+        ("'Infinity'::FLOAT8 * 2", V::Double(f64::INFINITY)),
         ("5.5e0 % 2", V::Double(1.5)),
         ("single * single", V::Float(2.25)),
         ("single + 1", V::Double(2.5)),
@@ -153,7 +152,11 @@ fn float_arithmetic_follows_ieee() {
         ("price / 2e0", V::Double(6.25)),
         ("price + single", V::Double(14.0)),
     ]);
-    assert!(matches!(eval("0e0 / 0"), Ok(V::Double(nan)) if nan.is_nan()));
+    assert!(matches!(eval("'NaN'::FLOAT8 / 0"), Ok(V::Double(nan)) if nan.is_nan()));
+    for sql in ["1e0 / 0", "0e0 / 0", "single % 0"] {
+        assert_eq!(eval(sql), Err(Error::DivisionByZero), "{sql}");
+    }
+    assert_eq!(eval("1e308 * 10"), Err(Error::Overflow));
 }
 
 #[test]
@@ -231,7 +234,7 @@ fn concatenation_returns_text() {
         ("name || absent", V::Null),
         ("'p' || price", text("p12.50")),
         ("'t' || flag", text("ttrue")),
-        ("CONCAT('a', NULL, 2, TRUE)", text("a2true")),
+        ("CONCAT('a', NULL, 2, TRUE)", text("a2t")),
     ]);
     check_needs_planner(&["1 || 2", "data || 'a'", "vector || 'a'", "CONCAT(vector)"]);
 }

@@ -7,10 +7,10 @@ use kalam_functions::library::casts::{FLOAT_WITH_POINT, INTERVAL_TO_TEXT, NUMERI
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{Compiler, constant};
+use super::compile::{Compiler, cast_to, constant};
 use super::origin::Origin;
 use super::shared_call::SharedCall;
-use super::{Ty, TypedNode};
+use super::{OnFailure, Ty, TypedNode};
 use crate::Error;
 
 impl Compiler<'_> {
@@ -28,6 +28,20 @@ impl Compiler<'_> {
             _ => return Ok(operand),
         };
         self.shared(function, vec![operand], ast)
+    }
+
+    /// In a stored expression, converts the booleans among the arguments of `concat`, which would otherwise write `t` and `f`.
+    pub(super) fn keep_boolean_words(
+        &self,
+        operands: &mut [TypedNode],
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        for operand in operands {
+            if self.is_stored() && operand.ty == Ty::Known(DataType::Boolean) {
+                *operand = cast_to(operand.clone(), DataType::Text, OnFailure::Error, ast)?;
+            }
+        }
+        Ok(())
     }
 
     /// In a stored expression, converts the floats among operands that are about to become strings.

@@ -3,7 +3,9 @@
 //! DataFusion's accumulators for GROUP BY are never used here. That alone corrects `corr`, whose formula for groups
 //! loses all precision on large values that are close together, such as timestamps.
 
+mod distinct_rows;
 mod float_extremes;
+mod intervals;
 mod percentile;
 mod sliding_frame;
 
@@ -11,14 +13,17 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
-use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator};
+use datafusion::physical_expr::PhysicalExpr;
 
 use crate::common::udf::forward_to_inner;
+use distinct_rows::DistinctRows;
 use float_extremes::FloatExtremes;
+use intervals::IntervalAggregate;
 use percentile::Percentile;
 use sliding_frame::SlidingFrame;
 
@@ -43,10 +48,24 @@ pub(crate) fn correct_in_window(function: &mut Arc<AggregateUDF>, argument: &Arr
     }
 }
 
-/// Wraps `min` and `max` of floats outside a window.
-pub(crate) fn correct_in_groups(function: &mut Arc<AggregateUDF>, argument: &ArrowType) {
-    if matches!(function.name(), "min" | "max") && argument.is_floating() {
+/// Wraps `min` and `max` of floats outside a window, and a standard deviation with DISTINCT.
+pub(crate) fn correct_in_groups(
+    function: &mut Arc<AggregateUDF>,
+    argument: &ArrowType,
+    is_distinct: bool,
+) {
+    let name = function.name();
+    if (matches!(name, "min" | "max") && argument.is_floating())
+        || (is_distinct && lacks_distinct(name))
+    {
         *function = wrapped(Arc::clone(function));
+    }
+}
+
+/// Replaces an aggregate whose argument is an interval, if we have our own version of it.
+pub(crate) fn correct_for_intervals(function: &mut Arc<AggregateUDF>) {
+    if let Some(own) = IntervalAggregate::named(function.name()) {
+        *function = wrapped(own);
     }
 }
 
@@ -55,6 +74,10 @@ fn wrapped(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
         return inner;
     }
     Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate { inner }))
+}
+
+fn lacks_distinct(name: &str) -> bool {
+    takes_pairs(name) || name.starts_with("stddev")
 }
 
 fn takes_pairs(name: &str) -> bool {
@@ -75,7 +98,10 @@ impl AggregateUDFImpl for CorrectedAggregate {
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
-        self.inner.state_fields(args)
+        match args.is_distinct && lacks_distinct(self.name()) {
+            true => Ok(DistinctRows::state_fields(args.name)),
+            false => self.inner.state_fields(args),
+        }
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -92,9 +118,13 @@ impl AggregateUDFImpl for CorrectedAggregate {
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         match self.name() {
-            // DataFusion would ignore the clause.
-            name if args.is_distinct && takes_pairs(name) => {
-                not_impl_err!("DISTINCT of `{name}` is not supported")
+            name if args.is_distinct && lacks_distinct(name) => Ok(Box::new(DistinctRows::new(
+                AggregateCall::new(self.clone(), &args),
+            ))),
+            name @ ("sum" | "avg")
+                if args.is_distinct && self.inner.inner().is::<IntervalAggregate>() =>
+            {
+                not_impl_err!("DISTINCT in `{name}` of intervals is not supported")
             }
             "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
                 Ok(Box::new(Percentile::new(&args)?))
@@ -104,8 +134,8 @@ impl AggregateUDFImpl for CorrectedAggregate {
         }
     }
 
-    fn groups_accumulator_supported(&self, _: AccumulatorArgs<'_>) -> bool {
-        matches!(self.name(), "min" | "max")
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        matches!(self.name(), "min" | "max") && args.return_type().is_floating()
     }
 
     fn create_groups_accumulator(
@@ -129,9 +159,12 @@ impl AggregateUDFImpl for CorrectedAggregate {
     ) -> Result<Box<dyn Accumulator>> {
         match self.name() {
             "percentile_cont" => self.accumulator(args),
-            name if args.is_distinct && !takes_pairs(name) => {
-                self.inner.create_sliding_accumulator(args)
+            name if args.is_distinct && lacks_distinct(name) => {
+                not_impl_err!(
+                    "DISTINCT in `{name}` over a window frame whose start moves is not supported"
+                )
             }
+            _ if args.is_distinct => self.inner.create_sliding_accumulator(args),
             _ => Ok(Box::new(SlidingFrame::new(self.clone(), &args)?)),
         }
     }
@@ -166,5 +199,41 @@ impl Accumulator for RSquared {
 
     fn size(&self) -> usize {
         size_of_val(self) + self.0.size()
+    }
+}
+
+/// An aggregate with its arguments, from which empty accumulators are created.
+#[derive(Debug)]
+struct AggregateCall {
+    function: CorrectedAggregate,
+    result: FieldRef,
+    schema: Schema,
+    arguments: Vec<Arc<dyn PhysicalExpr>>,
+    argument_fields: Vec<FieldRef>,
+}
+
+impl AggregateCall {
+    fn new(function: CorrectedAggregate, args: &AccumulatorArgs<'_>) -> Self {
+        Self {
+            function,
+            result: Arc::clone(&args.return_field),
+            schema: args.schema.clone(),
+            arguments: args.exprs.to_vec(),
+            argument_fields: args.expr_fields.to_vec(),
+        }
+    }
+
+    fn accumulator(&self) -> Result<Box<dyn Accumulator>> {
+        self.function.accumulator(AccumulatorArgs {
+            return_field: Arc::clone(&self.result),
+            schema: &self.schema,
+            ignore_nulls: false,
+            order_bys: &[],
+            is_reversed: false,
+            name: self.function.name(),
+            is_distinct: false,
+            exprs: &self.arguments,
+            expr_fields: &self.argument_fields,
+        })
     }
 }

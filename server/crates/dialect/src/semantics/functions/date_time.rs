@@ -13,7 +13,7 @@ use arrow::datatypes::{
     DataType as ArrowType, DurationMicrosecondType, Int32Type, IntervalMonthDayNano, IntervalUnit,
     TimeUnit,
 };
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use kalam_link_core::DataType;
 use kalam_sql::functions::Interval;
 use kalam_sql::functions::calendar::Bins;
@@ -79,6 +79,23 @@ pub(super) const fn interval_of(interval: IntervalMonthDayNano) -> Interval {
     }
 }
 
+/// Converts an interval to Arrow's form, whose time part has a smaller range.
+pub(super) fn interval_scalar(interval: Option<Interval>) -> Result<ScalarValue> {
+    let converted = interval.map(
+        |Interval {
+             months,
+             days,
+             micros,
+         }| {
+            let nanos = micros
+                .checked_mul(1_000)
+                .ok_or_else(|| sql_error(kalam_sql::Error::Overflow));
+            nanos.map(|nanos| IntervalMonthDayNano::new(months, days, nanos))
+        },
+    );
+    converted.transpose().map(ScalarValue::IntervalMonthDayNano)
+}
+
 /// The function that converts the difference of two timestamps to an interval.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ToInterval;
@@ -124,7 +141,7 @@ impl Kernel for MicrosOfMinute {
 /// The function that rewrites a string so that Arrow's cast reads it as PostgreSQL would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ArrowText {
-    /// Arrow rejects `2024-05-05 10:00`, which has no seconds.
+    /// Arrow rejects `2024-05-05 10:00`, which has no seconds, and truncates a fraction of a microsecond.
     Timestamp,
     /// Arrow converts `2024-03-10T00:00:00+01:00` to UTC first, and returns 9 March.
     Date,
@@ -145,7 +162,9 @@ impl ArrowText {
     /// Returns the new string, or `None` if Arrow gets `text` as it is.
     pub fn rewrite(self, text: &str) -> Option<String> {
         match self {
-            Self::Timestamp => kalam_sql::with_seconds(text),
+            Self::Timestamp => {
+                kalam_sql::with_seconds(text).or_else(|| kalam_sql::with_microseconds(text))
+            }
             Self::Date => {
                 // Only Arrow parses the name of a time zone.
                 let (date, time) = text.split_at_checked("2026-01-31".len())?;

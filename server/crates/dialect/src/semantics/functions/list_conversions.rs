@@ -1,5 +1,5 @@
-//! Converts between lists and JSON. The syntax rewrites build the JSON aggregates, the functions that return rows, and
-//! `mode` from these functions, `array_agg` and `unnest`.
+//! Converts between lists and single values. The syntax rewrites build the JSON aggregates, the functions that return rows,
+//! `mode` and some forms of `string_agg` from these functions, `array_agg` and `unnest`.
 
 use std::sync::Arc;
 
@@ -68,9 +68,50 @@ impl JoinJson {
     }
 }
 
+/// Joins a list of pairs, each a string and the delimiter that precedes it. A NULL string is skipped.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct JoinDelimited;
+
+impl Kernel for JoinDelimited {
+    fn name(&self) -> &'static str {
+        "list_join_delimited"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        match single_argument(types, self)? {
+            ArrowType::List(pair) if matches!(pair.data_type(), ArrowType::List(_)) => {
+                Ok(ArrowType::Utf8)
+            }
+            _ => plan_err!("{} takes a list of pairs", self.name()),
+        }
+    }
+
+    fn may_return_null(&self) -> bool {
+        true
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let join = |pairs: ArrayRef| {
+            let mut joined: Option<String> = None;
+            for pair in pairs.as_list::<i32>().iter().flatten() {
+                let pair = as_strings(&pair)?;
+                let mut parts = pair.iter();
+                match (parts.next().flatten(), &mut joined) {
+                    (None, _) => {}
+                    (Some(text), None) => joined = Some(text.to_owned()),
+                    (Some(text), Some(joined)) => joined.extend(parts.flatten().chain([text])),
+                }
+            }
+            cancellation::check().map(|()| joined)
+        };
+        let lists = columns[0].as_list::<i32>().iter();
+        collect_strings(lists.map(|pairs| join(pairs?).transpose()), "string_agg")
+    }
+}
+
 /// Splits a JSON array into a list of its elements.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) enum SplitJson {
+pub(crate) enum SplitJson {
     Json,
     /// Each element is converted as `->>` converts it.
     Text,

@@ -16,10 +16,9 @@ use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, TypeSignature, Volatility, lit,
+    ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use kalam_link_core::DataType;
-use kalam_model::topic::ExpressionRules;
 use kalam_sql::ScanBudget;
 use kalam_sql::functions::{self, Argument, Datum, Function, PatternCache, Resources, Type};
 use kalam_store::arrow_types::typed_field;
@@ -27,8 +26,9 @@ use kalam_store::arrow_types::typed_field;
 use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
 use crate::common::udf::shaped_like;
+use crate::common::wire_types::is_time_span;
 use crate::error::Error;
-use crate::limits::{cancellation, function_result_size, memory};
+use crate::limits::{cancellation, function_result_size, memory, regex_search_time};
 use crate::semantics::declared_arrays::element_of;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use columns::{Column, type_of};
@@ -95,22 +95,19 @@ pub(crate) fn resolve_call(
 /// Returns whether DataFusion's version of the function rejects these arguments, or differs from PostgreSQL for them.
 fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
     let text = |index: usize| call.args.get(index)?.as_literal()?.try_as_str()?;
-    let is_interval = |value: &Expr| {
-        matches!(
-            value.get_type(schema),
-            Ok(ArrowType::Interval(_) | ArrowType::Duration(_))
-        )
+    let has_type = |test: fn(&ArrowType) -> bool| {
+        call.args
+            .iter()
+            .any(|value| value.get_type(schema).is_ok_and(|own| test(&own)))
     };
     let may_be_blank =
         |index: usize| index < call.args.len() && text(index).is_none_or(str::is_empty);
     match call.name() {
         // It rejects empty flags, and ignores flags that are NULL.
         "regexp_like" => may_be_blank(2),
-        "regexp_replace" => may_be_blank(3),
-        // It lets `^` match at the start position.
-        "regexp_count" | "regexp_instr" => {
-            call.args.get(2).is_some_and(|start| *start != lit(1_i64))
-        }
+        // They write a boolean as `true`.
+        "concat" | "concat_ws" => has_type(|own| *own == ArrowType::Boolean),
+        "trunc" => has_type(ArrowType::is_null),
         // Its years have 360 days, and its intervals have no quarters.
         "date_part"
             if text(0).is_some_and(|field| {
@@ -119,9 +116,9 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
                     .any(|own| field.eq_ignore_ascii_case(own))
             }) =>
         {
-            call.args.iter().any(is_interval)
+            has_type(is_time_span)
         }
-        "date_trunc" => call.args.iter().any(is_interval),
+        "date_trunc" => has_type(is_time_span),
         "to_date" | "to_timestamp" => text(1).is_some_and(|pattern| !pattern.contains('%')),
         "date_part" => text(0).is_some_and(|field| {
             let field = field.trim_matches(['\'', '"']).to_ascii_lowercase();
@@ -221,8 +218,8 @@ impl SharedFunction {
         result: &Field,
     ) -> Result<ResultBuilder> {
         let mut results = ResultBuilder::new(result, rows, self.function.name());
-        let (patterns, mut arguments) =
-            (PatternCache::default(), Vec::with_capacity(columns.len()));
+        let patterns = PatternCache::with_timer(regex_search_time::start(self.function.name()));
+        let mut arguments = Vec::with_capacity(columns.len());
         let mut unchecked_bytes = CHECK_BYTES;
         for row in 0..rows {
             if unchecked_bytes >= CHECK_BYTES {
@@ -240,12 +237,7 @@ impl SharedFunction {
                 arguments.push(argument);
             }
             let budget = ScanBudget::new(ScanBudget::LARGE);
-            let resources = Resources {
-                is_frozen: false,
-                budget: &budget,
-                patterns: &patterns,
-                rules: ExpressionRules::Revised,
-            };
+            let resources = Resources::new(&budget, &patterns);
             let value = self.function.evaluate(&arguments, results.ty, resources);
             results.append(value.map_err(|error| self.error(error))?)?;
             unchecked_bytes += ROW_BYTES + ScanBudget::LARGE - budget.remaining();
@@ -254,6 +246,9 @@ impl SharedFunction {
     }
 
     fn error(&self, error: kalam_sql::Error) -> DataFusionError {
+        if let Err(cancelled) = cancellation::check() {
+            return cancelled;
+        }
         sql_error(match error {
             kalam_sql::Error::TooMuchText => kalam_sql::Error::Argument {
                 message: format!(

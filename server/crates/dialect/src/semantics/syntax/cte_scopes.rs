@@ -1,9 +1,9 @@
 //! Tracks which common table expressions (CTEs) are in scope at each point of a statement.
 
 use datafusion::sql::sqlparser::ast::{ObjectName, Query};
+use kalam_sql::fold;
 
 use super::from_sources::columns_of;
-use crate::common::identifiers::folded_name;
 
 /// A CTE, which is a query named by WITH.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl CteScopes {
         self.0.push(CteScope {
             ctes: ctes
                 .map(|cte| Cte {
-                    name: folded_name(&cte.alias.name),
+                    name: fold(&cte.alias.name),
                     columns: columns_of(&cte.query, Some(&cte.alias)),
                 })
                 .collect(),
@@ -54,7 +54,7 @@ impl CteScopes {
         let [part] = name.0.as_slice() else {
             return None;
         };
-        let name = folded_name(part.as_ident()?);
+        let name = fold(part.as_ident()?);
         let innermost = self.0.len().checked_sub(1)?;
         self.0.iter().enumerate().rev().find_map(|(depth, scope)| {
             let visible = if depth == innermost {

@@ -4,12 +4,13 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias,
     TableAliasColumnDef, TableFactor, TableWithJoins, Value,
 };
+use kalam_sql::fold;
 
 use super::cte_scopes::CteScopes;
 use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
 use super::wildcard_expansion::exposes_seq;
 use super::{RelationLookup, using_columns};
-use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 
@@ -76,7 +77,7 @@ pub(super) fn qualifier(factor: &TableFactor) -> Option<String> {
         } => unqualified_name(name),
         TableFactor::Table { alias, .. }
         | TableFactor::Derived { alias, .. }
-        | TableFactor::UNNEST { alias, .. } => Some(folded_name(&alias.as_ref()?.name)),
+        | TableFactor::UNNEST { alias, .. } => Some(fold(&alias.as_ref()?.name)),
         _ => None,
     }
 }
@@ -223,7 +224,7 @@ impl<R: RelationLookup> FromReader<'_, R> {
             None => name.clone(),
             Some(alias) => {
                 if !alias.columns.is_empty() {
-                    let names = alias.columns.iter().map(|column| folded_name(&column.name));
+                    let names = alias.columns.iter().map(|column| fold(&column.name));
                     columns = Some(names.collect());
                     for column in system_columns {
                         // DataFusion requires an alias for every column.

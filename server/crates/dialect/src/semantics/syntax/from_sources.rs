@@ -3,9 +3,9 @@
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, ObjectName, PipeOperator, Query, SelectItem, SetExpr, TableAlias,
 };
+use kalam_sql::fold;
 
 use super::expression_builders::{self, binary, call, call_parts};
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 use crate::limits::join_size::check_merged_columns;
 use crate::limits::plan_size::CopyBudget;
@@ -210,7 +210,7 @@ pub(super) fn resolve_name<'a>(parts: &'a [FromPart], name: &str) -> UsingResolu
 pub(super) fn columns_of(query: &Query, alias: Option<&TableAlias>) -> Option<Vec<String>> {
     match alias {
         Some(alias) if !alias.columns.is_empty() => {
-            let names = alias.columns.iter().map(|column| folded_name(&column.name));
+            let names = alias.columns.iter().map(|column| fold(&column.name));
             Some(names.collect())
         }
         _ => match query.pipe_operators.last() {
@@ -232,9 +232,9 @@ fn columns_of_body(body: &SetExpr) -> Option<Vec<String>> {
 /// Returns the name of a result column, or `None` for a wildcard.
 pub(super) fn name_of(item: &SelectItem) -> Option<String> {
     match item {
-        SelectItem::ExprWithAlias { alias, .. } => Some(folded_name(alias)),
-        SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(folded_name(column)),
-        SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last().map(folded_name),
+        SelectItem::ExprWithAlias { alias, .. } => Some(fold(alias)),
+        SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(fold(column)),
+        SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last().map(fold),
         SelectItem::UnnamedExpr(expr) => Some(expr.to_string()),
         _ => None,
     }

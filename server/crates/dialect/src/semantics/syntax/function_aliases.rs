@@ -7,14 +7,13 @@ use std::ops::ControlFlow;
 
 use kalam_sql::ast::{Expr, OrderBy, Select, TableAliasColumnDef, TableFactor, Visit};
 use kalam_sql::set_function::SetFunctionCall;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use super::RelationLookup;
 use super::cte_scopes::CteScopes;
 use super::from_clause::factors;
 use super::from_sources::{columns_of, name_of};
 use super::group_by_key::{Reference, reference};
-use crate::common::identifiers::folded_name;
 
 pub(super) fn name_function_columns<R: RelationLookup>(
     select: &mut Select,
@@ -67,7 +66,7 @@ pub(super) fn name_function_columns<R: RelationLookup>(
         used.retain(|(table, name)| table.is_some() || !columns.contains(name));
     }
     for alias in aliases {
-        let name = folded_name(&alias.name);
+        let name = fold(&alias.name);
         if used.contains(&(None, name.clone())) || used.contains(&(Some(name.clone()), name)) {
             alias.columns.push(TableAliasColumnDef {
                 name: alias.name.clone(),

@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Ident, Value};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, DataType, Expr, Function, Ident, Value, WindowFrameBound, WindowType,
+};
 use kalam_sql::functions::syntax;
 use kalam_sql::set_function::ROW_FUNCTIONS;
+use kalam_sql::walk;
 
-use super::expression_builders::{as_json, binary, call, call_parts, collect, take};
+use super::expression_builders::{as_json, binary, call, call_parts, cast, collect, take};
 use super::json_aggregates::{self, JSON_AGGREGATES, is_json_aggregate};
 use super::whole_rows::takes_rows;
 use crate::error::Error;
@@ -55,6 +58,14 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
             rename(expr, "regexp_split_to_json");
             *expr = call("json_array_to_text_list", vec![take(expr)]);
         }
+        ("array_dims", [_]) => {
+            rename(expr, "list_dims");
+            let text = |text: &str| Expr::value(Value::SingleQuotedString(text.to_owned()));
+            let lengths = call("array_to_string", vec![take(expr), text("][1:")]);
+            let concat = |left, right| binary(left, BinaryOperator::StringConcat, right);
+            *expr = Expr::Nested(Box::new(concat(concat(text("[1:"), lengths), text("]"))));
+        }
+        ("string_agg", [_, _]) => string_agg(expr),
         ("variance", _) => rename(expr, "var_samp"),
         ("every", _) => rename(expr, "bool_and"),
         ("mode", []) => mode(expr)?,
@@ -92,6 +103,26 @@ fn rename(expr: &mut Expr, name: &str) {
     if let Expr::Function(function) = expr {
         function.name = Ident::new(name).into();
     }
+}
+
+/// Rewrites `string_agg` as `array_agg` if its delimiter reads a column or the start of its frame moves, which DataFusion rejects.
+fn string_agg(expr: &mut Expr) {
+    let is_sliding = matches!(expr, Expr::Function(Function { over: Some(WindowType::WindowSpec(window)), .. })
+        if window.window_frame.as_ref().is_some_and(|frame| frame.start_bound != WindowFrameBound::Preceding(None)));
+    let is_name = |part: &Expr| matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+    let Some((_, pair)) =
+        call_parts(expr).filter(|(_, pair)| is_sliding || walk::any_expression(&*pair[1], is_name))
+    else {
+        return;
+    };
+    let pair = pair
+        .into_iter()
+        .map(|part| cast(take(part), DataType::Text))
+        .collect();
+    if let Expr::Function(function) = expr {
+        collect(function, call("make_array", pair));
+    }
+    *expr = call("list_join_delimited", vec![take(expr)]);
 }
 
 /// Rewrites `mode() WITHIN GROUP (ORDER BY x)`.

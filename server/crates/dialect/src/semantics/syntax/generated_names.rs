@@ -8,13 +8,13 @@ use datafusion::sql::sqlparser::ast::{
     TableFactor, VisitorMut,
 };
 use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use super::from_clause::{factors, joins_by_name, qualifier};
 use super::group_by_key::reference;
 use super::order_by_names::resolve_unnamed_columns;
 use super::whole_rows::json_row_names;
-use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::identifiers::unqualified_name;
 use crate::common::plan_inspection::contains_expr;
 
 /// Gives an alias to every subquery in FROM that has none.
@@ -154,7 +154,7 @@ pub(super) fn name_json_keys(query: &mut Query) {
 
         fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
             for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-                if self.0.contains(&folded_name(&cte.alias.name)) {
+                if self.0.contains(&fold(&cte.alias.name)) {
                     name_as_postgres(&mut cte.query.body);
                 }
             }

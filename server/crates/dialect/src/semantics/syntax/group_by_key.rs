@@ -8,13 +8,13 @@ use datafusion::sql::sqlparser::ast::{
     Expr, GroupByExpr, ObjectName, OrderBy, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableFactor, Value, Visitor,
 };
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use super::RelationLookup;
 use super::cte_scopes::CteScopes;
 use super::from_sources::quoted;
 use super::ignored_clauses::FunctionKind;
-use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::identifiers::unqualified_name;
 
 /// A column as a query names it: an optional table, and the column's name.
 pub(super) type Reference = (Option<String>, String);
@@ -96,8 +96,9 @@ pub(super) fn expression_of(item: &SelectItem) -> Option<&Expr> {
 /// Returns the aliases of result columns, except those that repeat the name of their column.
 fn aliases(select: &Select) -> BTreeSet<String> {
     let alias_of = |item: &SelectItem| match item {
-        SelectItem::ExprWithAlias { expr, alias } => Some(folded_name(alias))
-            .filter(|alias| reference(expr).is_none_or(|(_, name)| name != *alias)),
+        SelectItem::ExprWithAlias { expr, alias } => {
+            Some(fold(alias)).filter(|alias| reference(expr).is_none_or(|(_, name)| name != *alias))
+        }
         _ => None,
     };
     select.projection.iter().filter_map(alias_of).collect()
@@ -105,9 +106,9 @@ fn aliases(select: &Select) -> BTreeSet<String> {
 
 pub(super) fn reference(expr: &Expr) -> Option<Reference> {
     match expr {
-        Expr::Identifier(name) => Some((None, folded_name(name))),
+        Expr::Identifier(name) => Some((None, fold(name))),
         Expr::CompoundIdentifier(parts) => match parts.as_slice() {
-            [.., table, name] => Some((Some(folded_name(table)), folded_name(name))),
+            [.., table, name] => Some((Some(fold(table)), fold(name))),
             _ => None,
         },
         _ => None,
@@ -127,7 +128,7 @@ fn tables(select: &Select) -> impl Iterator<Item = (&ObjectName, String)> {
             ..
         } => match alias {
             None => Some((name, unqualified_name(name)?)),
-            Some(alias) if alias.columns.is_empty() => Some((name, folded_name(&alias.name))),
+            Some(alias) if alias.columns.is_empty() => Some((name, fold(&alias.name))),
             Some(_) => None,
         },
         _ => None,

@@ -9,9 +9,8 @@ use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArgumentClause, FunctionArguments, Query, Value,
     ValueWithSpan, VisitorMut,
 };
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// The default escape character of LIKE patterns.
@@ -72,7 +71,7 @@ impl<F: Fn(&str) -> FunctionKind> ClauseChecker<F> {
         let Some(name) = function.name.0.last().and_then(|part| part.as_ident()) else {
             return Ok(());
         };
-        let kind = (self.0)(&folded_name(name));
+        let kind = (self.0)(&fold(name));
         let ignored = match kind {
             FunctionKind::Window if function.over.is_some() => ignored_by_windows(function),
             FunctionKind::Window | FunctionKind::Aggregate => None,

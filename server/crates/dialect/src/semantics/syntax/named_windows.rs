@@ -8,9 +8,9 @@ use kalam_sql::ast::{
     Expr, Function, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy, Select, WindowSpec,
     WindowType,
 };
+use kalam_sql::fold;
 
 use super::expression_builders::visit_own_expressions;
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 
@@ -28,7 +28,7 @@ pub(super) fn inline_windows(
                 windows.inherit(&mut window).map(|()| window)?
             }
         };
-        if windows.0.insert(folded_name(&name), window).is_some() {
+        if windows.0.insert(fold(&name), window).is_some() {
             return Err(invalid(&name, "is defined more than once"));
         }
     }
@@ -57,7 +57,7 @@ struct Windows<'a>(HashMap<String, WindowSpec>, &'a CopyBudget);
 
 impl Windows<'_> {
     fn find(&self, name: &Ident) -> Result<WindowSpec, Error> {
-        let window = self.0.get(&folded_name(name));
+        let window = self.0.get(&fold(name));
         self.1
             .copy(window.ok_or_else(|| invalid(name, "is not defined"))?)
     }
@@ -87,6 +87,6 @@ impl Windows<'_> {
 }
 
 fn invalid(name: &Ident, problem: &str) -> Error {
-    let message = format!("the window `{}` {problem}", folded_name(name));
+    let message = format!("the window `{}` {problem}", fold(name));
     Error::Plan { message }
 }

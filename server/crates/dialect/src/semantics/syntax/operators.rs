@@ -24,6 +24,7 @@ use super::{function_calls, series_in_select};
 use crate::error::Error;
 use crate::semantics::declared_arrays::mark_array_expressions;
 use crate::semantics::functions::date_time::ArrowText;
+use crate::semantics::overloads::mark_overloads;
 
 /// The maximum nesting of ANY and ALL on arrays. DataFusion repeats their operands, so the plan grows exponentially.
 const ARRAY_COMPARISON_DEPTH_MAX: usize = 3;
@@ -39,6 +40,7 @@ pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
         .break_value()
         .map_or(Ok(()), Err)?;
     mark_array_expressions(query);
+    mark_overloads(query);
     array_constructors_to_calls(query);
     Ok(())
 }
@@ -199,6 +201,10 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
             op: UnaryOperator::Minus,
             expr,
         } => call("float8", vec![text(format!("-{}", double_digits(expr)?))]),
+        Expr::UnaryOp {
+            op: UnaryOperator::Plus,
+            expr,
+        } if **expr == Expr::value(Value::Null) => take(expr),
         Expr::BinaryOp {
             left,
             op: BinaryOperator::BitwiseXor,

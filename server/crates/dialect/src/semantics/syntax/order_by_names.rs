@@ -10,12 +10,13 @@ use kalam_sql::ast::{
     Distinct, Expr, GroupByExpr, OrderBy, OrderByKind, PipeOperator, Query, Select, SelectItem,
     SetExpr, Value, WildcardAdditionalOptions,
 };
+use kalam_sql::fold;
 
 use super::RelationLookup;
 use super::expression_builders::{scope_operator, visit_own_expressions};
 use super::from_sources::{name_of, quoted};
 use super::group_by_key::{expression_of, is_aggregate, reference};
-use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 use crate::semantics::scope_operators::INPUT_OR_RESULT;
@@ -168,7 +169,7 @@ fn contested_names(
     order_by: &mut Option<OrderBy>,
 ) -> Result<BTreeSet<String>, Error> {
     let aliases = BTreeMap::from_iter(select.projection.iter().filter_map(|item| match item {
-        SelectItem::ExprWithAlias { expr, alias } => Some((folded_name(alias), expr)),
+        SelectItem::ExprWithAlias { expr, alias } => Some((fold(alias), expr)),
         _ => None,
     }));
     let mut names = BTreeSet::new();

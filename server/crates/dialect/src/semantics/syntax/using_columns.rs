@@ -4,11 +4,11 @@
 //! for it in an outer query. This module replaces the name with the expression for the merged column.
 
 use datafusion::sql::sqlparser::ast::{Expr, OrderBy, Select, SelectItem, VisitMut};
+use kalam_sql::fold;
 
 use super::expression_builders::visit_own_expressions;
 use super::from_sources::{FromPart, UsingResolution, name_of, quoted, resolve_name};
 use super::order_by_names::terms;
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 
@@ -34,7 +34,7 @@ pub(super) fn resolve_select(
             .is_none_or(|names| names.contains(&name))
     };
     for term in terms(order_by, &mut None) {
-        if !matches!(term, Expr::Identifier(name) if is_result(folded_name(name))) {
+        if !matches!(term, Expr::Identifier(name) if is_result(fold(name))) {
             resolve(term, parts, copies)?;
         }
     }
@@ -50,7 +50,7 @@ fn resolve_result_column(
     let SelectItem::UnnamedExpr(Expr::Identifier(column)) = item else {
         return Ok(());
     };
-    let name = folded_name(column);
+    let name = fold(column);
     if let Some(value) = value(parts, &name)? {
         *item = result_column(copies.copy(value)?, &name);
     }
@@ -76,7 +76,7 @@ pub(super) fn resolve(
 ) -> Result<(), Error> {
     visit_own_expressions(node, |expr| {
         if let Expr::Identifier(column) = expr
-            && let Some(value) = value(parts, &folded_name(column))?
+            && let Some(value) = value(parts, &fold(column))?
         {
             *expr = copies.copy(value)?;
         }

@@ -8,13 +8,13 @@ use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy,
     Query, Select, Value,
 };
-use kalam_sql::functions;
 use kalam_sql::walk;
+use kalam_sql::{fold, functions};
 
 use super::expression_builders::scope_operator;
 use super::from_clause::{factors, qualifier};
 use super::json_aggregates::JSON_AGGREGATES;
-use crate::common::identifiers::{folded_name, unqualified_name};
+use crate::common::identifiers::unqualified_name;
 use crate::semantics::scope_operators::{COUNTED_ROW, WHOLE_ROW};
 
 /// Marks the table names that are arguments, as in `row_to_json(t)`, `json_agg(t.*)` and `count(t.*)`.
@@ -55,7 +55,7 @@ pub(super) fn json_row_names(query: &Query) -> BTreeSet<String> {
             names.extend(
                 list.args
                     .iter()
-                    .filter_map(|argument| Some(folded_name(row_name(argument)?.0))),
+                    .filter_map(|argument| Some(fold(row_name(argument)?.0))),
             );
         }
         ControlFlow::<()>::Continue(())
@@ -81,8 +81,7 @@ pub(super) fn takes_rows(name: &str) -> bool {
 }
 
 fn mark_whole_row(argument: &mut FunctionArg, operator: &str, tables: &HashMap<String, bool>) {
-    if let Some((table, suffix)) =
-        row_name(argument).map(|(name, suffix)| (folded_name(name), suffix))
+    if let Some((table, suffix)) = row_name(argument).map(|(name, suffix)| (fold(name), suffix))
         && let Some(&is_optional) = tables.get(&table)
     {
         let row = scope_operator(operator, &(table + suffix), Value::Boolean(is_optional));

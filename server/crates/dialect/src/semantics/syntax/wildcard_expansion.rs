@@ -5,10 +5,10 @@ use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
     WildcardAdditionalOptions,
 };
+use kalam_sql::fold;
 
 use super::from_sources::{FromPart, FromSource, quoted};
 use super::using_columns::result_column;
-use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// Expands the wildcards of `select`. `has_outer` is true if it has a USING or NATURAL outer join, after which one of
@@ -126,6 +126,6 @@ fn system_columns(
 fn parts_of(name: &ObjectName) -> Vec<String> {
     name.0
         .iter()
-        .filter_map(|part| part.as_ident().map(folded_name))
+        .filter_map(|part| part.as_ident().map(fold))
         .collect()
 }

@@ -10,7 +10,7 @@ use kalam_sql::decimal_arithmetic::PrecisionScale;
 use super::json_values;
 use super::operand::Operand;
 use crate::common::scalar_values::{decimal_scalar, unnamed_column};
-use crate::common::wire_types::wire_type_of;
+use crate::common::wire_types::{is_time_span, wire_type_of};
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::{Kernel as _, sql_error};
@@ -189,11 +189,6 @@ fn reject_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns whether the type is an interval or the difference of two timestamps.
-const fn is_time_span(data_type: &ArrowType) -> bool {
-    matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
 }
 
 fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 use kalam_link_core::{DataType, Value};
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::functions;
+use kalam_sql::functions::casts::ROUND_JSON;
 use kalam_sql::functions::is_fractional_in_postgres;
 use kalam_store::arrow_types::arrow_type;
 
@@ -29,9 +30,9 @@ use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
-use crate::semantics::functions::shared::{holds_json, resolve_call};
-use crate::semantics::interval_comparison::order_call_by_length;
+use crate::semantics::functions::shared::{self, holds_json, resolve_call};
 use crate::semantics::json_concat::json_concat;
+use crate::semantics::sort_keys::correct_call_keys;
 use crate::workarounds::range_frames::correct_range_frame;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [
@@ -75,7 +76,7 @@ impl<'a> ExprScope<'a> {
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
-        order_call_by_length(&mut expr, &self.schema);
+        correct_call_keys(&mut expr, &self.schema);
         let mut typed = self.describe(&expr, &parts);
         if is_instant {
             typed = TypeInfo::new(typed.data_type, Origin::Instant);
@@ -140,10 +141,12 @@ impl<'a> ExprScope<'a> {
                         instant.cast(&arrow_type(DataType::DateTime));
                     }
                 }
-                if matches!(call.name(), "concat" | "concat_ws" | "format") {
-                    Operand::all(&mut call.args, &mut *parts)
-                        .iter_mut()
-                        .for_each(function_calls::print);
+                let function = Arc::clone(&call.func);
+                if let Some(variant) = function_calls::prepare_for_shared(
+                    function.name(),
+                    &mut Operand::all(&mut call.args, &mut *parts),
+                ) {
+                    return Ok(Some(variant));
                 }
                 let is_json = |index: usize| parts[index].origin <= Origin::Json;
                 if let Some(shared) = resolve_call(call, is_json, &self.schema) {
@@ -156,18 +159,24 @@ impl<'a> ExprScope<'a> {
             }
             Expr::AggregateFunction(call) => {
                 parts.truncate(call.params.args.len());
-                if let [argument] = &parts[..] {
-                    correct_in_groups(&mut call.func, &argument.data_type);
-                }
                 function_calls::aggregate(
-                    call.func.name(),
-                    &mut Operand::all(&mut call.params.args, parts),
+                    &mut call.func,
+                    call.params.distinct,
+                    &mut Operand::all(&mut call.params.args, &mut *parts),
                 );
+                if let [argument] = &parts[..] {
+                    correct_in_groups(&mut call.func, &argument.data_type, call.params.distinct);
+                }
             }
             Expr::WindowFunction(call) => {
                 parts.truncate(call.params.args.len());
                 correct_range_frame(&mut call.params, &self.schema);
                 function_calls::window(call, parts)?;
+            }
+            Expr::Cast(Cast { expr, field })
+                if field.data_type().is_integer() && parts[0].origin == Origin::Json =>
+            {
+                **expr = shared::scalar_function(&ROUND_JSON).call(vec![take(expr)]);
             }
             Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
                 if field.name() == UNCONSTRAINED_DECIMAL {

@@ -2,6 +2,7 @@
 //! require it.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use arrow::compute::kernels::cast_utils::IntervalUnit;
 use arrow::datatypes::DataType as ArrowType;
@@ -9,30 +10,81 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::functions::math::expr_fn::round;
 use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
 use datafusion::logical_expr::{
-    Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
+    AggregateUDF, Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
 };
 use kalam_link_core::Decimal;
 use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, with_exponent};
-use kalam_sql::functions::INTERVAL_CHOICES;
 use kalam_sql::functions::casts::{INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
+use kalam_sql::functions::to_char::FLOAT_TO_CHAR;
+use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATCH};
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
-use crate::semantics::functions::aggregates::correct_in_window;
+use crate::common::wire_types::{is_time_span, wire_type_of};
+use crate::semantics::functions::aggregates::{correct_for_intervals, correct_in_window};
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
 use crate::semantics::functions::generate_series::SeriesValues;
-use crate::semantics::functions::regexp_match::RegexpMatch;
+use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::shared;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
 use crate::semantics::functions::vector_distance::VectorDistance;
+use crate::semantics::functions::window_offsets::with_row_arguments;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
-use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;
+
+/// Converts the arguments that PostgreSQL widens, or whose text differs from Arrow's. Returns the whole call if
+/// the origin of an argument selects a variant of the function.
+pub(super) fn prepare_for_shared(name: &str, args: &mut [Operand<'_>]) -> Option<Expr> {
+    let types = Vec::from_iter(args.iter().map(|own| Some(wire_type_of(own.data_type()))));
+    if functions::widens_floats(name, &types) {
+        cast_each(args, ArrowType::is_numeric, &ArrowType::Float64);
+    }
+    let variant = match (name, &mut *args) {
+        ("to_hex", [number])
+            if number.data_type().is_integer() && number.typed.origin == Origin::Plain =>
+        {
+            &INT_TO_HEX
+        }
+        ("to_char", [number, pattern])
+            if number.data_type().is_floating()
+                && number.typed.origin == Origin::Declared
+                && number.expr.as_literal().is_none()
+                && pattern.data_type().is_string() =>
+        {
+            &FLOAT_TO_CHAR
+        }
+        ("concat" | "concat_ws" | "format", parts) => {
+            for part in parts {
+                print(part);
+                if name != "format" && *part.data_type() == ArrowType::Binary {
+                    part.wrap(ArrowType::Utf8, |bytes| {
+                        shared::call_by_name("convert_from", vec![bytes, lit("UTF8")])
+                    });
+                }
+            }
+            return None;
+        }
+        _ => return None,
+    };
+    Some(shared::scalar_function(variant).call(take_arguments(args)))
+}
+
+/// Calls a shared function with the implicit casts that DataFusion's version of it would add.
+fn with_casts(function: &'static functions::Function, args: &mut [Operand<'_>]) -> Expr {
+    for (index, argument) in args.iter_mut().enumerate() {
+        match function.parameter(index) {
+            Some(Kind::Text | Kind::Pattern) => argument.cast(&ArrowType::Utf8),
+            Some(Kind::Integer) => argument.cast(&ArrowType::Int64),
+            _ => {}
+        }
+    }
+    shared::scalar_function(function).call(take_arguments(args))
+}
 
 /// Resolves a scalar function call, and returns its replacement if it needs one.
 pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<Option<Expr>> {
@@ -67,21 +119,15 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         ("ceil", [number]) if number.is_decimal() => Some(call(DecimalRounding::Ceil, args)),
         ("floor", [number]) if number.is_decimal() => Some(call(DecimalRounding::Floor, args)),
         ("trunc", [number, ..]) if number.is_decimal() => truncated(function, args),
-        ("nullif", both)
-            if both.iter().all(|own| {
-                matches!(
-                    own.data_type(),
-                    ArrowType::Interval(_) | ArrowType::Duration(_)
-                )
-            }) =>
-        {
+        ("nullif", both) if both.iter().all(|own| is_time_span(own.data_type())) => {
             Some(shared::scalar_function(&INTERVAL_CHOICES[0]).call(take_arguments(args)))
         }
         ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
-        ("regexp_match", [_, pattern] | [_, pattern, _]) => {
-            translate_anchors(pattern);
-            Some(call(RegexpMatch, args))
-        }
+        ("regexp_match", _) => Some(SplitJson::Text.call(vec![with_casts(&REGEXP_MATCH, args)])),
+        (name @ ("regexp_replace" | "regexp_count" | "regexp_instr"), _) => Some(with_casts(
+            functions::find(name).expect("the functions are shared"),
+            args,
+        )),
         ("date_trunc", [_, time]) if has_date(time) => Some(call(DateTrunc, args)),
         ("date_bin", [_, time] | [_, time, _]) if has_date(time) => Some(call(DateBin, args)),
         ("date_part", [part, time]) => extracted(function, part, time),
@@ -119,8 +165,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("nvl", both) if both.iter().any(|arg| arg.data_type().is_string()) => {}
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
         _ if CHOICE_FUNCTIONS.contains(&name) => unify(args, CoercionContext::Choice)?,
-        ("regexp_replace", [_, pattern, _, options @ ..])
-        | ("regexp_like" | "regexp_count" | "regexp_instr", [_, pattern, options @ ..]) => {
+        ("regexp_like", [_, pattern, options @ ..]) => {
             translate_anchors(pattern);
             if !options
                 .iter()
@@ -134,10 +179,26 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
+pub(super) fn aggregate(
+    function: &mut Arc<AggregateUDF>,
+    is_distinct: bool,
+    args: &mut [Operand<'_>],
+) {
     // The number of digits that DataFusion adds to the scale of an average.
     const ADDED_DIGITS: u8 = 4;
-    match (name, &mut *args) {
+    match (function.name(), &mut *args) {
+        (name @ ("sum" | "avg" | "min" | "max"), [span]) if is_time_span(span.data_type()) => {
+            // DataFusion compares the differences of timestamps correctly, and only its sums can remove duplicates.
+            let is_sum = matches!(name, "sum" | "avg");
+            let is_interval = matches!(span.data_type(), ArrowType::Interval(_));
+            if (is_sum && !is_distinct) || (!is_sum && is_interval) {
+                correct_for_intervals(function);
+            }
+        }
+        ("percentile_cont", [number, ..]) if *number.data_type() == ArrowType::Float32 => {
+            number.cast(&ArrowType::Float64);
+            inexact_arguments(args);
+        }
         ("avg", [number]) => {
             if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
                 let quotient = own.result(Arithmetic::Divide, PrecisionScale::of(1.into()));
@@ -158,31 +219,53 @@ pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
 pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Result<()> {
     let mut args = Operand::all(&mut call.params.args, types);
     match &mut call.fun {
-        WindowFunctionDefinition::WindowUDF(function)
-            if matches!(function.name(), "lead" | "lag") =>
-        {
-            if call.params.null_treatment == Some(NullTreatment::IgnoreNulls) {
-                *function = over_whole_partitions(function);
-            }
-            // DataFusion reads a NULL offset as 0.
-            if let [value, offset, ..] = &mut args[..]
-                && is_null(offset.expr)
+        WindowFunctionDefinition::WindowUDF(function) => {
+            let is_shift = matches!(function.name(), "lead" | "lag");
+            let reads_rows = args.iter().skip(1).any(|own| own.expr.any_column_refs());
+            if (is_shift && call.params.null_treatment == Some(NullTreatment::IgnoreNulls))
+                || (reads_rows && (is_shift || function.name() == "nth_value"))
             {
-                value.replace(ScalarValue::try_from(value.data_type())?);
+                *function = with_row_arguments(function);
             }
-            // The first and third arguments are the value and its default. The offset between them is skipped.
-            let mut results: Vec<_> = args.into_iter().step_by(2).collect();
-            unify(&mut results, CoercionContext::Choice)?;
+            match function.name() {
+                "lead" | "lag" => shift_arguments(args)?,
+                "first_value" | "last_value" | "nth_value" => {}
+                _ => inexact_arguments(&mut args),
+            }
         }
         WindowFunctionDefinition::AggregateUDF(function) => {
-            aggregate(function.name(), &mut args);
+            aggregate(function, call.params.distinct, &mut args);
             if let Some(first) = args.first() {
                 correct_in_window(function, first.data_type());
             }
         }
-        other => aggregate(other.name(), &mut args),
     }
     Ok(())
+}
+
+/// Coerces the arguments of `lead` or `lag`: the value, the offset and the default.
+fn shift_arguments(mut args: Vec<Operand<'_>>) -> Result<()> {
+    // DataFusion reads a NULL offset as 0, but the result must be NULL.
+    if let [value, offset, rest @ ..] = &mut args[..]
+        && is_null(offset.expr)
+    {
+        for result in rest.iter_mut().chain([value]) {
+            result.replace(ScalarValue::try_from(result.data_type())?);
+        }
+    }
+    // A small literal is a BIGINT only here, and so does not widen the value.
+    if let [value, _, default] = &mut args[..]
+        && value.data_type().is_integer()
+        && default.data_type().is_integer()
+        && value.data_type().primitive_width() < default.data_type().primitive_width()
+        && (default.typed.origin != Origin::Plain || *default.data_type() != ArrowType::Int64)
+    {
+        value.cast(default.data_type());
+    }
+    unify(
+        &mut Vec::from_iter(args.into_iter().step_by(2)),
+        CoercionContext::Choice,
+    )
 }
 
 fn is_null(expr: &Expr) -> bool {

@@ -1,5 +1,5 @@
 //! Compares, sorts and groups JSON by value. DataFusion sees strings, for which `10` is less than `9` and `[1, 2]` differs
-//! from `[1,2]`, so each such use of a JSON value is replaced with its order key.
+//! from `[1,2]`, so each such use of a JSON value is replaced with its order key. Intervals are grouped in the same way.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::wire_types::wire_type;
 use crate::semantics::functions::shared::{holds_json, scalar_function};
+use crate::semantics::interval_comparison::length_of;
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
 
@@ -123,7 +124,7 @@ pub(super) fn resolve_node_keys(
             let order = on.sort_expr.iter_mut().flatten().map(|term| &mut term.expr);
             on.on_expr.iter_mut().chain(order).collect()
         }
-        LogicalPlan::Distinct(Distinct::All(input)) if origins.contains(&Origin::Json) => {
+        LogicalPlan::Distinct(Distinct::All(input)) if has_keys(input.schema(), origins) => {
             let columns = input.schema().columns().into_iter().map(Expr::Column);
             return group_by_value(
                 Aggregate::try_new(Arc::clone(input), columns.collect(), Vec::new())?,
@@ -132,10 +133,10 @@ pub(super) fn resolve_node_keys(
         }
         LogicalPlan::Aggregate(aggregate)
             if !uses_grouping_sets(aggregate)
-                && origins
-                    .iter()
-                    .take(aggregate.group_expr.len())
-                    .any(|origin| *origin == Origin::Json) =>
+                && has_keys(
+                    &aggregate.schema,
+                    &origins[..aggregate.group_expr.len().min(origins.len())],
+                ) =>
         {
             return group_by_value(aggregate.clone(), origins);
         }
@@ -150,13 +151,26 @@ pub(super) fn resolve_node_keys(
     Ok(plan)
 }
 
+/// Returns the function that computes the key of a column whose equal values can differ: JSON, or an interval.
+fn key_function(schema: &DFSchema, origins: &[Origin], index: usize) -> Option<fn(Expr) -> Expr> {
+    match (origins[index], schema.field(index).data_type()) {
+        (Origin::Json, _) => Some(order_key),
+        (_, ArrowType::Interval(_)) => Some(length_of),
+        _ => None,
+    }
+}
+
+fn has_keys(schema: &DFSchema, origins: &[Origin]) -> bool {
+    (0..origins.len()).any(|index| key_function(schema, origins, index).is_some())
+}
+
 fn uses_grouping_sets(aggregate: &Aggregate) -> bool {
     let is_grouping = |expr: &Expr| matches!(expr.clone().unalias(), Expr::AggregateFunction(call) if call.func.name() == "grouping");
     matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
         || aggregate.aggr_expr.iter().any(is_grouping)
 }
 
-/// Groups by the order keys of the JSON values. Each group returns the smallest of its texts, so that the result does not
+/// Groups by the keys of the JSON values and intervals. Each group returns the smallest of its forms, so that the result does not
 /// depend on the order of the rows.
 fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<LogicalPlan> {
     // The output has only one column for a repeated key.
@@ -164,11 +178,11 @@ fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<Logica
     aggregate.group_expr = keys.into_iter().cloned().collect();
     let mut outputs = Vec::from_iter(aggregate.schema.columns().into_iter().map(Expr::Column));
     for (index, key) in aggregate.group_expr.iter_mut().enumerate() {
-        if origins[index] != Origin::Json {
+        let Some(key_of) = key_function(&aggregate.schema, origins, index) else {
             continue;
-        }
+        };
         let (value, name) = (take(key).unalias(), format!("_json_text_{index}"));
-        *key = order_key(value.clone()).alias(format!("_json_key_{index}"));
+        *key = key_of(value.clone()).alias(format!("_json_key_{index}"));
         aggregate.aggr_expr.push(min(value).alias(&name));
         let (table, field) = aggregate.schema.qualified_field(index);
         let output = match wire_type(field) {

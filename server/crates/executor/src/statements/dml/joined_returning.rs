@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use kalam_dialect::{folded_name, unnamed_column};
+use kalam_dialect::unnamed_column;
 use kalam_model::{ColumnDef, ColumnId, Field, TableDef};
 use kalam_planner::{Error, QualifiedColumn};
 use kalam_query::prepared::dml_plan;
@@ -15,7 +15,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
 use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use super::generated_query::{column, quoted, select_from};
 
@@ -52,7 +52,7 @@ impl<'a> JoinedReturning<'a> {
             match item {
                 SelectItem::UnnamedExpr(expr) => returning.push(expr.clone(), name_of(expr)),
                 SelectItem::ExprWithAlias { expr, alias } => {
-                    returning.push(expr.clone(), folded_name(alias));
+                    returning.push(expr.clone(), fold(alias));
                 }
                 wildcard => Box::pin(returning.expand(env, sources, wildcard)).await?,
             }
@@ -116,7 +116,7 @@ impl<'a> JoinedReturning<'a> {
                 options,
             ) if is_plain_wildcard(options) => {
                 let table = name.0.last().and_then(|part| part.as_ident());
-                if table.is_some_and(|table| folded_name(table) == self.target_name()) {
+                if table.is_some_and(|table| fold(table) == self.target_name()) {
                     self.push_target_columns();
                     return Ok(());
                 }
@@ -160,9 +160,9 @@ impl VisitorMut for JoinedReturning<'_> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match &*expr {
             _ if self.subquery_depth > 0 => {}
-            Expr::Identifier(name) if folded_name(name) == SEQ => {}
+            Expr::Identifier(name) if fold(name) == SEQ => {}
             Expr::Identifier(name) => {
-                let is_target = self.table.column_index(&folded_name(name)).is_some();
+                let is_target = self.table.column_index(&fold(name)).is_some();
                 // The query selects the name in either case, so that the planner rejects an ambiguous one.
                 let joined = self.joined_column(expr);
                 if !is_target {
@@ -170,7 +170,7 @@ impl VisitorMut for JoinedReturning<'_> {
                 }
             }
             Expr::CompoundIdentifier(parts) => {
-                let table = parts.iter().nth_back(1).map(folded_name);
+                let table = parts.iter().nth_back(1).map(fold);
                 if table.as_deref() != Some(self.target_name()) {
                     *expr = self.joined_column(expr);
                 }
@@ -189,8 +189,8 @@ fn joined_name(position: usize) -> String {
 /// Returns the name of a result column that has no alias.
 fn name_of(expr: &Expr) -> String {
     match expr {
-        Expr::Identifier(name) => folded_name(name),
-        Expr::CompoundIdentifier(parts) => parts.last().map(folded_name).unwrap_or_default(),
+        Expr::Identifier(name) => fold(name),
+        Expr::CompoundIdentifier(parts) => parts.last().map(fold).unwrap_or_default(),
         Expr::Nested(inner) if matches!(**inner, Expr::Identifier(_)) => name_of(inner),
         other => other.to_string(),
     }

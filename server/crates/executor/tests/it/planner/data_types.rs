@@ -204,7 +204,7 @@ async fn scalar_subqueries_return_every_type() {
             );
         }
     }
-    let least = "SELECT (SELECT d FROM (SELECT 1 AS k, -1e0 / 0 AS d) i WHERE i.k = o.id) FROM t.all o ORDER BY id";
+    let least = "SELECT (SELECT d FROM (SELECT 1 AS k, CAST('-Infinity' AS DOUBLE) AS d) i WHERE i.k = o.id) FROM t.all o ORDER BY id";
     assert_eq!(db.rows(&root, least).await, r#"[["-Infinity"],[null]]"#);
     let uuid = UUID.to_uppercase();
     let sql = format!(

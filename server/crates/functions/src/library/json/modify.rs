@@ -79,6 +79,11 @@ fn container<'a>(call: &Call<'a>) -> Result<std::borrow::Cow<'a, str>, Error> {
 
 fn edit_document(call: &Call<'_>, edit: Edit<'_>) -> Result<Datum<'static>, Error> {
     let (document, path) = (container(call)?, path(call, 1)?);
+    // As in PostgreSQL, the path is not checked if there is nothing to change.
+    let is_empty = document[1..].trim_ascii_start().len() == 1;
+    if is_empty && edit.added_value().is_none() && !call.keeps_errors() {
+        return jsonb(call, &document);
+    }
     jsonb(call, &edited(call, &document, &path, 0, edit)?)
 }
 

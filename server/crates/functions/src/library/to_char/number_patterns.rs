@@ -98,12 +98,34 @@ impl NumberPattern {
 
     /// Formats a number, which is given as a string.
     pub fn write(&self, number: &str) -> String {
-        let (whole, fraction) = self.digits(number.trim_start_matches('-'));
-        let is_negative = number.starts_with('-')
-            && whole
-                .chars()
-                .chain(fraction.chars())
-                .any(|digit| digit != '0');
+        let digits = self.digits(number.trim_start_matches('-'));
+        let is_zero = digits
+            .0
+            .chars()
+            .chain(digits.1.chars())
+            .all(|digit| digit == '0');
+        self.write_digits(digits, number.starts_with('-') && !is_zero)
+    }
+
+    /// Formats a float, whose `shortest` text is given. Its exact value is rounded, with ties to even, and keeps its sign.
+    pub fn write_float(&self, number: f64, shortest: &str) -> String {
+        let places = self.fraction.len();
+        let is_rounded = shortest.contains("e-")
+            || shortest
+                .split_once('.')
+                .is_some_and(|(_, fraction)| fraction.len() > places);
+        let digits = match is_rounded {
+            true => self.digits(&format!(
+                "{:.*}",
+                places.min(Decimal::PRECISION_MAX.into()),
+                number.abs()
+            )),
+            false => self.digits(shortest.trim_start_matches('-')),
+        };
+        self.write_digits(digits, number < 0.0)
+    }
+
+    fn write_digits(&self, (whole, fraction): (String, String), is_negative: bool) -> String {
         let padding = (!self.is_fill_mode).then_some(' ');
         let sign = |positive| match positive {
             _ if is_negative => Some('-'),

@@ -11,11 +11,11 @@ use datafusion::common::{Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
 use datafusion::sql::sqlparser::ast::{self, Visitor};
-use kalam_dialect::{SeqColumn, contains_expr, folded_name, has_join};
+use kalam_dialect::{SeqColumn, contains_expr, has_join};
 use kalam_engine::{Catalog, Table};
 use kalam_model::hidden_key::ROW_ID;
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 use crate::error::Error;
 use crate::planner::filter_pushdown::SEQ_COLUMN;
@@ -158,7 +158,7 @@ fn dropped_columns<'a>(
 
 fn is_unqualified(query: &ast::Query, column: &str) -> bool {
     contains_expr(query, |expr| match expr {
-        ast::Expr::Identifier(name) => folded_name(name) == column,
+        ast::Expr::Identifier(name) => fold(name) == column,
         _ => false,
     })
 }

@@ -1,6 +1,5 @@
 //! String and JSON functions, and NULLIF. The shared function library evaluates most of them.
 
-use kalam_model::topic::ExpressionRules;
 use kalam_sql::ScanBudget;
 use kalam_sql::functions::{self as library, Datum, PatternCache, Resources};
 
@@ -75,12 +74,8 @@ fn json_build_object(call: &mut Call<'_, '_>) -> Result<Value> {
 
 fn evaluate(call: &Call<'_, '_>, argument: impl Fn(usize) -> Datum<'static>) -> Result<Value> {
     let arguments = Vec::from_iter((0..call.arguments.len()).map(argument));
-    let resources = Resources {
-        is_frozen: false,
-        budget: &ScanBudget::new(VALUE_BYTES_MAX),
-        patterns: &PatternCache::default(),
-        rules: ExpressionRules::Revised,
-    };
+    let (budget, patterns) = (ScanBudget::new(VALUE_BYTES_MAX), PatternCache::default());
+    let resources = Resources::new(&budget, &patterns);
     match library::named(call.name).evaluate(&arguments, library::Type::Unknown, resources) {
         Ok(Datum::Null) => Ok(Value::Null),
         Ok(Datum::Boolean(truth)) => Ok(truth.into()),

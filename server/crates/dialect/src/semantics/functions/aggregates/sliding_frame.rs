@@ -3,17 +3,13 @@
 //! DataFusion subtracts them, so one NaN or 1e20 in `sum(x) OVER (ROWS 1 PRECEDING)` corrupts the results of later
 //! frames. Here the frame is a queue that consists of two stacks, which takes amortized constant time per row.
 
-use std::sync::Arc;
-
 use arrow::array::{Array as _, ArrayRef};
-use arrow::datatypes::{FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl as _};
-use datafusion::physical_expr::PhysicalExpr;
 
-use super::CorrectedAggregate;
+use super::{AggregateCall, CorrectedAggregate};
 use crate::limits::{cancellation, memory};
 
 /// The accumulator for a sliding frame. The aggregate must have a state of fixed size, which reading does not reset, and
@@ -39,13 +35,7 @@ impl SlidingFrame {
         Ok(Self {
             row_bytes: ScalarValue::size_of_vec(&newer_total.state()?),
             newer_total,
-            call: AggregateCall {
-                function,
-                result: Arc::clone(&args.return_field),
-                schema: args.schema.clone(),
-                arguments: args.exprs.to_vec(),
-                argument_fields: args.expr_fields.to_vec(),
-            },
+            call: AggregateCall::new(function, args),
             older: Vec::new(),
             newer: Vec::new(),
             memory: memory::empty_reservation(),
@@ -122,30 +112,4 @@ impl Accumulator for SlidingFrame {
 
 fn as_columns(row: &[ScalarValue]) -> Result<Vec<ArrayRef>> {
     row.iter().map(ScalarValue::to_array).collect()
-}
-
-/// An aggregate with its arguments, from which empty accumulators are created.
-#[derive(Debug)]
-struct AggregateCall {
-    function: CorrectedAggregate,
-    result: FieldRef,
-    schema: Schema,
-    arguments: Vec<Arc<dyn PhysicalExpr>>,
-    argument_fields: Vec<FieldRef>,
-}
-
-impl AggregateCall {
-    fn accumulator(&self) -> Result<Box<dyn Accumulator>> {
-        self.function.accumulator(AccumulatorArgs {
-            return_field: Arc::clone(&self.result),
-            schema: &self.schema,
-            ignore_nulls: false,
-            order_bys: &[],
-            is_reversed: false,
-            name: self.function.name(),
-            is_distinct: false,
-            exprs: &self.arguments,
-            expr_fields: &self.argument_fields,
-        })
-    }
 }

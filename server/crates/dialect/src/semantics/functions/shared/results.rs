@@ -5,13 +5,14 @@ use std::sync::Arc;
 use arrow::array::{
     ArrayRef, BinaryBuilder, Float64Builder, Int64Builder, StringBuilder, new_empty_array,
 };
-use arrow::datatypes::{DataType as ArrowType, Field, IntervalMonthDayNano};
+use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, ScalarValue, exec_err, internal_err};
 use kalam_sql::functions::{Datum, Type};
 
 use super::columns::type_of;
 use crate::common::scalar_values::scalar_of;
 use crate::limits::VALUES_BYTES_MAX;
+use crate::semantics::functions::date_time::interval_scalar;
 use crate::semantics::functions::scalar_function::{sql_error, strict_cast};
 
 /// The results of one batch.
@@ -98,12 +99,7 @@ fn check_size(bytes: usize, function: &str) -> Result<()> {
 
 fn scalar(datum: Datum<'_>, ty: Type) -> Result<ScalarValue> {
     match (datum, ty) {
-        (Datum::Interval(interval), _) => {
-            let nanos = interval.micros.checked_mul(1_000);
-            let nanos = nanos.ok_or_else(|| sql_error(kalam_sql::Error::Overflow))?;
-            let interval = IntervalMonthDayNano::new(interval.months, interval.days, nanos);
-            Ok(ScalarValue::IntervalMonthDayNano(Some(interval)))
-        }
+        (Datum::Interval(interval), _) => interval_scalar(Some(interval)),
         (datum, Type::Of(data_type)) => Ok(scalar_of(
             &datum.into_value(ty).map_err(sql_error)?,
             data_type,

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::iter::once;
 use std::ops::ControlFlow;
 
-use kalam_dialect::{folded_name, visit_table_references};
+use kalam_dialect::visit_table_references;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{TableId, ViewDef};
 use kalam_planner::Error;
@@ -16,7 +16,7 @@ use kalam_sql::ast::{
     VisitorMut,
 };
 use kalam_sql::parse::call::parse_unchecked_query;
-use kalam_sql::walk;
+use kalam_sql::{fold, walk};
 
 /// Returns the stored and the new definition of each view that changes when the table gets the name `to`.
 pub(crate) fn changed_views(
@@ -64,7 +64,7 @@ fn renamed_query(
         if relation_id(name, &view.id.namespace).as_ref() != Some(from) {
             let last = name.0.last().and_then(|part| part.as_ident());
             let shown = alias.as_ref().map(|alias| &alias.name).or(last);
-            has_namesake |= shown.is_some_and(|shown| folded_name(shown) == *from.name);
+            has_namesake |= shown.is_some_and(|shown| fold(shown) == *from.name);
             return;
         }
         reads_table = true;
@@ -106,7 +106,7 @@ struct NamespaceRemover<'a>(&'a TableId);
 
 impl NamespaceRemover<'_> {
     fn is_table(&self, namespace: &Ident, table: &Ident) -> bool {
-        folded_name(namespace) == self.0.namespace.as_str() && folded_name(table) == *self.0.name
+        fold(namespace) == self.0.namespace.as_str() && fold(table) == *self.0.name
     }
 }
 

@@ -1,13 +1,14 @@
 //! Expands `*` in a view that has a column list or reads another view, using the columns that exist when the view is
 //! created. The view then keeps its columns after a table or the other view gains some.
 
-use kalam_dialect::{folded_name, name_subqueries};
+use kalam_dialect::name_subqueries;
 use kalam_planner::context::statement_context::StatementContext;
 use kalam_planner::{Error, QualifiedColumn};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
+use kalam_sql::fold;
 
 /// Expands every wildcard that contributes to the query's result columns, if `is_needed` accepts a query for that wildcard
 /// alone.
@@ -91,7 +92,7 @@ fn select_item(column: QualifiedColumn, options: &WildcardAdditionalOptions) -> 
         .iter()
         .flat_map(|replace| &replace.items);
     for element in replaced {
-        if folded_name(&element.column_name) == column.name {
+        if fold(&element.column_name) == column.name {
             return SelectItem::ExprWithAlias {
                 expr: element.expr.clone(),
                 alias: element.column_name.clone(),

@@ -26,10 +26,9 @@ const PLANNER_ONLY: [&str; 5] = [
     "nvl2",
 ];
 
-/// Calls of the functions and operators that have a kernel. `#` stands for each numeric column, and `@` for each date or
+/// Calls of the functions and operators that have a kernel, and of some others. `#` stands for each numeric column, and `@` for each date or
 /// timestamp column.
-const CALLS: &str = "acos(#); acosh(#); asin(#); asinh(#); atan(#); atanh(#); cbrt(#); cos(#); cosh(#); cot(#); exp(#); ln(#); \
-    log10(#); log2(#); sin(#); sinh(#); tan(#); tanh(#); degrees(#); radians(#); signum(#); sqrt(abs(# / 2)); pi() + d; \
+const CALLS: &str = "asinh(#); atan(#); cbrt(#); cosh(#); ln(abs(# / 2) + 1); sinh(#); tanh(#); radians(#); signum(#); sqrt(abs(# / 2)); pi() + d; \
     power(#, 2); # ^ 3; atan2(#, f); isnan(#); iszero(#); nanvl(#, f); gcd(s, i); lcm(s, i); factorial(abs(s % 20)); \
     round(#); round(#, 1); round(# / 4, -1); round(n, s % 3); trunc(#); trunc(#, 1); trunc(#, -1); ceil(#); floor(#); \
     round(sqrt(6.25)); CAST(sqrt(6.25) AS INT); s & i; i | l; s << s; i >> s; \

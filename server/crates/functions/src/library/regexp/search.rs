@@ -1,0 +1,277 @@
+//! Compiles regular expressions and finds their matches, within the limits of a call.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use regex_automata::util::captures::Captures;
+use regex_automata::util::syntax;
+use regex_automata::{Anchored, Input, MatchKind, Span, meta};
+
+use crate::error::Error;
+use crate::library::Call;
+
+/// The size classes of a compiled expression: its maximum size in bytes, and the worst-case cost of searching one byte. The
+/// last class needs a [`SearchTimer`].
+const SIZE_CLASSES: [(usize, usize); 3] = [(128 << 10, 16), (2 << 20, 256), (10 << 20, 1280)];
+
+/// The cost of compiling, per byte of the size class.
+const COMPILATION_COST: usize = 4;
+
+/// The maximum length of a pattern without a timer. Parsing a pattern takes time that the size classes do not limit.
+const PATTERN_BYTES_MAX: usize = 4 << 10;
+
+/// The memory that a search may use for its automaton.
+const AUTOMATON_BYTES_MAX: usize = 256 << 10;
+
+/// The number of small expressions that a call keeps, in case its pattern comes from a column.
+const CACHED_MAX: usize = 32;
+
+/// A limit on the time of searching, for a thread that may be busy for longer than a budget allows.
+pub trait SearchTimer: Debug + Send + Sync {
+    /// Is called before each search, with the number of bytes that the search may read.
+    fn check(&self, bytes: usize) -> Result<(), Error>;
+}
+
+/// The expressions that one call compiled last.
+#[derive(Debug, Default)]
+pub(in crate::library) struct RegexCache(Mutex<Vec<Arc<Regex>>>);
+
+/// A compiled expression.
+#[derive(Debug)]
+pub(super) struct Regex {
+    pattern: String,
+    flags: String,
+    /// Finds the leftmost match, and prefers earlier alternatives.
+    first: meta::Regex,
+    /// Finds the longest match at a position, as PostgreSQL does. `None` if the first match is wanted or is always the longest.
+    longest: Option<meta::Regex>,
+    /// The cost of searching one byte.
+    cost: usize,
+}
+
+/// The result that a function needs from a search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Existence,
+    Position,
+    Groups,
+}
+
+/// Returns the call's second argument as an expression, and charges for one search of `bytes`.
+pub(super) fn compiled(
+    call: &Call<'_>,
+    flags: &str,
+    bytes: usize,
+    wanted: Wanted,
+) -> Result<Arc<Regex>, Error> {
+    let pattern = call.text(1)?;
+    let cache = call.resources.patterns.regex.0.lock();
+    let mut cache = cache.unwrap_or_else(PoisonError::into_inner);
+    let regex = match cache
+        .iter()
+        .find(|known| known.pattern == pattern && known.flags == flags)
+    {
+        Some(known) => Arc::clone(known),
+        None => {
+            let has_room = cache.len() < CACHED_MAX && call.resources.patterns.timer.is_some();
+            cache.retain(|known| has_room && known.cost == SIZE_CLASSES[0].1);
+            let new = Arc::new(compile(call, pattern, flags, wanted)?);
+            cache.push(Arc::clone(&new));
+            new
+        }
+    };
+    charge(call, bytes, regex.cost)?;
+    Ok(regex)
+}
+
+/// Charges for work on `bytes`, each of which has the given cost.
+fn charge(call: &Call<'_>, bytes: usize, cost: usize) -> Result<(), Error> {
+    match &call.resources.patterns.timer {
+        Some(timer) => timer.check(bytes),
+        None => call.spend(bytes.saturating_mul(cost)),
+    }
+}
+
+/// Compiles a pattern in the smallest size class that holds it.
+fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Result<Regex, Error> {
+    let has_timer = call.resources.patterns.timer.is_some();
+    let too_large = || match has_timer {
+        true => Error::argument("invalid regular expression: it is too large"),
+        false => Error::NeedsPlanner("a regular expression of this size".to_owned()),
+    };
+    if pattern.len() + flags.len() > PATTERN_BYTES_MAX && !has_timer {
+        return Err(too_large());
+    }
+    let source = match flags.replace('g', "") {
+        flags if flags.is_empty() => translate_anchors(pattern),
+        flags => format!("(?{flags}){}", translate_anchors(pattern)),
+    };
+    let is_lazy = flags.contains('U')
+        || ["*?", "+?", "??", "}?"]
+            .iter()
+            .any(|quantifier| pattern.contains(quantifier));
+    let has_choices = pattern.contains('|')
+        || [")?", ")*", ")+", "){"]
+            .iter()
+            .any(|repeated| pattern.contains(repeated));
+    let needs_longest =
+        wanted != Wanted::Existence && has_choices && !is_lazy && !call.keeps_results();
+    let mut builder = meta::Builder::new();
+    builder.syntax(syntax::Config::new().dot_matches_new_line(!flags.contains('m')));
+    for &(size, cost) in &SIZE_CLASSES[..if has_timer { 3 } else { 2 }] {
+        charge(call, size, COMPILATION_COST)?;
+        let config = meta::Config::new()
+            .nfa_size_limit(Some(size))
+            .hybrid_cache_capacity(AUTOMATON_BYTES_MAX);
+        let mut build = |kind| {
+            builder
+                .configure(config.clone().match_kind(kind))
+                .build(&source)
+                .map_err(Box::new)
+        };
+        let both = build(MatchKind::LeftmostFirst).and_then(|first| {
+            Ok((
+                first,
+                needs_longest.then(|| build(MatchKind::All)).transpose()?,
+            ))
+        });
+        match both {
+            Ok((first, longest)) => {
+                return Ok(Regex {
+                    pattern: pattern.to_owned(),
+                    flags: flags.to_owned(),
+                    first,
+                    longest,
+                    cost,
+                });
+            }
+            Err(error) if error.size_limit().is_some() => {}
+            Err(error) => {
+                let report = error
+                    .syntax_error()
+                    .map_or_else(|| error.to_string(), ToString::to_string);
+                let reason = report.rsplit("error: ").next().unwrap_or_default();
+                return Err(Error::argument(format!(
+                    "invalid regular expression: {reason}"
+                )));
+            }
+        }
+    }
+    Err(too_large())
+}
+
+/// Replaces PostgreSQL's `\Z` (the end of the string) and `\y` (a word boundary) by the `\z` and `\b` of the `regex` crate.
+#[must_use]
+pub fn translate_anchors(pattern: &str) -> String {
+    let mut is_escaped = false;
+    let translate = |character| {
+        let translated = match (is_escaped, character) {
+            (true, 'Z') => 'z',
+            (true, 'y') => 'b',
+            _ => character,
+        };
+        is_escaped = !is_escaped && character == '\\';
+        translated
+    };
+    pattern.chars().map(translate).collect()
+}
+
+impl Regex {
+    pub fn is_match(&self, text: &str) -> bool {
+        self.first.is_match(text)
+    }
+}
+
+/// A cursor over the matches of the call's second argument in its first.
+pub(super) struct Matches<'c, 'a> {
+    call: &'c Call<'a>,
+    regex: Arc<Regex>,
+    text: &'a str,
+    /// The number of bytes before `text`. The original rules hide them, so that `^` matches at the start position.
+    hidden: usize,
+    /// The offset in `text` at which the first search starts.
+    start: usize,
+    last: Option<Span>,
+    /// The groups of the last match, if they are wanted.
+    groups: Option<Captures>,
+}
+
+impl<'c, 'a> Matches<'c, 'a> {
+    /// Prepares a search from the byte offset `start`.
+    pub fn new(
+        call: &'c Call<'a>,
+        flags: &str,
+        start: usize,
+        wanted: Wanted,
+    ) -> Result<Self, Error> {
+        let text = call.text(0)?;
+        let regex = compiled(call, flags, text.len() - start, wanted)?;
+        let hidden = if call.resources.rules.is_original() {
+            start
+        } else {
+            0
+        };
+        Ok(Self {
+            groups: (wanted == Wanted::Groups).then(|| regex.first.create_captures()),
+            call,
+            regex,
+            text: &text[hidden..],
+            hidden,
+            start: start - hidden,
+            last: None,
+        })
+    }
+
+    /// Finds the next match, and returns its byte range.
+    pub fn advance(&mut self) -> Result<Option<Span>, Error> {
+        let found = match self.last {
+            None => self.find(self.start),
+            Some(last) => {
+                // Each search may read all of the remaining text, as it does for `.*[^A-Z]|[A-Z]`.
+                charge(self.call, self.text.len() - last.end, 1)?;
+                // A stored expression skips an empty match directly after any match.
+                let skips_empty = last.is_empty() || self.call.keeps_results();
+                match self.find(last.end) {
+                    Some(next) if next.end == last.end && skips_empty => {
+                        let skipped = self.text[last.end..].chars().next();
+                        skipped.and_then(|skipped| self.find(last.end + skipped.len_utf8()))
+                    }
+                    other => other,
+                }
+            }
+        };
+        self.last = found.or(self.last);
+        Ok(found.map(|found| found.offset(self.hidden)))
+    }
+
+    fn find(&mut self, start: usize) -> Option<Span> {
+        let (mut regex, mut input) = (&self.regex.first, Input::new(self.text).range(start..));
+        if let Some(longest) = &self.regex.longest {
+            input.set_start(regex.search(&input)?.start());
+            input.set_anchored(Anchored::Yes);
+            regex = longest;
+        }
+        let Some(groups) = &mut self.groups else {
+            return Some(regex.search(&input)?.span());
+        };
+        regex.search_captures(&input, groups);
+        groups.get_group(0)
+    }
+
+    /// Returns the number of groups in parentheses.
+    pub fn group_count(&self) -> usize {
+        self.regex.first.captures_len() - 1
+    }
+
+    /// Returns the byte range of a group of the last match. Group 0 is the whole match.
+    pub fn group(&self, index: usize) -> Option<Span> {
+        Some(self.groups.as_ref()?.get_group(index)?.offset(self.hidden))
+    }
+
+    /// Appends `template`, with the groups of the last match in place of `${1}` and `$name`.
+    pub fn expand(&self, template: &str, result: &mut String) {
+        if let Some(groups) = &self.groups {
+            groups.interpolate_string_into(self.text, template, result);
+        }
+    }
+}
