@@ -38,8 +38,8 @@ def listen(server: Server, **settings: str) -> tuple[int, str]:
     return server.listen(KALAMDB_DURABILITY="sync", **settings), server.headers["Authorization"].split()[1]
 
 
-def rate(url: str, script: str) -> float:
-    output = run("pgbench", "-n", "-M", "prepared", "-c", "32", "-j", "2", "-T", str(SECONDS), "-b", script, url)
+def rate(url: str, script: str, protocol: str) -> float:
+    output = run("pgbench", "-n", "-M", protocol, "-c", "32", "-j", "2", "-T", str(SECONDS), "-b", script, url)
     failed = re.findall(r"failed transactions: (\d+)", output)[0]
     if int(failed):
         print(f"  {failed} transactions failed, and are not counted")
@@ -51,12 +51,13 @@ def compare(server: Server, postgres: str) -> None:
     run("psql", "-c", "CHECKPOINT", postgres)
     port, token = listen(server)
     kalamdb = f"postgres://root:{token}@127.0.0.1:{port}/kalamdb"
-    for script in ["select-only", "simple-update"]:
+    # With the simple protocol, each statement has new literals.
+    for script, protocol in [("select-only", "prepared"), ("select-only", "simple"), ("simple-update", "prepared")]:
         # The first round is a warm-up.
-        rounds = [(rate(kalamdb, script), rate(postgres, script)) for _ in range(1 + ROUNDS)][1:]
+        rounds = [(rate(kalamdb, script, protocol), rate(postgres, script, protocol)) for _ in range(1 + ROUNDS)][1:]
         ours, theirs = (statistics.median(rates) for rates in zip(*rounds))
         ratios = ", ".join(f"{first / second:.2f}" for first, second in rounds)
-        print(f"{script}: KalamDB {ours:.0f}, PostgreSQL {theirs:.0f} per second; ratios {ratios}", flush=True)
+        print(f"{script}, {protocol}: KalamDB {ours:.0f}, PostgreSQL {theirs:.0f} per second; ratios {ratios}", flush=True)
     assert server.sql("SELECT sum(abalance) FROM pgbench_accounts") == server.sql("SELECT sum(delta) FROM pgbench_history")
 
 
