@@ -296,16 +296,5 @@ pub fn with_exponent(text: &str) -> Option<Decimal> {
         .filter(|_| text.contains(['e', 'E']))
 }
 
-/// Checks the operands of a float operation whose result is NaN or infinite, which is valid only if an operand is too.
-pub fn check_float_operands(is_division: bool, left: f64, right: f64) -> Result<(), Error> {
-    if is_division && right == 0.0 && !left.is_nan() {
-        return Err(Error::DivisionByZero);
-    }
-    match left.is_finite() && right.is_finite() {
-        true => Err(Error::Overflow),
-        false => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests;

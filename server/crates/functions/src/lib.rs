@@ -3,6 +3,7 @@
 //! Row expressions and the planner both call this crate, so they return the same results. It parses no statements and
 //! does no I/O. `kalam-sql` shares its error type, and re-exports the parts that other crates use.
 
+pub mod arithmetic;
 pub mod array;
 pub mod array_literal;
 pub mod array_operation;

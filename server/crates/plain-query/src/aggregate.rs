@@ -2,10 +2,11 @@
 
 use std::cmp::Ordering;
 
+use kalam_functions::arithmetic;
 use kalam_functions::cast::{OnFailure, cast};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_sql::expr_tree::{Arithmetic, Origin, SqlType, Ty, apply_arithmetic};
+use kalam_sql::expr_tree::{Arithmetic, Origin, SqlType, Ty};
 use kalam_sql::{Error, fold};
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
@@ -228,7 +229,7 @@ impl Accumulator {
                 Value::Decimal(sum.ok_or(Error::Overflow)?)
             }
             (sum, more) => {
-                apply_arithmetic(Arithmetic::Add, sum, &more, [Ty::of(sum), Ty::of(&more)])?
+                arithmetic::apply(Arithmetic::Add, sum, &more, [Ty::of(sum), Ty::of(&more)])?
             }
         };
         Ok(())

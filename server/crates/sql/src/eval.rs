@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::arithmetic;
 use kalam_functions::cast::{self, join, wrong_type};
 use kalam_functions::compare::compare;
 use kalam_functions::json_operators::json_concat;
@@ -17,8 +18,6 @@ use crate::expr::{
     Arithmetic, CaseSensitivity, Comparison, EvalContext, Node, RowValues, TypedNode,
 };
 use crate::params;
-
-pub(crate) mod arithmetic;
 
 static NULL: Value = Value::Null;
 

@@ -6,7 +6,7 @@ pub use kalam_functions::decimal_arithmetic::Arithmetic;
 pub use kalam_functions::result_types::Ty;
 
 pub use crate::column_restrictions::{RestrictionExtractor, equal_to_one_of};
-pub use crate::eval::arithmetic::apply as apply_arithmetic;
+
 pub use crate::eval::{Context, FAILED};
 pub use crate::expr::bind_parameters::Binder;
 pub use crate::expr::columns::{SEQ, SEQ_COLUMN};

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use kalam_functions::arithmetic;
 use kalam_functions::cast::join_argument;
 use kalam_functions::cast::wrong_type;
 use kalam_functions::coerce::time::DAY_MICROS;
@@ -18,7 +19,7 @@ use sqlparser::ast;
 
 use crate::array_operation::ArrayOperation;
 use crate::error::Error;
-use crate::eval::{Context, arithmetic, text_of};
+use crate::eval::{Context, text_of};
 use crate::expr::{RowValues, Ty, TypedNode, arrays};
 
 /// A built-in scalar function, or an operator that is evaluated like one.

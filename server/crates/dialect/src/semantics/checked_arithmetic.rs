@@ -23,7 +23,7 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
-use kalam_sql::decimal_arithmetic::check_float_operands;
+use kalam_sql::arithmetic::check_float_operands;
 
 use super::canonical_floats::canonical_call;
 use super::functions::date_time::ArrowText;

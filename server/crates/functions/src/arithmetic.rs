@@ -1,18 +1,19 @@
 //! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors, except for the floats of a stored
 //! expression, which follow IEEE 754.
 
-use kalam_functions::cast::{date_of, wrong_type};
-use kalam_functions::coerce::{normalize_f32, normalize_f64};
-use kalam_functions::compare;
-use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_link_core::{DataType, Decimal, Value};
 
+use crate::cast::{date_of, wrong_type};
+use crate::coerce::{normalize_f32, normalize_f64};
+use crate::compare;
+use crate::decimal_arithmetic::{self, Arithmetic, PrecisionScale};
 use crate::error::Error;
-use crate::expr::{Arithmetic, Ty};
-use crate::functions::Interval;
+use crate::library::Interval;
+use crate::result_types::Ty;
 
 /// Computes `left operator right`. `types` are the operands' static types, which determine the scale of a decimal
 /// result.
+#[inline]
 pub fn apply(
     operator: Arithmetic,
     left: &Value,
@@ -54,7 +55,8 @@ pub fn apply(
 }
 
 /// Rejects the `result` of [`apply`] if it is a float that has overflowed or was divided by zero.
-pub(crate) fn check_float(
+#[inline]
+pub fn check_float(
     operator: Arithmetic,
     [left, right]: [&Value; 2],
     result: &Value,
@@ -65,11 +67,22 @@ pub(crate) fn check_float(
         _ => return Ok(()),
     }
     let is_division = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
-    decimal_arithmetic::check_float_operands(is_division, double(left)?, double(right)?)
+    check_float_operands(is_division, double(left)?, double(right)?)
+}
+
+/// Checks the operands of a float operation whose result is NaN or infinite, which is valid only if an operand is too.
+pub fn check_float_operands(is_division: bool, left: f64, right: f64) -> Result<(), Error> {
+    if is_division && right == 0.0 && !left.is_nan() {
+        return Err(Error::DivisionByZero);
+    }
+    match left.is_finite() && right.is_finite() {
+        true => Err(Error::Overflow),
+        false => Ok(()),
+    }
 }
 
 /// Adds an interval to a timestamp.
-pub(crate) fn add_interval(value: &Value, interval: Interval) -> Result<Value, Error> {
+pub fn add_interval(value: &Value, interval: Interval) -> Result<Value, Error> {
     let moved = |micros, data_type| {
         let moved = interval.added_to(micros);
         moved.map_err(|_| Error::OutOfRange { data_type })
@@ -82,7 +95,7 @@ pub(crate) fn add_interval(value: &Value, interval: Interval) -> Result<Value, E
     }
 }
 
-pub(crate) fn negate(value: &Value) -> Result<Value, Error> {
+pub fn negate(value: &Value) -> Result<Value, Error> {
     use Value as V;
     Ok(match value {
         V::Null => V::Null,
@@ -98,7 +111,7 @@ pub(crate) fn negate(value: &Value) -> Result<Value, Error> {
     })
 }
 
-pub(crate) fn absolute(value: &Value) -> Result<Value, Error> {
+pub fn absolute(value: &Value) -> Result<Value, Error> {
     use Value as V;
     Ok(match value {
         V::Float(number) => V::Float(number.abs()),
