@@ -337,7 +337,7 @@ impl Writer {
             Layout::Jsonb if index > 0 => self.text.push(' '),
             Layout::Indented => {
                 self.text.push('\n');
-                self.text.extend(std::iter::repeat_n("    ", depth));
+                self.text.push_str(&"    ".repeat(depth));
             }
             Layout::Jsonb | Layout::Compact => {}
         }
