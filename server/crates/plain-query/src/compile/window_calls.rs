@@ -154,7 +154,7 @@ impl Compiler<'_, '_> {
         };
         let root = &mut self.current.block.exprs[id.0].root;
         let fits = match (&root.node, root.ty, target) {
-            (Node::Constant(Value::Null), ..) => true,
+            (Node::Constant(Value::Null), Ty::Null, _) => true,
             (Node::Constant(Value::BigInt(_)), _, DataType::SmallInt | DataType::Int) => {
                 sql_type.origin() == Origin::Plain
             }
