@@ -137,10 +137,20 @@ impl Client {
     async fn compare(&mut self, mut generate: impl FnMut() -> String) -> Vec<Difference> {
         let mut invalid = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            let sql = generate();
-            let expected = self.postgres.query(&sql).await;
-            if is_valid(&sql, &expected) {
-                return differences::between(&sql, &expected, &self.kalamdb.query(&sql).await);
+            let generated = generate();
+            let mut parts = generated.split(generator::VALUE_QUERY_SEPARATOR);
+            let sql = parts.next().unwrap();
+            let expected = self.postgres.query(sql).await;
+            if is_valid(sql, &expected) {
+                let found = differences::between(sql, &expected, &self.kalamdb.query(sql).await);
+                let Some(query) = parts.next().filter(|_| !found.is_empty()) else {
+                    return found;
+                };
+                let expected = self.postgres.query(query).await;
+                let mut causes =
+                    differences::between(query, &expected, &self.kalamdb.query(query).await);
+                causes.retain(Difference::is_null_or_error);
+                return if causes.is_empty() { found } else { causes };
             }
             invalid = format!("{sql}: {expected:?}");
         }

@@ -44,6 +44,7 @@ pub(crate) mod sql_type;
 mod text_forms;
 mod vector_operators;
 
+pub(crate) use compile::numeric_literal;
 pub(crate) use kalam_functions::cast::OnFailure;
 pub(crate) use kalam_functions::decimal_arithmetic::Arithmetic;
 pub(crate) use kalam_functions::like::CaseSensitivity;

@@ -184,8 +184,7 @@ impl Function {
                 known(DataType::Text)
             }
             Self::Length if all(is_text) => known(DataType::Int),
-            // DataFusion types ABS(NULL) as DOUBLE.
-            Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
+            Self::Abs if all(is_numeric) => arguments.first().copied(),
             Self::Concat if all(has_plain_text_form) => known(DataType::Text),
             Self::Array(operation, element) => Some(operation.result_type(element)),
             Self::Distance(_) | Self::Random => known(DataType::Double),

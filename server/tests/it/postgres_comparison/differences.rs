@@ -71,6 +71,13 @@ fn unequal_parts(expected: &ResultSet, actual: &ResultSet) -> Vec<(String, Strin
     parts
 }
 
+impl Difference {
+    /// Returns whether KalamDB has NULL or an error in place of a value.
+    pub fn is_null_or_error(&self) -> bool {
+        self.kalamdb == "NULL" || self.kalamdb.starts_with("error ")
+    }
+}
+
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "  {}", self.sql)?;

@@ -43,6 +43,9 @@ struct Domain {
     values: Vec<String>,
 }
 
+/// Separates a statement that hides its value from the query that returns it.
+pub const VALUE_QUERY_SEPARATOR: &str = "\0";
+
 /// Returns all templates, with their alternatives expanded.
 pub fn templates() -> Vec<String> {
     let files = ["functions.txt", "operators.txt", "queries.txt"].map(data_file);
@@ -74,7 +77,7 @@ impl Generator {
         if template.starts_with("SELECT ") || template.starts_with("WITH ") {
             return self.fill(template, Operands::Any, rng);
         }
-        let form = pick(&self.forms, rng);
+        let form = pick(&self.forms, rng).replace(" => ", VALUE_QUERY_SEPARATOR);
         let operands = if form.contains("$id") {
             Operands::Any
         } else {

@@ -16,7 +16,9 @@ use crate::array_operation::{ArrayOperand, ArrayOperation as Op};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::functions;
-use crate::functions::syntax::{array_comparison_as_list, string_literal, without_parentheses};
+use crate::functions::syntax::{
+    array_comparison_as_list, string_literal, with_printed_numbers, without_parentheses,
+};
 use crate::scalar_functions::{Function, simple_call};
 use crate::type_names::{cast_type, column_type, element_type};
 
@@ -72,6 +74,9 @@ impl Compiler<'_> {
             | E::IsNotDistinctFrom(left, right) => {
                 let elements = self.common_elements([&**left, &**right])?;
                 self.array_equality([left, right], elements, ast)
+            }
+            _ if let Some(printed) = with_printed_numbers(ast).filter(|_| !self.is_stored()) => {
+                self.any_operand(&printed)
             }
             _ if let Some((function, arguments)) = text_splitter(ast) => {
                 self.uses.inferred_array = true;

@@ -111,6 +111,7 @@ impl Compiler<'_> {
         match function {
             Function::Concat => self.keep_boolean_words(&mut arguments, ast)?,
             Function::NullIf => self.widen_floats("nullif", &mut arguments, ast)?,
+            Function::Abs => self.type_null(&mut arguments[0], DataType::Double, ast)?,
             _ => {}
         }
         if arguments.iter().any(TypedNode::is_interval)

@@ -62,7 +62,7 @@ pub(super) fn compile_root(
 }
 
 /// Returns the digits and sign, if the whole expression is a numeric literal.
-pub(super) fn numeric_literal(ast: &ast::Expr) -> Option<(&str, Sign)> {
+pub(crate) fn numeric_literal(ast: &ast::Expr) -> Option<(&str, Sign)> {
     match ast {
         ast::Expr::Nested(inner) => numeric_literal(inner),
         ast::Expr::UnaryOp { op, expr } => match op {

@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// The sign of a numeric literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sign {
+pub(crate) enum Sign {
     Plus,
     Minus,
 }

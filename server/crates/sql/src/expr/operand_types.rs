@@ -7,10 +7,11 @@ use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
+use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal, require};
 use super::literal::{self, DecimalRecovery};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
+use crate::functions::Compatibility;
 use crate::functions::operators::{INTERVAL_LENGTH, TO_INTERVAL};
 
 pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
@@ -77,6 +78,22 @@ impl Compiler<'_> {
             self.compare_json_by_value(&mut operands, &holds_json, written)?;
         }
         Ok((operands, holds_json))
+    }
+
+    /// Gives a bare NULL the type that PostgreSQL assumes for it. A policy or a topic source cannot have such a NULL, because older
+    /// servers reject it.
+    pub(super) fn type_null(
+        &mut self,
+        operand: &mut TypedNode,
+        assumed: DataType,
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        if operand.ty == Ty::Null {
+            require(self.compatibility != Compatibility::ResultsAndErrors, ast)?;
+            self.use_level_17(ast)?;
+            operand.ty = Ty::Known(assumed);
+        }
+        Ok(())
     }
 
     /// Converts the dates among the operands of a choice, if another operand is a timestamp.

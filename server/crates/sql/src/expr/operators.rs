@@ -118,6 +118,15 @@ impl Compiler<'_> {
         let mut operands = [left_operand, self.arithmetic_operand(operator, right)?];
         self.read_interval_string(written, &mut operands, [left, right])?;
         self.narrow_to_float(&mut operands, ast)?;
+        if operator == Arithmetic::Subtract
+            && operands
+                .iter()
+                .any(|own| own.ty == Ty::Known(DataType::Date))
+        {
+            for operand in &mut operands {
+                self.type_null(operand, DataType::Date, ast)?;
+            }
+        }
         let [left_type, right_type] = operands.each_ref().map(TypedNode::argument_type);
         if let Some(function) = functions::operators::binary(written, left_type, right_type) {
             return self.shared(function, operands.into(), ast);

@@ -7,6 +7,7 @@ use sqlparser::ast::{
     FunctionArguments, Ident, TrimWhereField, UnaryOperator,
 };
 
+use crate::expr::numeric_literal;
 use crate::scalar_functions::simple_call;
 use crate::token_reader::fold;
 
@@ -43,13 +44,7 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
                 ast::CharacterLength::IntegerLength { length, .. } => *length,
                 ast::CharacterLength::Max => i32::MAX.unsigned_abs().into(),
             };
-            let text = Expr::Cast {
-                kind: ast::CastKind::Cast,
-                expr: expr.clone(),
-                data_type: ast::DataType::Text,
-                array: false,
-                format: None,
-            };
+            let text = cast_to_text(Expr::clone(expr));
             Some((
                 "left",
                 vec![Cow::Owned(text), Cow::Owned(number(&length.to_string()))],
@@ -68,6 +63,40 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
             None => Some(("make_interval", interval_arguments(function)?)),
         },
         _ => None,
+    }
+}
+
+/// Casts each number in `array_to_string(ARRAY[1, 2.50], …)` to TEXT, because a common element type would lose their scales.
+#[must_use]
+pub fn with_printed_numbers(expr: &Expr) -> Option<Expr> {
+    let Expr::Function(function) = expr else {
+        return None;
+    };
+    let (name, arguments) = simple_call(function)?;
+    let ("array_to_string", [Expr::Array(list), rest @ ..]) = (&*name, &arguments[..]) else {
+        return None;
+    };
+    let is_null = |item: &Expr| matches!(item, Expr::Value(own) if own.value == ast::Value::Null);
+    let mut values = list.elem.iter().filter(|item| !is_null(item)).peekable();
+    values.peek()?;
+    values.all(|item| numeric_literal(item).is_some()).then(|| {
+        let elem = list.elem.iter().cloned().map(cast_to_text).collect();
+        let texts = Expr::Array(ast::Array { elem, ..*list });
+        let arguments = [&texts].into_iter().chain(rest.iter().copied());
+        Expr::Function(crate::call(
+            function.name.clone(),
+            arguments.cloned().collect(),
+        ))
+    })
+}
+
+fn cast_to_text(expr: Expr) -> Expr {
+    Expr::Cast {
+        kind: ast::CastKind::Cast,
+        expr: Box::new(expr),
+        data_type: ast::DataType::Text,
+        array: false,
+        format: None,
     }
 }
 
