@@ -351,6 +351,3 @@ fn dotted(qualifier: &[String], name: Option<&str>) -> String {
     }
     text + &name.map_or_else(|| "*".to_owned(), quoted)
 }
-
-#[cfg(test)]
-mod tests;

@@ -4,6 +4,7 @@ mod fuzz;
 mod limits;
 mod rejections;
 mod statements;
+mod subscriptions;
 mod table_ddl;
 
 use kalam_sql::Error;

@@ -1,8 +1,15 @@
-use kalam_link_core::{ErrorCode, SeqId};
+//! The parsing of live queries that are evaluated one row at a time.
 
-use super::*;
-use crate::PublicSchema;
-use crate::testing::parse_subscription;
+use kalam_link_core::message::SubscribeOptions;
+use kalam_link_core::{ErrorCode, SeqId};
+use kalam_sql::statement::TableRef;
+use kalam_sql::{
+    ColumnName, Error, Limit, LiveSelect, OrderName, PublicSchema, SelectedName, Subscription,
+};
+
+fn parse_subscription(text: &str) -> Result<Subscription, Error> {
+    LiveSelect::parse(text, PublicSchema::Literal)?.row_by_row()
+}
 
 #[track_caller]
 fn read(text: &str) -> Subscription {
