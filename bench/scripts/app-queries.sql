@@ -64,6 +64,8 @@ SELECT DISTINCT author FROM posts WHERE room = :room ORDER BY author;
 SELECT id, name FROM rooms WHERE id IN (SELECT room FROM members WHERE person = :person) ORDER BY id;
 -- UNION
 SELECT person FROM members WHERE room = :room UNION SELECT owner FROM rooms WHERE id = :room ORDER BY 1;
+-- running total
+SELECT id, sum(likes) OVER (ORDER BY id) AS total FROM posts WHERE room = :room AND id <= 40 ORDER BY id;
 -- open to-dos in a USER table: member
 SELECT id, title FROM todos WHERE list = :list AND NOT done ORDER BY id;
 -- to-do counts in a USER table: member

@@ -80,13 +80,20 @@ pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<Expanded
 
 /// Returns the byte offsets and the text of all pieces other than whitespace and comments.
 pub fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
-    let mut end = 0;
-    pieces(sql)
-        .filter_map(|(kind, piece)| {
-            end += piece.len();
-            (!matches!(kind, Piece::Space | Piece::Comment)).then_some((end - piece.len(), piece))
-        })
-        .unzip()
+    const USUAL_PIECES: usize = 64;
+    let (mut starts, mut code) = (
+        Vec::with_capacity(USUAL_PIECES),
+        Vec::with_capacity(USUAL_PIECES),
+    );
+    let mut start = 0;
+    for (kind, piece) in pieces(sql) {
+        if !matches!(kind, Piece::Space | Piece::Comment) {
+            starts.push(start);
+            code.push(piece);
+        }
+        start += piece.len();
+    }
+    (starts, code)
 }
 
 fn is_any(word: &str) -> bool {

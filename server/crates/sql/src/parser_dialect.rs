@@ -226,11 +226,19 @@ impl Dialect for KalamDialect {
         if let Some(root) = parse_root(parser, precedence::of_root(self.rules)) {
             return Some(root);
         }
-        let Token::Word(word) = &parser.peek_token_ref().token else {
-            return None;
+        // sqlparser first tries to read each operand as a type, and formats an error when that fails.
+        let word = match &parser.peek_token_ref().token {
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {
+                return Some(parser.parse_value().map(Expr::Value));
+            }
+            Token::Word(word) => word,
+            _ => return None,
         };
         let next = &parser.peek_nth_token_ref(1).token;
         match word.keyword {
+            Keyword::NoKeyword if is_column(parser) => {
+                Some(parser.parse_identifier().map(Expr::Identifier))
+            }
             // CURRENT_USER may be called without parentheses.
             Keyword::CURRENT_USER if !matches!(next, Token::LParen | Token::Period) => Some(
                 parser
@@ -313,6 +321,19 @@ impl Dialect for KalamDialect {
         }
         Some(Ok(balanced(terms, &operator)))
     }
+}
+
+/// Returns whether the next word, which is no keyword, begins the name of a column and not that of a function or a type.
+fn is_column(parser: &Parser<'_>) -> bool {
+    let token = |offset| &parser.peek_nth_token_ref(offset).token;
+    !matches!(
+        token(if *token(1) == Token::Period { 3 } else { 1 }),
+        Token::LParen
+            | Token::LBracket
+            | Token::Period
+            | Token::SingleQuotedString(_)
+            | Token::HexStringLiteral(_)
+    )
 }
 
 /// Parses `IS [NOT] DISTINCT FROM` with the precedence of `IS`. sqlparser would include a following AND in the right

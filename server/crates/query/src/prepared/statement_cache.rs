@@ -25,7 +25,7 @@ use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
 use super::direct_plan::DirectPlan;
-use super::dml_plan::TablePlan;
+use super::dml_plan::{PlanKind, TablePlan};
 
 /// The approximate size of a syntax tree per byte of SQL text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
@@ -242,11 +242,23 @@ impl Prepared {
         match known {
             Some((version, is_used)) if version == catalog.version() => is_used,
             _ => {
-                let is_used = resolve();
+                let is_used = !self.is_compiled_for_shared_rows(catalog) && resolve();
                 *self.uses_private_rows.write() = Some((catalog.version(), is_used));
                 is_used
             }
         }
+    }
+
+    /// Returns whether the statement is a key lookup or a direct read whose tables have no per-user rows.
+    fn is_compiled_for_shared_rows(&self, catalog: &Catalog) -> bool {
+        let is_shared = |table: &Arc<Table>| table.def.has_one_scope() && catalog.is_current(table);
+        matches!(self.parsed.statement, Statement::Select(_))
+            && match self.cached_direct(catalog) {
+                Some(plan) => plan.query.is_ok() && plan.tables.iter().all(is_shared),
+                None => (self.plan.read().as_ref()).is_some_and(|plan| {
+                    matches!(plan.kind, PlanKind::Select(_)) && is_shared(&plan.table)
+                }),
+            }
     }
 
     /// Fails unless the request supplies exactly the parameters that the statement uses.
