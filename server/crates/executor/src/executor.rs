@@ -3,6 +3,7 @@
 pub(crate) mod describe;
 mod dispatch;
 pub(crate) mod file_access;
+mod file_placeholders;
 mod log_failures;
 mod route_request;
 mod run_connectors;

@@ -15,7 +15,9 @@ use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::quote;
 use kalam_model::topic::TopicRejection;
-use kalam_model::{AllUsersJob, ConstraintKind, MemberId, NameError, ServerError, TableDef};
+use kalam_model::{
+    AllUsersJob, ConstraintKind, MemberId, NameError, ServerError, TableDef, TableId,
+};
 
 /// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -109,6 +111,12 @@ pub enum Error {
     // Definitions.
     #[error("invalid definition of `{name}`: {reason}")]
     Definition { name: String, reason: String },
+    #[error("policy '{policy}' needs an index: run CREATE INDEX ON {table} ({column}) first")]
+    PolicyIndex {
+        policy: String,
+        table: TableId,
+        column: String,
+    },
     #[error("`{name}` is {article} {actual} table, not {expected}", article = article(actual))]
     WrongTableType {
         name: String,
@@ -472,6 +480,7 @@ impl Error {
             | Self::ArrowInput { .. }
             | Self::StaleWrite
             | Self::Definition { .. }
+            | Self::PolicyIndex { .. }
             | Self::IndexedColumn { .. }
             | Self::TypeChange { .. }
             | Self::NeededByView { .. }

@@ -14,7 +14,7 @@ mod expr;
 pub mod expr_tree;
 mod expression_rules;
 mod extended_functions;
-mod file_placeholders;
+pub mod from_items;
 pub mod functions;
 mod index_mapping;
 mod limit_clause;
@@ -55,7 +55,7 @@ pub use extended_functions::{
     calls_text_search, condition_is_extended, needs_level_14, policy_is_extended,
     table_calls_text_search, table_is_extended, table_needs_level_14, table_needs_level_17,
 };
-pub use file_placeholders::replace_file_placeholders;
+
 pub use index_mapping::{ConflictTarget, declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
@@ -83,7 +83,7 @@ pub use parse::{
 };
 pub use parser_dialect::{NESTING_MAX, balanced, call};
 pub use predicate::Predicate;
-pub use primary_key_filter::{PointFilter, primary_key_lookup};
+pub use primary_key_filter::{PointFilter, conjuncts, primary_key_lookup};
 pub use query_allowlist::RELATIONS_MAX;
 pub use redact::redact_literals;
 pub use rounded_params::RoundedParams;

@@ -14,6 +14,7 @@ pub(crate) mod dml;
 pub mod enum_type;
 pub mod extension;
 pub mod index;
+mod no_effect;
 pub(crate) mod option_list;
 pub mod policy;
 pub mod routine;
@@ -280,10 +281,14 @@ pub(crate) fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, E
 
 fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let mut query = input.query()?;
-    if let Some(call) = call::of_query(&query) {
+    if input.contents.has_parenthesis
+        && let Some(call) = call::of_query(&query)
+    {
         return Ok(call);
     }
-    input.locking_clause = transaction::take_locking_clauses(&mut query)?;
+    if input.contents.has_for {
+        input.locking_clause = transaction::take_locking_clauses(&mut query)?;
+    }
     check_query(&mut query)?;
     Ok(Statement::Select(query))
 }
@@ -292,10 +297,6 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if *input.token() == Token::LParen {
         return select(input);
     }
-    unsupported::reject_obsolete(input)?;
-    if let Some(statement) = statement_by_subject(input)? {
-        return Ok(statement);
-    }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
         "SELECT" | "VALUES" => select(input),
@@ -303,10 +304,22 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "INSERT" => dml::write(input, Parser::parse_insert),
         "UPDATE" => dml::write(input, Parser::parse_update),
         "DELETE" => dml::write(input, Parser::parse_delete),
+        other => other_statement(input, other),
+    }
+}
+
+/// Parses a statement that is neither a query nor a write. `first` is its first keyword.
+fn other_statement(input: &mut TokenReader<'_>, first: &str) -> Result<Statement, Error> {
+    unsupported::reject_obsolete(input)?;
+    if let Some(statement) = statement_by_subject(input)? {
+        return Ok(statement);
+    }
+    match first {
         "TRUNCATE" => truncate::statement(input),
         "CALL" => call::call(input),
         "DO" => call::do_block(input),
         "EXPLAIN" => explain(input),
+        "ANALYZE" => no_effect::analyze(input),
         "CREATE" => create(input),
         "ALTER" => alter(input),
         "DROP" => drop(input),
@@ -460,7 +473,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("ALTER")?;
     if ddl::owner_change(input)? {
-        Ok(Statement::NoEffect)
+        Ok(Statement::NoEffect(Vec::new()))
     } else if input.eat("SEQUENCE") {
         ddl::alter_sequence(input)
     } else if input.eat("TABLE") {

@@ -113,6 +113,7 @@ pub enum Statement {
     CreateTableFrom(Box<CreateTableFrom>),
     AlterTable {
         table: TableRef,
+        if_exists: IfExists,
         change: AlterTable,
     },
     /// `kind` is the table type, if the statement names one. Dropping a table of another type is then an error.
@@ -139,8 +140,8 @@ pub enum Statement {
     Policy(PolicyStatement),
     /// Functions, procedures and triggers.
     Routine(Box<RoutineStatement>),
-    /// DDL for a property that KalamDB does not store, such as an owner. A notice of the parser says so.
-    NoEffect,
+    /// DDL for a property that KalamDB does not store, such as an owner. A notice of the parser says so. The tables must exist.
+    NoEffect(Vec<TableRef>),
     Type(Box<TypeStatement>),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),

@@ -6,12 +6,12 @@ use kalam_link_core::quote;
 use kalam_model::object_name::{IDENTIFIER_BYTES_MAX, check_name, check_new_identifier};
 use kalam_model::{NameError, Namespace, check_identifier};
 use sqlparser::ast::{DataType, Expr, Ident, Query};
-use sqlparser::keywords::ALL_KEYWORDS;
+use sqlparser::keywords::{ALL_KEYWORDS, Keyword};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
-use crate::namespace_alias::{AliasResolver, PublicSchema};
+use crate::namespace_alias::{AliasResolver, PUBLIC_SCHEMA, PublicSchema};
 use crate::parser_dialect::{KalamDialect, NESTING_MAX};
 use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
@@ -28,6 +28,34 @@ pub(crate) struct TokenReader<'a> {
     pub alias: AliasResolver,
     /// The notices for the result of the statement.
     pub notices: Vec<String>,
+    pub contents: Contents,
+}
+
+/// What a statement's tokens contain. It saves searching the syntax tree for something that cannot be there.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Contents {
+    pub has_parenthesis: bool,
+    pub has_for: bool,
+    /// Whether there is the word `public`, or a string argument, which can name a table.
+    may_name_public: bool,
+}
+
+impl Contents {
+    fn of(tokens: &[TokenWithSpan]) -> Self {
+        let mut found = Self::default();
+        for token in tokens {
+            match &token.token {
+                Token::LParen => found.has_parenthesis = true,
+                Token::SingleQuotedString(_) => found.may_name_public |= found.has_parenthesis,
+                Token::Word(word) => {
+                    found.has_for |= word.keyword == Keyword::FOR;
+                    found.may_name_public |= word.value.eq_ignore_ascii_case(PUBLIC_SCHEMA);
+                }
+                _ => {}
+            }
+        }
+        found
+    }
 }
 
 /// The parts of a statement that an error message may quote.
@@ -57,7 +85,7 @@ pub fn fold(ident: &Ident) -> String {
 
 impl<'a> TokenReader<'a> {
     pub fn new(dialect: &'a KalamDialect, tokens: Vec<TokenWithSpan>) -> Self {
-        let count = tokens.len();
+        let (count, contents) = (tokens.len(), Contents::of(&tokens));
         let end = tokens
             .last()
             .map_or((1, 1), |token| (token.span.end.line, token.span.end.column));
@@ -73,6 +101,7 @@ impl<'a> TokenReader<'a> {
             locking_clause: None,
             alias: AliasResolver::new(PublicSchema::Literal),
             notices: Vec::new(),
+            contents,
         }
     }
 
@@ -237,7 +266,9 @@ impl<'a> TokenReader<'a> {
     pub fn query(&mut self) -> Result<Box<Query>, Error> {
         let result = self.parser.parse_query();
         let mut query = self.map_parser_error(result)?;
-        self.alias.tree(&mut query);
+        if self.contents.may_name_public {
+            self.alias.tree(&mut query);
+        }
         Ok(query)
     }
 

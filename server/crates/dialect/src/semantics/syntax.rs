@@ -41,6 +41,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::column_names::contains_subquery;
+use kalam_sql::from_items::joins_by_name;
 use kalam_sql::{fold, walk};
 use kalam_store::arrow_types::SEQ_COLUMN;
 
@@ -51,7 +52,7 @@ use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
 use crate::workarounds::values_with_subqueries::values_to_union;
 use cte_scopes::CteScopes;
-use from_clause::{FromReader, joins_by_name};
+use from_clause::FromReader;
 use generated_names::name_subqueries;
 use ignored_clauses::FunctionKind;
 
@@ -181,7 +182,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         order_by: &mut Option<OrderBy>,
     ) -> Result<(), R::Error> {
         qualify_wildcards(select);
-        let by_name = select.from.iter_mut().any(joins_by_name);
+        let by_name = joins_by_name(select);
         // A name that USING has merged belongs to no single table.
         if !by_name {
             let (order_by, scopes) = (order_by.as_ref(), &self.scopes);

@@ -141,12 +141,19 @@ async fn run_utility(
             if_exists,
             cascade,
         } => ddl::namespaces::remove(env, name, *if_exists, *cascade).await,
-        Statement::NoEffect => ddl::no_effect(env),
+        Statement::NoEffect(tables) => ddl::no_effect(env, tables),
         Statement::ShowNamespaces => Ok(ddl::namespaces::show(env)),
         Statement::CreateTable(create) => ddl::tables::create(env, create).await,
-        Statement::AlterTable { table, change } => {
-            ddl::policies::with_warnings(env, Box::pin(ddl::alter_table::run(env, table, change)))
-                .await
+        Statement::AlterTable {
+            table,
+            if_exists,
+            change,
+        } => {
+            ddl::policies::with_warnings(
+                env,
+                Box::pin(ddl::alter_table::run(env, table, *if_exists, change)),
+            )
+            .await
         }
         Statement::CreateTableFrom(create) => {
             Box::pin(ddl::create_table_from::run(env, create)).await

@@ -17,6 +17,7 @@ use kalam_store::{Lookup, uploads};
 use serde_json::Value as Json;
 
 use super::Executor;
+use super::file_placeholders::replace_file_placeholders;
 use crate::statements::users;
 
 /// A request to a route under `/v1/files`.
@@ -82,7 +83,7 @@ impl Executor {
         let _memory = self.admit(caller, &request).await?;
         self.state.engine.catch_up(Duration::ZERO).await?;
         let params = request.params.get_or_insert_default();
-        let (sql, keys) = kalam_sql::replace_file_placeholders(&request.sql, params.len())?;
+        let (sql, keys) = replace_file_placeholders(&request.sql, params.len())?;
         params.resize(params.len() + keys.len(), Json::Null);
         request.sql = sql;
 

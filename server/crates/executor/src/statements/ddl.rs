@@ -28,9 +28,16 @@ use kalam_model::{Action, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_sql::statement::TableRef;
 
-pub(crate) fn no_effect(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
+pub(crate) fn no_effect(
+    env: &StatementEnv<'_>,
+    named: &[TableRef],
+) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
+    for reference in named {
+        tables::target_table(env, reference)?;
+    }
     Ok(env.message("Nothing was changed".to_owned()))
 }
 

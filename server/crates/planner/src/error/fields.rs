@@ -40,6 +40,7 @@ impl Error {
             | Self::AlreadyExists { name, .. }
             | Self::Engine(EngineError::Exists { name, .. } | EngineError::NotFound { name, .. })
             | Self::Definition { name, .. }
+            | Self::PolicyIndex { policy: name, .. }
             | Self::ColumnNotFound { column: name, .. }
             | Self::NullColumn { column: name, .. }
             | Self::DuplicateColumn { column: name }

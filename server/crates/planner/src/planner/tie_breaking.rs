@@ -5,10 +5,11 @@
 
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, ObjectName, OrderByExpr, OrderByKind, OrderByOptions, Query, Select,
-    SelectItem, SetExpr, TableFactor,
+    SelectItem, SetExpr,
 };
 use kalam_dialect::{FunctionKind, contains_expr, unqualified_name};
 use kalam_sql::fold;
+use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
@@ -29,10 +30,13 @@ pub(crate) fn break_ties<'a>(
     let OrderByKind::Expressions(terms) = &mut order_by.kind else {
         return;
     };
-    let Some((name, qualifier)) = source(select) else {
+    let Some(first) = from_items::items(select).next().and_then(NamedItem::of) else {
         return;
     };
-    let Some(mut key) = key_of(name) else { return };
+    let Some(mut key) = key_of(first.name) else {
+        return;
+    };
+    let qualifier = first.qualifier();
     if has_aggregate(&select.projection, &kind_of) || has_aggregate(&*terms, &kind_of) {
         return;
     }
@@ -54,22 +58,6 @@ pub(crate) fn break_ties<'a>(
         key.into_iter()
             .map(|column| order_by_column(&qualifier, column)),
     );
-}
-
-/// Returns the query's first table and the qualifier for its columns.
-fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
-    let TableFactor::Table { name, alias, .. } = &select.from.first()?.relation else {
-        return None;
-    };
-    let qualifier = match alias {
-        Some(alias) => vec![alias.name.clone()],
-        None => name
-            .0
-            .iter()
-            .map(|part| part.as_ident().cloned())
-            .collect::<Option<_>>()?,
-    };
-    Some((name, qualifier))
 }
 
 /// Returns whether the expressions contain an aggregate function.

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::statements::{Piece, pieces};
+use kalam_sql::from_items::NamedItem;
 use kalam_sql::functions::is_built_in;
 use kalam_sql::{fold, walk};
 use sqlparser::ast::{Expr, Query, TableFactor, Visitor};
@@ -128,11 +129,8 @@ impl Visitor for Relations {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
-        if let TableFactor::Table {
-            name, args: None, ..
-        } = factor
-        {
-            match identifiers::parts(name).as_slice() {
+        if let Some(item) = NamedItem::relation(factor) {
+            match identifiers::parts(item.name).as_slice() {
                 [name] if self.cte_names.contains(name) => {}
                 parts if system_relations::is_catalog_name(parts) => self.has_catalog = true,
                 _ => self.has_other = true,

@@ -209,9 +209,8 @@ fn classify(code: &[&str]) -> (Effect, String) {
         "INSERT" | "UPDATE" | "DELETE" => (Effect::Write, first),
         "CALL" => (Effect::Call, first),
         "TRUNCATE" => (Effect::Write, "TRUNCATE TABLE".to_owned()),
-        "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE" | "KILL" => {
-            (Effect::Independent, first)
-        }
+        "ANALYZE" | "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE"
+        | "KILL" => (Effect::Independent, first),
         "ACK" => (Effect::OutsideBlock, first),
         "EXECUTE" if word(code, 4) == "(" => (Effect::OutsideBlock, classify_query(&code[5..]).1),
         "CREATE" | "ALTER" | "DROP" => {

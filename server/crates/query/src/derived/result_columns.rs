@@ -2,12 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use kalam_dialect::has_join;
 use kalam_model::hidden_key::ROW_ID;
 use kalam_sql::ast::{
-    self, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, Select, SelectItem,
-    SelectItemQualifiedWildcardKind,
+    self, Distinct, Expr, GroupByExpr, Ident, Select, SelectItem, SelectItemQualifiedWildcardKind,
 };
+use kalam_sql::from_items::joins_by_name;
 use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::{fold, walk};
 use kalam_store::arrow_types::SEQ_COLUMN;
@@ -24,15 +23,8 @@ pub(super) struct ResultColumns<'a> {
 }
 
 impl<'a> ResultColumns<'a> {
-    pub(super) fn new(mut select: Option<&'a mut Select>, names: Vec<String>) -> Self {
-        let merges = |constraint: &JoinConstraint| {
-            matches!(
-                constraint,
-                JoinConstraint::Using(_) | JoinConstraint::Natural
-            )
-        };
-        let merges_columns = (select.as_deref_mut())
-            .is_some_and(|select| select.from.iter_mut().any(|from| has_join(from, &merges)));
+    pub(super) fn new(select: Option<&'a mut Select>, names: Vec<String>) -> Self {
+        let merges_columns = select.as_deref().is_some_and(joins_by_name);
         Self {
             select,
             names,

@@ -17,8 +17,9 @@ use kalam_model::{Field, Namespace, OrderColumn, TableKind};
 use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
-    SetExpr, TableFactor, Visitor,
+    SetExpr, Visitor,
 };
+use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::{fold, walk};
@@ -173,25 +174,14 @@ fn primary_keys(
     let SetExpr::Select(select) = &*query.body else {
         return None;
     };
-    let factors = select.from.iter().flat_map(|from| {
-        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
-    });
     let mut columns = Vec::new();
-    for factor in factors.take(tables_max) {
-        let TableFactor::Table {
-            name, alias, args, ..
-        } = factor
-        else {
-            return None;
-        };
-        let qualifier: Vec<Ident> = match alias {
-            Some(alias) if alias.columns.is_empty() => vec![alias.name.clone()],
-            Some(_) => return None,
-            None => (name.0.iter().filter_map(|part| part.as_ident().cloned())).collect(),
-        };
-        let id = match args {
+    for factor in from_items::items(select).take(tables_max) {
+        let item = NamedItem::of(factor)
+            .filter(|item| item.alias.is_none_or(|alias| alias.columns.is_empty()))?;
+        let qualifier = item.qualifier();
+        let id = match item.arguments {
             Some(_) => visibility::relation_id(&TextSearchCall::of(factor)?.relation(), namespace)?,
-            None => visibility::relation_id(name, namespace)?,
+            None => visibility::relation_id(item.name, namespace)?,
         };
         let mut ctes = query.with.iter().flat_map(|with| &with.cte_tables);
         if ctes.any(|cte| fold(&cte.alias.name) == *id.name) {

@@ -5,11 +5,11 @@
 
 use std::ops::ControlFlow;
 
-use kalam_dialect::has_join;
 use kalam_model::TableId;
 use kalam_planner::Error;
 use kalam_planner::names::visibility;
 use kalam_sql::ast::{self, Visitor};
+use kalam_sql::from_items::has_join;
 use kalam_sql::{fold, walk};
 use kalam_store::Slice;
 use sqlparser::tokenizer::Span;
@@ -77,8 +77,7 @@ impl Visitor for SeqSearch {
                 .any(is_seq),
             _ => false,
         };
-        let mut items = select.from.iter();
-        if items.any(|from| has_join(&mut from.clone(), &uses_seq)) {
+        if has_join(&select.from, &uses_seq) {
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())

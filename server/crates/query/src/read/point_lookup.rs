@@ -10,9 +10,9 @@ use kalam_model::{Row, RowKey, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{EncodedColumns, StatementResult};
-use kalam_sql::ast::{self, SetExpr, TableFactor};
+use kalam_sql::ast::{self, SetExpr};
 use kalam_sql::query_shape::QueryShape;
-use kalam_sql::{EvalContext, Limit, ScanBudget, fold};
+use kalam_sql::{EvalContext, Limit, ScanBudget};
 use kalam_store::RowCaching;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};
@@ -202,14 +202,15 @@ fn compile(query: &ast::Query, table: &Arc<Table>) -> TablePlan {
 }
 
 fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Option<PointSelect> {
-    if query.order_by.is_some() || QueryShape::of(query).is_none() {
-        return None;
-    }
+    let (_, alias) = QueryShape::of(query)
+        .filter(|_| query.order_by.is_none())?
+        .tables
+        .pop()?;
     let limit = match &query.limit_clause {
         Some(clause) => Some(Limit::of(clause)?),
         None => None,
     };
-    let alias = alias_of(select);
+
     // Ignore errors here. The planner finds the same errors, and reports them in the context of the whole query.
     let key = KeyFilter::compile(select.selection.as_ref()?, table, alias.as_deref()).ok()??;
     let output = RowProjection::compile(&select.projection, &table.def, alias.as_deref()).ok()?;
@@ -219,11 +220,4 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
         uses_seq: mentions_seq(select),
         limit,
     })
-}
-
-fn alias_of(select: &ast::Select) -> Option<String> {
-    match select.from.first().map(|from| &from.relation) {
-        Some(TableFactor::Table { alias, .. }) => alias.as_ref().map(|alias| fold(&alias.name)),
-        _ => None,
-    }
 }

@@ -18,6 +18,7 @@ use kalam_sql::ast::{
     VisitorMut,
 };
 use kalam_sql::column_names::{contains_subquery, postgres_name, select_list, written_name};
+use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::functions::routine_arguments;
 use kalam_sql::parse::call::{is_plain, parse_unchecked_query, routine_name};
 use kalam_sql::routine_results::LOOKUP;
@@ -182,37 +183,26 @@ impl CallBinder<'_, '_> {
 
     /// Replaces a call in FROM with a subquery. Its result is a JSON array with an array of strings for each row.
     fn bind_table(&mut self, factor: &mut TableFactor) -> Result<(), Error> {
-        let (TableFactor::Table {
+        let Some(NamedItem {
             name,
-            args: Some(ast::TableFunctionArgs { args, .. }),
             alias,
+            arguments: Some(args),
             with_ordinality,
-            ..
-        }
-        | TableFactor::Function {
-            name,
-            args,
-            alias,
-            with_ordinality,
-            ..
-        }) = factor
+        }) = NamedItem::of(factor)
         else {
             return Ok(());
         };
         let Some((id, shape)) = self.function(name)? else {
             return Ok(());
         };
-        if *with_ordinality {
+        if with_ordinality {
             return Err(error(
                 "feature_not_supported",
                 format!("`{id}` cannot have WITH ORDINALITY"),
             ));
         }
         let lookup = self.lookup("SELECT * FROM ", &id, args)?;
-        let renamed = alias
-            .as_mut()
-            .map(|alias| std::mem::take(&mut alias.columns))
-            .unwrap_or_default();
+        let renamed = alias.map_or(&[][..], |alias| &alias.columns);
         kalam_sql::Error::check_count(
             renamed.len(),
             shape.columns.len().max(1),
@@ -220,10 +210,7 @@ impl CallBinder<'_, '_> {
         )?;
         let item = |(index, column): (usize, &Column)| {
             let name = renamed.get(index).map(|own| &own.name);
-            let name = name.or(alias
-                .as_ref()
-                .filter(|_| !shape.is_record)
-                .map(|alias| &alias.name));
+            let name = name.or(alias.filter(|_| !shape.is_record).map(|alias| &alias.name));
             let name = quote::identifier(&name.map_or_else(|| column.name.clone(), fold));
             format!(
                 "{} AS {name}",
@@ -240,17 +227,11 @@ impl CallBinder<'_, '_> {
         let sql = format!(
             "SELECT {items} FROM json_array_elements(CAST({lookup} AS JSON)) AS _call (_row)"
         );
-        *factor = TableFactor::Derived {
-            lateral: true,
-            subquery: parse_unchecked_query(&sql)?,
-            alias: Some(alias.take().unwrap_or_else(|| ast::TableAlias {
-                explicit: true,
-                name: Ident::with_quote('"', &*id.name),
-                columns: Vec::new(),
-                at: None,
-            })),
-            sample: None,
-        };
+        let name = alias.map_or_else(
+            || Ident::with_quote('"', &*id.name),
+            |alias| alias.name.clone(),
+        );
+        *factor = from_items::subquery(parse_unchecked_query(&sql)?, from_items::alias(name), true);
         Ok(())
     }
 }

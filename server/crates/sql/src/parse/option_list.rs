@@ -11,6 +11,7 @@ use kalam_model::{AccessLevel, Analyzer, TableKind};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
+use crate::parse::no_effect;
 use crate::parse::topic::SourceOptions;
 use crate::statement::NewOptions;
 use crate::token_reader::TokenReader;
@@ -23,7 +24,7 @@ const SECONDS_MAX: u32 = HOURS_MAX * 3_600;
 pub(crate) fn create_options(
     input: &mut TokenReader<'_>,
 ) -> Result<(Option<TableKind>, NewOptions), Error> {
-    let mut kind = None;
+    let (mut kind, mut has_storage_parameter) = (None, false);
     let mut options = NewOptions::default();
     parse_options(input, "CREATE TABLE", |name, value| {
         match name {
@@ -39,11 +40,58 @@ pub(crate) fn create_options(
                 options.deletes_on_disconnect = true
             }
             "ON_DISCONNECT" => return Err(invalid_value(name, "expected 'DELETE'")),
+            _ if is_storage_parameter(name) => has_storage_parameter = true,
             _ => return set_property(&mut options, name, value),
         }
         Ok(true)
     })?;
+    if has_storage_parameter {
+        no_effect::notify(input, "a storage parameter", no_effect::NO_TUNING);
+    }
     Ok((kind, options))
+}
+
+/// Parses `SET (name = value, …)` or `RESET (name, …)` in ALTER TABLE.
+pub(crate) fn storage_parameters(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    if input.eat("SET") {
+        return parse_options(input, "ALTER TABLE … SET", |name, _| {
+            Ok(is_storage_parameter(name))
+        });
+    }
+    input.expect("RESET")?;
+    let mut names = input.parenthesized_list(option_name)?.into_iter();
+    let unknown = names.find(|name| !is_storage_parameter(name));
+    unknown.map_or(Ok(()), |option| {
+        Err(Error::UnknownOption {
+            option,
+            of: "ALTER TABLE … RESET",
+        })
+    })
+}
+
+/// Returns whether an option is one of PostgreSQL's storage parameters for tables.
+fn is_storage_parameter(name: &str) -> bool {
+    let name = name.strip_prefix("TOAST.").unwrap_or(name);
+    matches!(
+        name,
+        "FILLFACTOR" | "PARALLEL_WORKERS" | "TOAST_TUPLE_TARGET" | "LOG_AUTOVACUUM_MIN_DURATION"
+    ) || name.starts_with("AUTOVACUUM_")
+        || name.starts_with("VACUUM_")
+}
+
+/// Parses the name of an option, which can have a prefix such as `toast.`.
+fn option_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    let word = |input: &mut TokenReader<'_>| {
+        let word = input
+            .word(0)
+            .ok_or_else(|| input.expected("the name of an option"));
+        word.inspect(|_| input.parser.advance_token())
+    };
+    let first = word(input)?;
+    match first == "TOAST" && input.eat_token(&Token::Period) {
+        true => Ok(format!("{first}.{}", word(input)?)),
+        false => Ok(first),
+    }
 }
 
 /// Parses the options after SET TBLPROPERTIES, which are those that can change after creation.
@@ -181,10 +229,7 @@ fn parse_options(
     let mut seen = BTreeSet::new();
     input.expect_token(&Token::LParen)?;
     input.comma_separated(|input| {
-        let name = input
-            .word(0)
-            .ok_or_else(|| input.expected("the name of an option"))?;
-        input.parser.advance_token();
+        let name = option_name(input)?;
         input.expect_token(&Token::Eq)?;
         let value = Value::read(input)?;
         if !set(&name, &value)? {

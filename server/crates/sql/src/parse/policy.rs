@@ -22,6 +22,16 @@ use crate::token_reader::{TokenReader, fold};
 /// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
 
+/// The roles that bypass policies, with their names in Supabase, and Supabase's role for a caller who has not signed in.
+const ROLES_WITHOUT_POLICIES: [&str; 6] = [
+    "service",
+    "dba",
+    "system",
+    "service_role",
+    "supabase_auth_admin",
+    "anon",
+];
+
 /// A statement that manages row-level security policies or column privileges.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PolicyStatement {
@@ -46,6 +56,8 @@ pub struct CreatePolicy {
     pub table: TableRef,
     pub is_restrictive: bool,
     pub command: PolicyCommand,
+    /// False if TO names only roles to which no policy applies.
+    pub applies_to_users: bool,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
     pub security_invoker: Option<SubqueryMode>,
@@ -133,7 +145,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
     let is_restrictive = !input.eat("AS PERMISSIVE") && input.eat("AS RESTRICTIVE");
     let command = command(input)?;
-    policy_role(input, "CREATE")?;
+    let applies_to_users = applies_to_users(input, "CREATE")?;
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
     let security_invoker = input.after("WITH", security_invoker)?;
     input.expect_end()?;
@@ -144,6 +156,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
         table,
         is_restrictive,
         command,
+        applies_to_users,
         using,
         check,
         security_invoker,
@@ -163,7 +176,12 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
         statement.new_name = Some(name(input)?);
         return Ok(statement);
     }
-    policy_role(input, "ALTER")?;
+    if !applies_to_users(input, "ALTER")? {
+        return Err(Error::unsupported_with_hint(
+            "ALTER POLICY … TO without the role `user`",
+            "drop the policy, because it would apply to no caller",
+        ));
+    }
     statement.using = clause(input, "USING")?;
     statement.check = clause(input, "WITH CHECK")?;
     statement.security_invoker = input.after("WITH", security_invoker)?;
@@ -192,15 +210,22 @@ fn security_invoker(input: &mut TokenReader<'_>) -> Result<SubqueryMode, Error> 
     Ok(value)
 }
 
-/// Accepts only the role to which policies apply.
-fn policy_role(input: &mut TokenReader<'_>, verb: &str) -> Result<(), Error> {
-    if !input.eat("TO") || (is_user_role(&input.user()?) && *input.token() != Token::Comma) {
-        return Ok(());
+/// Parses the optional list of roles, and returns whether it includes the role to which policies apply.
+fn applies_to_users(input: &mut TokenReader<'_>, verb: &str) -> Result<bool, Error> {
+    let Some(roles) = input.after("TO", |input| input.comma_separated(TokenReader::user))? else {
+        return Ok(true);
+    };
+    let has_users = |role: &String| is_user_role(role) || role == "public";
+    if let Some(role) = roles
+        .iter()
+        .find(|role| !has_users(role) && !ROLES_WITHOUT_POLICIES.contains(&role.as_str()))
+    {
+        return Err(Error::unsupported_with_hint(
+            format!("TO {role} in {verb} POLICY"),
+            "policies apply to the role `user`: to single out an account, compare CURRENT_USER() with its name",
+        ));
     }
-    Err(Error::unsupported_with_hint(
-        format!("TO in {verb} POLICY"),
-        "remove it: policies apply to the role `user`, and all other roles bypass them",
-    ))
+    Ok(roles.iter().any(has_users))
 }
 
 /// Parses the rest of `GRANT UPDATE` or `REVOKE UPDATE`.

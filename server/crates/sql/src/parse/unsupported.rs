@@ -30,9 +30,7 @@ pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
 /// Returns the error for a statement that starts with one of the [`UNSUPPORTED_KEYWORDS`].
 pub(crate) fn unsupported_statement(keyword: &str) -> Error {
     let hint = match keyword {
-        "ANALYZE" | "VACUUM" => {
-            Some("remove the statement: the server maintains its tables automatically")
-        }
+        "VACUUM" => Some("remove the statement: the server maintains its tables automatically"),
         "COPY" => Some("use kalam import and kalam export, or \\copy in the kalam shell"),
         "GRANT" | "REVOKE" => Some(
             "control access with a user's role, a table's ACCESS_LEVEL and WRITE_LEVEL, or CREATE POLICY; GRANT UPDATE and REVOKE UPDATE protect columns",
@@ -50,8 +48,7 @@ pub(crate) fn unsupported_statement(keyword: &str) -> Error {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 40] = [
-    "ANALYZE",
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 39] = [
     "ATTACH",
     "CHECKPOINT",
     "CLOSE",

@@ -153,7 +153,7 @@ impl Statement {
             | Self::Policy(PolicyStatement::Create(_) | PolicyStatement::Alter(_))
             | Self::Policy(PolicyStatement::Drop { .. } | PolicyStatement::UpdatePrivilege(_))
             | Self::Routine(_)
-            | Self::NoEffect
+            | Self::NoEffect(_)
             | Self::Type(_)
             | Self::DropUser { .. }
             | Self::RestoreUser { .. }

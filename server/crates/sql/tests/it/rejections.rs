@@ -88,7 +88,7 @@ fn clauses_of_create_and_alter() {
         "CREATE",
         "CREATE thing",
         "ALTER TABLE t",
-        "ALTER TABLE IF EXISTS t ADD COLUMN c INT",
+        "ALTER TABLE t SET (TTL_SECONDS = 5)",
         "ALTER TABLE t ADD COLUMN c INT FIRST",
         "ALTER TABLE t ADD COLUMN c INT, RENAME TO u",
         "ALTER TABLE t DROP COLUMN c CASCADE",

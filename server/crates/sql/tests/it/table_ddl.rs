@@ -252,7 +252,7 @@ fn generated_numbers_are_snowflakes() {
 #[test]
 fn alter_table() {
     let change = |change: &str| match parsed(&format!("ALTER TABLE ns.t {change}")) {
-        Statement::AlterTable { table, change } => {
+        Statement::AlterTable { table, change, .. } => {
             assert_eq!(
                 (table.namespace.as_deref(), table.name.as_str()),
                 (Some("ns"), "t")

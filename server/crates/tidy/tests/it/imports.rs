@@ -165,6 +165,29 @@ fn i14_queries_and_live_loads_do_not_depend_on_the_tier_of_a_row() {
     ));
 }
 
+/// The parser, and the modules that resolve the names of a query.
+const FROM_ITEM_READERS: [&str; 5] = [
+    "server/crates/sql/",
+    "server/crates/plain-query/src/compile",
+    "server/crates/dialect/",
+    "server/crates/postgres/src/catalog/compile/",
+    "server/crates/routines/src/compile/column_scopes/",
+];
+
+/// Other code uses `kalam_sql::from_items`.
+#[test]
+fn only_the_parser_and_the_binders_interpret_from_items() {
+    let mut found = uses(
+        &["server/crates", "server/src"],
+        &["TableFactor::", "JoinOperator"],
+    );
+    found.retain(|violation| {
+        let mut allowed = FROM_ITEM_READERS.iter().chain(&["server/crates/tidy/"]);
+        !allowed.any(|path| violation.starts_with(path))
+    });
+    check(&found);
+}
+
 #[test]
 fn no_statement_imports_the_executor() {
     check(&uses(&["server/crates/executor/src"], &["crate::executor"]));

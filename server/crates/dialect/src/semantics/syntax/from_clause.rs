@@ -14,31 +14,6 @@ use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 
-/// Returns whether the clause contains a USING or NATURAL join.
-pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
-    has_join(from, &|constraint| {
-        matches!(
-            constraint,
-            JoinConstraint::Using(_) | JoinConstraint::Natural
-        )
-    })
-}
-
-/// Returns whether the constraint of any join, including nested joins, satisfies `is_wanted`.
-pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) -> bool) -> bool {
-    let nested = |factor: &mut TableFactor| match factor {
-        TableFactor::NestedJoin {
-            table_with_joins, ..
-        } => has_join(table_with_joins, is_wanted),
-        _ => false,
-    };
-    nested(&mut from.relation)
-        || from.joins.iter_mut().any(|join| {
-            constraint(&mut join.join_operator).is_some_and(|constraint| is_wanted(constraint))
-                || nested(&mut join.relation)
-        })
-}
-
 /// Returns the tables, subqueries and functions of a FROM clause, each with whether an outer join can omit its row.
 pub(super) fn factors(from: &mut [TableWithJoins]) -> Vec<(&mut TableFactor, bool)> {
     fn leaves(factor: &mut TableFactor) -> Vec<(&mut TableFactor, bool)> {

@@ -8,9 +8,10 @@ use datafusion::sql::sqlparser::ast::{
     TableFactor, VisitorMut,
 };
 use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
+use kalam_sql::from_items::joins_by_name;
 use kalam_sql::{fold, walk};
 
-use super::from_clause::{factors, joins_by_name, qualifier};
+use super::from_clause::{factors, qualifier};
 use super::group_by_key::reference;
 use super::order_by_names::resolve_unnamed_columns;
 use super::whole_rows::json_row_names;
@@ -87,7 +88,7 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
 
 /// Returns a test for the columns that a wildcard of `select` already includes.
 fn wildcard_columns(select: &mut Select) -> impl Fn(&Expr) -> bool + use<> {
-    let joins_by_name = select.from.iter_mut().any(joins_by_name);
+    let joins_by_name = joins_by_name(select);
     let tables = Vec::from_iter(
         factors(&mut select.from)
             .iter()

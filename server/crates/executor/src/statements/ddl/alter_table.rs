@@ -37,10 +37,16 @@ pub(super) const KEY_CHANGE_HINT: &str = "create a table with the new key, copy 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     reference: &TableRef,
+    if_exists: IfExists,
     change: &AlterTable,
 ) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
-    let table = tables::target_table(env, reference)?;
+    let table = match tables::target_table(env, reference) {
+        Err(Error::TableNotFound { .. }) if if_exists == IfExists::Ignore => {
+            return Ok(env.message(format!("Table '{}' not found", reference.name)));
+        }
+        found => found?,
+    };
     match change {
         AlterTable::RenameTable { to } => return rename_table::run(env, reference, to).await,
         AlterTable::RenameColumn { .. } => dependents::bind_to(env, &table.def).await?,

@@ -14,7 +14,8 @@ use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr, TableFactor};
+use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr};
+use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
 
@@ -179,13 +180,10 @@ fn selected_key(env: &StatementEnv<'_>, query: &Query, fields: &[Field]) -> Opti
     let (None, SetExpr::Select(select)) = (&query.with, query.body.as_ref()) else {
         return None;
     };
-    let [from] = select.from.as_slice() else {
+    let [item] = Vec::from_iter(from_items::items(select))[..] else {
         return None;
     };
-    let (TableFactor::Table { name, alias, .. }, []) = (&from.relation, from.joins.as_slice())
-    else {
-        return None;
-    };
+    let NamedItem { name, alias, .. } = NamedItem::relation(item)?;
     let catalog = env.catalog();
     let table = &catalog
         .table(&visibility::relation_id(name, &env.namespace)?)?
@@ -194,7 +192,7 @@ fn selected_key(env: &StatementEnv<'_>, query: &Query, fields: &[Field]) -> Opti
     if table.kind == TableKind::Stream || table.has_hidden_key() {
         return None;
     }
-    let alias = alias.as_ref().map(|alias| fold(&alias.name));
+    let alias = alias.map(|alias| fold(&alias.name));
     let position = |index: usize| {
         let mut items = select.projection.iter();
         let name = items.find_map(|item| result_name(item, table, alias.as_deref(), index))?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::Severity;
+use kalam_model::constraint;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
     Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
@@ -15,7 +16,7 @@ use kalam_planner::output::result::StatementResult;
 use kalam_planner::system::indexes;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::parse::index::{CreateIndex, IndexStatement};
+use kalam_sql::parse::index::{CreateIndex, IndexStatement, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 use kalam_store::index::supported_analyzer;
 
@@ -103,6 +104,36 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
         }
     }
     Err(Error::Conflict)
+}
+
+/// Creates the index through which a policy finds a user's rows, and returns its name. The name does not end in `_idx`, because a
+/// later migration may create an index with that name.
+pub(super) async fn create_for_policy(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    column: &str,
+) -> Result<String, Error> {
+    let reference = TableRef {
+        namespace: Some(id.namespace.to_string()),
+        name: id.name.to_string(),
+    };
+    let preferred = constraint::default_name(&id.name, &[column.to_owned()], "policy");
+    let table = tables::target_table(env, &reference)?;
+    let name = unused_name(&env.state.engine.catalog(), &table, &preferred)?;
+    let statement = CreateIndex {
+        name: Some(name.clone()),
+        if_exists: IfExists::Ignore,
+        is_unique: false,
+        method: IndexMethod::default(),
+        table: reference,
+        columns: vec![IndexedName {
+            name: column.to_owned(),
+            is_descending: false,
+        }],
+        included: Vec::new(),
+        declared: None,
+    };
+    create(env, &statement).await.map(|_| name)
 }
 
 fn mapped(

@@ -6,6 +6,7 @@ mod expansion;
 pub(super) mod negated_subqueries;
 mod notices;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_engine::Catalog;
@@ -22,7 +23,7 @@ use kalam_sql::parse::policy::{
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
-use super::{definition_change, tables};
+use super::{definition_change, indexes, tables};
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -36,6 +37,9 @@ pub(crate) async fn run(
         return Err(Error::permission_denied(action));
     }
     match statement {
+        PolicyStatement::Create(statement) if !statement.applies_to_users => {
+            skip(env, statement).await
+        }
         PolicyStatement::Create(statement) => create(env, statement).await,
         PolicyStatement::Drop {
             name,
@@ -68,15 +72,22 @@ async fn create(
     env: &StatementEnv<'_>,
     statement: &CreatePolicy,
 ) -> Result<StatementResult, Error> {
-    let name = &statement.name;
-    let changed = change_policy(env, "CREATE_POLICY", name, &statement.table, |def| {
-        if def.each_policy().any(|policy| policy.name == *name) {
-            return Ok(false);
-        }
-        let policy = definition::created(env, def, statement)?;
-        def.policies.get_or_insert_default().push(policy);
-        Ok(true)
-    });
+    let (name, mut notices) = (&statement.name, Vec::new());
+    let changed = change_policy(
+        env,
+        "CREATE_POLICY",
+        name,
+        &statement.table,
+        &mut notices,
+        |def| {
+            if def.each_policy().any(|policy| policy.name == *name) {
+                return Ok(false);
+            }
+            let policy = definition::created(env, def, statement)?;
+            def.policies.get_or_insert_default().push(policy);
+            Ok(true)
+        },
+    );
     match (changed.await?, statement.if_exists) {
         (Some(table), _) => Ok(report(
             env,
@@ -84,31 +95,64 @@ async fn create(
             name,
             &table,
             statement.security_invoker,
+            notices,
         )),
         (None, IfExists::Ignore) => Ok(env.message(format!("Policy '{name}' already exists"))),
         (None, IfExists::Fail) => Err(Error::already_exists("policy", name)),
     }
 }
 
+/// Runs CREATE POLICY for roles to which no policy applies. Like any first policy, it enables row-level security.
+async fn skip(env: &StatementEnv<'_>, statement: &CreatePolicy) -> Result<StatementResult, Error> {
+    let name = &statement.name;
+    change_policy(
+        env,
+        "CREATE_POLICY",
+        name,
+        &statement.table,
+        &mut Vec::new(),
+        |def| {
+            let is_new = def.policies.is_none();
+            set_enabled(def, true).map(|()| is_new)
+        },
+    )
+    .await?;
+    let mut result = env.message(format!("Policy '{name}' skipped"));
+    let warning = format!(
+        "policy '{name}' is not stored, because it applies to no caller: every caller signs in, and only the role `user` is subject to policies"
+    );
+    result.notify(Severity::Warning, warning);
+    Ok(result)
+}
+
 async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<StatementResult, Error> {
     let name = statement.new_name.as_ref().unwrap_or(&statement.name);
-    let changed = change_policy(env, "ALTER_POLICY", name, &statement.table, |def| {
-        let Some(old) = def
-            .each_policy()
-            .find(|policy| policy.name == statement.name)
-        else {
-            return Ok(false);
-        };
-        if statement.new_name.is_some() && def.each_policy().any(|policy| policy.name == *name) {
-            return Err(Error::already_exists("policy", name));
-        }
-        let new = definition::altered(env, def, old, statement)?;
-        let mut policies = def.policies.iter_mut().flatten();
-        if let Some(policy) = policies.find(|policy| policy.name == statement.name) {
-            *policy = new;
-        }
-        Ok(true)
-    });
+    let mut notices = Vec::new();
+    let changed = change_policy(
+        env,
+        "ALTER_POLICY",
+        name,
+        &statement.table,
+        &mut notices,
+        |def| {
+            let Some(old) = def
+                .each_policy()
+                .find(|policy| policy.name == statement.name)
+            else {
+                return Ok(false);
+            };
+            if statement.new_name.is_some() && def.each_policy().any(|policy| policy.name == *name)
+            {
+                return Err(Error::already_exists("policy", name));
+            }
+            let new = definition::altered(env, def, old, statement)?;
+            let mut policies = def.policies.iter_mut().flatten();
+            if let Some(policy) = policies.find(|policy| policy.name == statement.name) {
+                *policy = new;
+            }
+            Ok(true)
+        },
+    );
     let table = changed.await?.ok_or_else(|| not_found(&statement.name))?;
     Ok(report(
         env,
@@ -116,6 +160,7 @@ async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<Statem
         name,
         &table,
         statement.security_invoker,
+        notices,
     ))
 }
 
@@ -125,13 +170,14 @@ async fn remove(
     reference: &TableRef,
     if_exists: IfExists,
 ) -> Result<StatementResult, Error> {
-    let changed = change_policy(env, "DROP_POLICY", name, reference, |def| {
+    let mut notices = Vec::new();
+    let changed = change_policy(env, "DROP_POLICY", name, reference, &mut notices, |def| {
         let policies = def.policies.as_mut();
         let removed = |all: &mut Vec<Policy>| all.extract_if(.., |one| one.name == name).count();
         Ok(policies.map_or(0, removed) > 0)
     });
     match (changed.await, if_exists) {
-        (Ok(Some(table)), _) => Ok(report(env, "dropped", name, &table, None)),
+        (Ok(Some(table)), _) => Ok(report(env, "dropped", name, &table, None, notices)),
         (Ok(None) | Err(Error::TableNotFound { .. }), IfExists::Ignore) => {
             Ok(env.message(format!("Policy '{name}' not found")))
         }
@@ -241,17 +287,34 @@ pub(crate) async fn remove_all(
     .await
 }
 
-/// Works like [`change`], and audits the change as an action on the policy `name`.
+/// Works like [`change`], and audits the change as an action on the policy `name`. It creates the indexes that the policy
+/// lacks, and adds a notice for each.
 async fn change_policy(
     env: &StatementEnv<'_>,
     action: &str,
     name: &str,
     reference: &TableRef,
+    notices: &mut Vec<String>,
     edit: impl Fn(&mut TableDef) -> Result<bool, Error>,
 ) -> Result<Option<Arc<TableDef>>, Error> {
     let target = format!("{name} ON {}", tables::target_table(env, reference)?.def.id);
-    env.audited(action, &target, change(env, reference, edit))
-        .await
+    let changing = async {
+        let mut indexed = BTreeSet::new();
+        loop {
+            match change(env, reference, &edit).await {
+                Err(Error::PolicyIndex {
+                    policy,
+                    table,
+                    column,
+                }) if policy == name && indexed.insert((table.clone(), column.clone())) => {
+                    let index = Box::pin(indexes::create_for_policy(env, &table, &column)).await?;
+                    notices.push(format!("index '{index}' on `{table}` ({column}) was created, because the policy looks up the user in that column"));
+                }
+                changed => return changed,
+            }
+        }
+    };
+    env.audited(action, &target, changing).await
 }
 
 /// Applies `edit` to the table's definition and commits it. Returns the new version, or `None` if `edit` reports no
@@ -280,11 +343,13 @@ fn report(
     name: &str,
     table: &TableDef,
     written_mode: Option<SubqueryMode>,
+    index_notices: Vec<String>,
 ) -> StatementResult {
     let id = &table.id;
     let mut result = env.message(format!("Policy '{name}' on '{id}' {verb} successfully"));
     let policy = table.each_policy().find(|policy| policy.name == name);
-    for notice in notices::after_change(&env.catalog(), table, policy, written_mode.is_some()) {
+    let notices = notices::after_change(&env.catalog(), table, policy, written_mode.is_some());
+    for notice in index_notices.into_iter().chain(notices) {
         result.notify(Severity::Notice, notice);
     }
     result

@@ -8,6 +8,7 @@ use kalam_model::{DataType, DeclaredType};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
+use kalam_sql::from_items::NamedItem;
 use kalam_sql::{
     ParameterType, cast_type, metric_of_function, metric_of_operator, parameter_index, walk,
 };
@@ -234,15 +235,14 @@ impl ast::Visitor for ParameterTypes {
 
     /// Handles `generate_series(a, b)`. A series of times has a third argument.
     fn pre_visit_table_factor(&mut self, factor: &ast::TableFactor) -> ControlFlow<()> {
-        if let ast::TableFactor::Table {
+        if let Some(NamedItem {
             name,
-            args: Some(call),
+            arguments: Some(bounds @ [_, _]),
             ..
-        } = factor
-            && call.args.len() == 2
+        }) = NamedItem::of(factor)
             && name.to_string().eq_ignore_ascii_case("generate_series")
         {
-            expressions(&call.args)
+            expressions(bounds)
                 .into_iter()
                 .for_each(|bound| self.expect(bound, DataType::BigInt));
         }

@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{
-    Ident, ObjectName, Query, TableAlias, TableFactor, VisitorMut,
-};
+use datafusion::sql::sqlparser::ast::{Ident, ObjectName, Query, TableFactor, VisitorMut};
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{AuditRecord, Caller, Namespace, TableId};
+use kalam_sql::from_items;
 use kalam_sql::parse::all_users::{ALL_USERS, called_table};
 use kalam_sql::statement::TableRef;
 use kalam_sql::walk;
@@ -133,17 +132,8 @@ impl VisitorMut for CallReplacer<'_> {
 
 /// Turns the call of a table function into a reference to a generated name. Its default alias is the function's name.
 pub(super) fn replace_call(factor: &mut TableFactor, parts: &[&str], function: &str) {
-    if let TableFactor::Table {
-        name, alias, args, ..
-    } = factor
-    {
-        *name = Vec::from_iter(parts.iter().map(|part| Ident::with_quote('"', *part))).into();
-        *args = None;
-        alias.get_or_insert_with(|| TableAlias {
-            explicit: true,
-            name: Ident::new(function),
-            columns: Vec::new(),
-            at: None,
-        });
+    let name = Vec::from_iter(parts.iter().map(|part| Ident::with_quote('"', *part)));
+    if let Some(alias) = from_items::point_to(factor, name.into()) {
+        alias.get_or_insert_with(|| from_items::alias(Ident::new(function)));
     }
 }

@@ -11,10 +11,11 @@ use datafusion::common::{Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
 use datafusion::sql::sqlparser::ast::{self, Visitor};
-use kalam_dialect::{SeqColumn, contains_expr, has_join};
+use kalam_dialect::{SeqColumn, contains_expr};
 use kalam_engine::{Catalog, Table};
 use kalam_model::hidden_key::ROW_ID;
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
+use kalam_sql::from_items::has_join;
 use kalam_sql::{fold, walk};
 
 use crate::error::Error;
@@ -185,11 +186,7 @@ fn has_natural_join(query: &ast::Query) -> bool {
         fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
             let is_natural =
                 |constraint: &ast::JoinConstraint| *constraint == ast::JoinConstraint::Natural;
-            if select
-                .from
-                .iter()
-                .any(|from| has_join(&mut from.clone(), &is_natural))
-            {
+            if has_join(&select.from, &is_natural) {
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())

@@ -3,8 +3,9 @@
 use kalam_model::hidden_key::ROW_ID;
 use kalam_model::routine::{ResultRow, ReturnType};
 use kalam_model::{TableId, TriggerEvent, ViewDef};
-use kalam_sql::ast::{self, JoinOperator, ObjectName, TableFactor, TableWithJoins};
+use kalam_sql::ast::{self, ObjectName, TableFactor, TableWithJoins};
 use kalam_sql::fold;
+use kalam_sql::from_items::{NamedItem, join_constraint};
 use kalam_sql::parse::all_users::called_table;
 use kalam_sql::parse::call::routine_name;
 use kalam_sql::set_function::SetFunctionCall;
@@ -51,7 +52,7 @@ impl<'a> Finder<'a> {
         let mut all = self.factor(&tree.relation, level);
         for join in &tree.joins {
             let right = self.factor(&join.relation, level);
-            all = all.join(&right, constraint_of(&join.join_operator));
+            all = all.join(&right, join_constraint(&join.join_operator));
             // ON can read only the two sides of its join.
             let sides = level[start..].to_vec();
             self.within(&sides, |finder| finder.visit(&join.join_operator));
@@ -224,15 +225,7 @@ impl<'a> Finder<'a> {
             let planned = ColumnList::implicit(Some("value".to_owned()));
             relation.columns.append(&planned);
         }
-        if let TableFactor::Table {
-            with_ordinality: true,
-            ..
-        }
-        | TableFactor::Function {
-            with_ordinality: true,
-            ..
-        } = factor
-        {
+        if NamedItem::of(factor).is_some_and(|item| item.with_ordinality) {
             relation.columns.append(&ColumnList::named(["ordinality"]));
         }
         relation
@@ -267,18 +260,5 @@ impl<'a> Finder<'a> {
             _ => view.id.namespace.clone(),
         };
         TableId::new(namespace, parts.last()?).ok()
-    }
-}
-
-const fn constraint_of(operator: &JoinOperator) -> Option<&ast::JoinConstraint> {
-    match operator {
-        JoinOperator::Join(constraint)
-        | JoinOperator::Inner(constraint)
-        | JoinOperator::Left(constraint)
-        | JoinOperator::LeftOuter(constraint)
-        | JoinOperator::Right(constraint)
-        | JoinOperator::RightOuter(constraint)
-        | JoinOperator::FullOuter(constraint) => Some(constraint),
-        _ => None,
     }
 }

@@ -10,7 +10,9 @@ use super::create_table::unsupported_element;
 use super::sequence;
 use crate::error::Error;
 use crate::parse::constraint::{self, ConstraintChange, NewConstraint, NewRule};
+use crate::parse::no_effect;
 use crate::parse::option_list;
+use crate::statement::IfExists;
 use crate::statement::{AlterTable, NewOptions, SequenceChange, Statement};
 use crate::token_reader::{TokenReader, fold};
 use crate::type_names::defined_type;
@@ -25,12 +27,7 @@ const ACTIONS: [&str; 7] = [
 
 /// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    if input.is("IF EXISTS") {
-        return Err(Error::unsupported_with_hint(
-            "IF EXISTS in ALTER TABLE",
-            "remove IF EXISTS, and run the statement only where the table exists",
-        ));
-    }
+    let if_exists = input.if_exists();
     // No table inherits from another, so ONLY changes nothing. It can also be the name of the table.
     let is_action = |word: String| ACTIONS.contains(&word.as_str());
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
@@ -39,8 +36,10 @@ pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Erro
         input.eat("ONLY");
     }
     let table = input.table("the name of a table")?;
-    if input.eat("REPLICA IDENTITY") {
-        return replica_identity(input);
+    if no_effect::table_action(input)? {
+        return Ok(Statement::NoEffect(Vec::from_iter(
+            (if_exists == IfExists::Fail).then_some(table),
+        )));
     }
     let mut changes = input.comma_separated(alter_change)?;
     Error::check_count(changes.len(), COLUMNS_MAX, "changes in ALTER TABLE")?;
@@ -54,18 +53,11 @@ pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Erro
             ));
         }
     };
-    Ok(Statement::AlterTable { table, change })
-}
-
-fn replica_identity(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    if input.eat("USING INDEX") {
-        input.name("the name of an index")?;
-    } else if !(input.eat("DEFAULT") || input.eat("FULL") || input.eat("NOTHING")) {
-        return Err(input.expected("DEFAULT, FULL, NOTHING or USING INDEX"));
-    }
-    let notice = "REPLICA IDENTITY has no effect: there is no logical replication";
-    input.notices.push(notice.to_owned());
-    Ok(Statement::NoEffect)
+    Ok(Statement::AlterTable {
+        table,
+        if_exists,
+        change,
+    })
 }
 
 const fn can_be_combined(change: &AlterTable) -> bool {

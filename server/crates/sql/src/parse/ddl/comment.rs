@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parse::{policy, routine};
+use crate::statement::IfExists;
 use crate::statement::{AlterTable, Statement, TableRef};
 use crate::token_reader::TokenReader;
 
@@ -30,7 +31,11 @@ pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     };
     let comment = text(input)?;
     let change = AlterTable::SetComment { column, comment };
-    Ok(Statement::AlterTable { table, change })
+    Ok(Statement::AlterTable {
+        table,
+        if_exists: IfExists::Fail,
+        change,
+    })
 }
 
 /// Parses a comment on an object whose definition has no place for one.
@@ -55,7 +60,7 @@ fn unstored(input: &mut TokenReader<'_>, object: &str) -> Result<Statement, Erro
     input
         .notices
         .push(format!("COMMENT ON {object} is not stored"));
-    Ok(Statement::NoEffect)
+    Ok(Statement::NoEffect(Vec::new()))
 }
 
 /// Parses `[namespace.]table.column`.

@@ -11,12 +11,14 @@ use crate::token_reader::TokenReader;
 
 /// Parses the rest of `ALTER` if it changes an owner. Otherwise returns false without consuming a token.
 pub(crate) fn owner_change(input: &mut TokenReader<'_>) -> Result<bool, Error> {
-    let is_qualified = input.parser.peek_nth_token_ref(2).token == Token::Period;
-    let action = input.word(if is_qualified { 4 } else { 2 });
+    let after_name = if input.is("TABLE IF EXISTS") { 4 } else { 2 };
+    let is_qualified = input.parser.peek_nth_token_ref(after_name).token == Token::Period;
+    let action = input.word(after_name + 2 * usize::from(is_qualified));
     let is_owner = action.as_deref() == Some("OWNER") && !input.is("TABLE ONLY OWNER");
     match input.word(0).as_deref() {
         Some("TABLE" | "VIEW" | "SEQUENCE" | "TYPE" | "SCHEMA") if is_owner => {
             input.parser.advance_token();
+            input.if_exists();
             input.table("a name")?;
         }
         Some("FUNCTION" | "PROCEDURE") => {

@@ -7,6 +7,7 @@ use super::alter_table::positive_integer;
 use super::comment::qualified_column;
 use crate::error::Error;
 use crate::parser_dialect::KalamDialect;
+use crate::statement::IfExists;
 use crate::statement::{AlterTable, NewIdentity, SequenceChange, Statement, TableRef};
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
@@ -44,7 +45,7 @@ pub(crate) fn create_sequence(input: &mut TokenReader<'_>) -> Result<Statement, 
         "sequence '{}' does not exist until ALTER SEQUENCE … OWNED BY gives it to a column",
         sequence.name
     ));
-    Ok(Statement::NoEffect)
+    Ok(Statement::NoEffect(Vec::new()))
 }
 
 /// Parses the rest of `ALTER SEQUENCE`.
@@ -130,6 +131,7 @@ fn owned_by(input: &mut TokenReader<'_>, sequence: TableRef) -> Result<Statement
     let change = SequenceChange::Own(sequence);
     Ok(Statement::AlterTable {
         table,
+        if_exists: IfExists::Fail,
         change: AlterTable::Sequence { column, change },
     })
 }

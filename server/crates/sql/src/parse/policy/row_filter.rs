@@ -20,8 +20,7 @@ use crate::walk;
 
 const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns with checks such as \
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER()) and \
-    EXISTS (SELECT 1 FROM table m WHERE m.column = t.column AND m.user_column = CURRENT_USER()); \
-    nest a check instead of joining tables";
+    EXISTS (SELECT 1 FROM table m WHERE m.column = t.column AND m.user_column = CURRENT_USER())";
 
 /// A table and the alias by which expressions refer to it.
 #[derive(Clone, Copy)]

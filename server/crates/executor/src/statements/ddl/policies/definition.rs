@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
+use kalam_model::TableId;
 use kalam_model::{
     ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, RoutineDef, TableDef,
 };
@@ -251,7 +252,11 @@ fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<P
         engine.require_level(3, "this function in a policy")?;
     }
     match missing_index(&env.catalog(), &policy, MemberLookup::CurrentUser) {
-        Some(advice) => Err(Error::definition(&policy.name, format!("{advice} first"))),
+        Some((table, column)) => Err(Error::PolicyIndex {
+            policy: policy.name,
+            table,
+            column,
+        }),
         None => Ok(policy),
     }
 }
@@ -290,23 +295,18 @@ fn with_namespace(condition: &str, namespace: &str) -> Result<String, Error> {
     Ok(kalam_sql::canonical(&expr))
 }
 
-/// Returns advice if a subquery with this kind of lookup cannot find its rows through a key or an index.
+/// Returns the table and the column, if a subquery with this kind of lookup cannot find its rows through a key or an index.
 pub(super) fn missing_index(
     catalog: &Catalog,
     policy: &Policy,
     lookup: MemberLookup,
-) -> Option<String> {
+) -> Option<(TableId, String)> {
     let mut queries = policy
         .member_queries()
         .filter(|query| query.lookup == lookup);
     queries.find_map(|query| {
         let table = catalog.table_by_number(query.table)?;
         let column = &table.def.column(query.lookup_column)?.name;
-        (!table.is_indexed_by(query.lookup_column)).then(|| {
-            format!(
-                "neither the primary key of `{0}` nor an index begins with '{column}': CREATE INDEX ON {0} ({column})",
-                table.def.id
-            )
-        })
+        (!table.is_indexed_by(query.lookup_column)).then(|| (table.def.id.clone(), column.clone()))
     })
 }

@@ -1,10 +1,12 @@
 //! Rewrites a policy's condition so that it needs no other definition. Each subquery gets the SELECT policies of its table,
-//! and [`inline_function`] replaces each call by the function's body.
+//! [`inline_function`] replaces each call by the function's body, and [`nest_joins`] each join by nested subqueries.
 //!
 //! Every table gets a unique alias, and every column is qualified with that alias in the text that names it. No name can
 //! therefore be captured when one text is placed inside another.
 
 mod inline_function;
+mod nest_joins;
+mod simplify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -15,10 +17,12 @@ use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     self, BinaryOperator, Expr, FunctionArg, Ident, ObjectName, Query, SelectItem, SetExpr,
-    TableAlias, TableFactor, VisitorMut,
+    VisitorMut,
 };
+use kalam_sql::from_items;
 use kalam_sql::parse::policy::{ConditionUse, not_allowed};
 use kalam_sql::query_shape::QueryShape;
+use kalam_sql::statement::TableRef;
 use kalam_sql::{PublicSchema, balanced, fold, walk};
 
 use super::definition::with_qualified_tables;
@@ -276,7 +280,7 @@ impl VisibleTable<'_> {
     }
 }
 
-impl Rewriter<'_, '_> {
+impl<'a> Rewriter<'a, '_> {
     /// Returns the namespace of a name with this qualifier. The names in a stored condition are already resolved.
     fn namespace(&self, qualifier: Option<&String>) -> String {
         match (qualifier, self.call) {
@@ -290,48 +294,55 @@ impl Rewriter<'_, '_> {
         .to_owned()
     }
 
+    /// Returns the resolved qualifier of a column, and the column's name.
+    fn split_name<'n>(&self, parts: &'n [Ident]) -> (Vec<String>, &'n Ident) {
+        let (name, qualifier) = parts.split_last().expect("a name has a part");
+        let mut qualifier = Vec::from_iter(qualifier.iter().map(fold));
+        if let [namespace, _] = qualifier.as_mut_slice() {
+            *namespace = self.namespace(Some(namespace));
+        }
+        (qualifier, name)
+    }
+
     fn enter_query(&mut self, query: &mut Query) -> Result<(), Error> {
         if only_value(query).is_some_and(|value| !matches!(value, Expr::Subquery(_))) {
             return Ok(());
         }
+        self.nest_joins(query)?;
         let tables = QueryShape::of(query).map_or_else(Vec::new, |shape| shape.tables);
         let ([(reference, written_alias)], SetExpr::Select(select)) =
             (tables.as_slice(), &mut *query.body)
         else {
             return Err(not_allowed(format!("the subquery ({query})")).into());
         };
+        let mut table = self.visible_table(reference, written_alias.clone())?;
+        let alias = from_items::point_to(&mut select.from[0].relation, object_name(&table.def.id));
+        if let Some(alias) = alias.filter(|_| self.mode != Mode::Qualify) {
+            let aliases = &mut self.expander.aliases;
+            while aliases.contains_key(&table.alias) {
+                table.alias = format!("{}_{}", table.alias, aliases.len());
+            }
+            aliases.insert(table.alias.clone(), table.def);
+            *alias = Some(from_items::alias(quoted(&table.alias)));
+        }
+        self.tables.push(table);
+        Ok(())
+    }
+
+    fn visible_table(
+        &self,
+        reference: &TableRef,
+        written_alias: Option<String>,
+    ) -> Result<VisibleTable<'a>, Error> {
         let mut reference = reference.clone();
         reference.namespace = Some(self.namespace(reference.namespace.as_ref()));
         let number = target_table(self.expander.env, &reference)?.def.number;
-        let def = &*self
-            .expander
-            .catalog
-            .table_by_number(number)
-            .ok_or(Error::Conflict)?
-            .def;
-        let mut unique = written_alias.as_ref().unwrap_or(&reference.name).clone();
-        if let TableFactor::Table { name, alias, .. } = &mut select.from[0].relation {
-            *name = object_name(&def.id);
-            if self.mode != Mode::Qualify {
-                let aliases = &mut self.expander.aliases;
-                while aliases.contains_key(&unique) {
-                    unique = format!("{unique}_{}", aliases.len());
-                }
-                aliases.insert(unique.clone(), def);
-                *alias = Some(TableAlias {
-                    explicit: true,
-                    name: quoted(&unique),
-                    columns: Vec::new(),
-                    at: None,
-                });
-            }
-        }
-        self.tables.push(VisibleTable {
-            def,
-            written_alias: written_alias.clone(),
-            alias: unique,
-        });
-        Ok(())
+        let table = self.expander.catalog.table_by_number(number);
+        Ok(VisibleTable {
+            def: &table.ok_or(Error::Conflict)?.def,
+            alias: written_alias.clone().unwrap_or(reference.name),
+            written_alias,
+        })
     }
 
     fn leave_query(&mut self, query: &mut Query) -> Result<(), Error> {
@@ -352,14 +363,12 @@ impl Rewriter<'_, '_> {
         match expr {
             Expr::Identifier(name) => self.column(&[], name),
             Expr::CompoundIdentifier(parts) => {
-                let (name, qualifier) = parts.split_last().expect("a name has a part");
-                let mut qualifier = Vec::from_iter(qualifier.iter().map(fold));
-                if let [namespace, _] = qualifier.as_mut_slice() {
-                    *namespace = self.namespace(Some(namespace));
-                }
+                let (qualifier, name) = self.split_name(parts);
                 self.column(&qualifier, name)
             }
-            Expr::Function(function) => self.inline(function),
+            Expr::Function(function) => Ok(self
+                .inline(function)?
+                .or_else(|| simplify::auth_role(function).filter(|_| self.mode != Mode::Qualify))),
             _ if self.mode == Mode::Qualify => Ok(None),
             Expr::Value(ast::ValueWithSpan {
                 value: ast::Value::Placeholder(name),
@@ -377,7 +386,7 @@ impl Rewriter<'_, '_> {
                 }
                 Ok(None)
             }
-            _ => Ok(None),
+            _ => Ok(self.expander.simplified(expr)),
         }
     }
 
@@ -417,6 +426,9 @@ impl VisitorMut for Rewriter<'_, '_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        if let Expr::Exists { subquery, .. } = expr {
+            flow(self.clear_joined_columns(subquery))?;
+        }
         if let Expr::Function(ast::Function {
             args: ast::FunctionArguments::List(list),
             ..

@@ -70,7 +70,10 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
 }
 
 fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
-    let reason = missing_index(catalog, policy, MemberLookup::Nested).or_else(|| {
+    let advice = missing_index(catalog, policy, MemberLookup::Nested).map(|(table, column)| {
+        format!("neither the primary key of `{table}` nor an index begins with '{column}': CREATE INDEX ON {table} ({column})")
+    });
+    let reason = advice.or_else(|| {
         let query = policy.member_queries().find(|query| is_scan(query))?;
         Some(format!(
             "it can find rows of `{}` that do not depend on the user",

@@ -16,6 +16,7 @@ use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
 };
+use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::{fold, walk};
 
@@ -157,21 +158,14 @@ impl TableReplacer<'_> {
         self.subqueries.get(&id).map(|query| &**query)
     }
 
-    /// Returns the names or aliases of the tables in a FROM clause that are replaced.
-    fn replaced_names(&self, select: &Select) -> Vec<String> {
-        let factors = select.from.iter().flat_map(|from| {
-            let joined = from.joins.iter().map(|join| &join.relation);
-            joined.chain([&from.relation])
-        });
-        let replaced_name = |factor: &TableFactor| match factor {
-            TableFactor::Table { name, alias, .. } if self.subquery(name).is_some() => alias
-                .as_ref()
-                .map(|alias| &alias.name)
-                .or(last_name(name))
-                .map(fold),
-            _ => None,
-        };
-        factors.filter_map(replaced_name).collect()
+    /// Returns the subquery that replaces an item, and the item's alias or else its name.
+    fn replacement(&self, item: &TableFactor) -> Option<(&Query, TableAlias)> {
+        let item = NamedItem::relation(item)?;
+        let alias = item
+            .alias
+            .cloned()
+            .or_else(|| last_name(item.name).cloned().map(from_items::alias));
+        self.subquery(item.name).zip(alias)
     }
 
     /// Returns whether `namespace.table` names a replaced table, whose subquery has no namespace.
@@ -202,28 +196,8 @@ impl VisitorMut for TableReplacer<'_> {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        if let TableFactor::Table {
-            name,
-            alias,
-            args: None,
-            sample,
-            ..
-        } = factor
-            && let Some(subquery) = self.subquery(name)
-            && let Some(table) = last_name(name)
-        {
-            let alias = alias.take().unwrap_or_else(|| TableAlias {
-                explicit: true,
-                name: table.clone(),
-                columns: Vec::new(),
-                at: None,
-            });
-            *factor = TableFactor::Derived {
-                lateral: false,
-                subquery: Box::new(subquery.clone()),
-                alias: Some(alias),
-                sample: sample.take(),
-            };
+        if let Some((subquery, alias)) = self.replacement(factor) {
+            *factor = from_items::subquery(Box::new(subquery.clone()), alias, false);
         }
         ControlFlow::Continue(())
     }
@@ -239,7 +213,8 @@ impl VisitorMut for TableReplacer<'_> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let replaced = self.replaced_names(select);
+        let replacements = from_items::items(select).filter_map(|item| self.replacement(item));
+        let replaced = Vec::from_iter(replacements.map(|(_, alias)| fold(&alias.name)));
         for item in &mut select.projection {
             let options = match item {
                 SelectItem::Wildcard(options) if !replaced.is_empty() => options,

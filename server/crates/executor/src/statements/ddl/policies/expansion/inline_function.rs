@@ -131,7 +131,7 @@ impl Expander<'_> {
                 .is_none_or(|(table, column)| !table.is_key(column.id))
     }
 
-    fn column_of(&self, value: &Expr) -> Option<(&TableDef, &ColumnDef)> {
+    pub(super) fn column_of(&self, value: &Expr) -> Option<(&TableDef, &ColumnDef)> {
         let Expr::CompoundIdentifier(parts) = bare(value) else {
             return None;
         };
@@ -207,14 +207,14 @@ fn null_if_any_is(arguments: &[Expr], body: Expr, result: &ValueType) -> Result<
     )?)
 }
 
-fn bare(mut expr: &Expr) -> &Expr {
+pub(super) fn bare(mut expr: &Expr) -> &Expr {
     while let Expr::Nested(inner) = expr {
         expr = inner;
     }
     expr
 }
 
-fn is_current_user(value: &Expr) -> bool {
+pub(super) fn is_current_user(value: &Expr) -> bool {
     matches!(bare(value), Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("current_user"))
 }
 

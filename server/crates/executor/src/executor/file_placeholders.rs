@@ -2,11 +2,13 @@
 
 use kalam_link_core::statements::parameter_number;
 
-use crate::array_params::code_pieces;
-use crate::error::Error;
+use kalam_sql::{Error, code_pieces};
 
 /// Returns the new SQL text, and the key of each new parameter. These follow the `params` parameters of the request.
-pub fn replace_file_placeholders(sql: &str, params: usize) -> Result<(String, Vec<String>), Error> {
+pub(super) fn replace_file_placeholders(
+    sql: &str,
+    params: usize,
+) -> Result<(String, Vec<String>), Error> {
     let (starts, code) = code_pieces(sql);
     let mut numbers = code.iter().copied().filter_map(parameter_number);
     if let Some(index) = numbers.find(|number| *number > params) {

@@ -1,0 +1,79 @@
+//! Removes the casts and comparisons that hide a column, the user or a subquery from the policy compiler.
+
+use kalam_model::{DataType, DeclaredType};
+use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
+use kalam_sql::{fold, walk};
+
+use super::inline_function::{bare, is_current_user};
+use super::{Expander, nested};
+
+impl Expander<'_> {
+    /// Returns an equivalent of an expression whose operands are already rewritten.
+    pub(super) fn simplified(&self, expr: &Expr) -> Option<Expr> {
+        use ast::DataType::{CharacterVarying, Text, Varchar};
+        let (condition, is_negated) = match expr {
+            // pg_dump writes such a cast for each VARCHAR operand.
+            Expr::Cast {
+                expr: value,
+                data_type: Text | Varchar(None) | CharacterVarying(None),
+                ..
+            } => {
+                return self.is_text(value).then(|| Expr::clone(value));
+            }
+            Expr::BinaryOp {
+                left,
+                op: op @ (BinaryOperator::Eq | BinaryOperator::NotEq),
+                right,
+            } => {
+                let (condition, truth) = (boolean(right).map(|truth| (left, truth)))
+                    .or_else(|| Some((right, boolean(left)?)))?;
+                (condition, truth != (*op == BinaryOperator::Eq))
+            }
+            // EXISTS is never NULL.
+            Expr::IsTrue(test) | Expr::IsNotFalse(test) if is_exists(test) => (test, false),
+            Expr::IsFalse(test) | Expr::IsNotTrue(test) if is_exists(test) => (test, true),
+            _ => return None,
+        };
+        let is_check = |part: &Expr| matches!(part, Expr::Exists { .. } | Expr::InSubquery { .. });
+        let condition =
+            walk::any_expression(&**condition, is_check).then(|| nested(Expr::clone(condition)))?;
+        Some(match is_negated {
+            true => nested(Expr::UnaryOp {
+                op: UnaryOperator::Not,
+                expr: Box::new(condition),
+            }),
+            false => condition,
+        })
+    }
+
+    fn is_text(&self, value: &Expr) -> bool {
+        is_current_user(value)
+            || self.column_of(value).is_some_and(|(_, column)| {
+                column.data_type == DataType::Text
+                    && column.enum_type().is_none()
+                    && !column.declared.as_ref().is_some_and(DeclaredType::has_char)
+            })
+    }
+}
+
+/// Returns the value of Supabase's `auth.role()`. It is constant, because policies apply only to signed-in users.
+pub(super) fn auth_role(call: &ast::Function) -> Option<Expr> {
+    let name = call
+        .name
+        .0
+        .iter()
+        .filter_map(|part| part.as_ident().map(fold));
+    (name.eq(["auth", "role"]) && *call == kalam_sql::call(call.name.clone(), Vec::new()))
+        .then(|| Expr::value(ast::Value::SingleQuotedString("authenticated".to_owned())))
+}
+
+fn boolean(expr: &Expr) -> Option<bool> {
+    match bare(expr) {
+        Expr::Value(literal) if let ast::Value::Boolean(truth) = literal.value => Some(truth),
+        _ => None,
+    }
+}
+
+fn is_exists(expr: &Expr) -> bool {
+    matches!(bare(expr), Expr::Exists { .. })
+}
