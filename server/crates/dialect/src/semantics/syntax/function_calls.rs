@@ -38,9 +38,6 @@ pub(crate) fn rewritten_names() -> impl Iterator<Item = &'static str> {
 
 /// Rewrites one expression whose children have already been rewritten.
 pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
-    if let Some(printed) = syntax::with_printed_numbers(expr) {
-        *expr = printed;
-    }
     if let Some((name, arguments)) = syntax::rewritten_call(expr) {
         let arguments = arguments.into_iter().map(Cow::into_owned).collect();
         *expr = call(name, arguments);

@@ -14,6 +14,7 @@ use kalam_search::Metric;
 use kalam_sql::column_names::contains_subquery;
 use kalam_sql::functions::syntax::{
     array_comparison_as_list, interval_text, is_bytea_argument, string_literal,
+    with_printed_numbers,
 };
 use kalam_sql::walk;
 use kalam_sql::{metric_of_function, metric_of_operator};
@@ -89,6 +90,9 @@ impl VisitorMut for OperatorRewriter {
         self.array_comparisons = self
             .array_comparisons
             .saturating_sub(is_array_comparison(expr).into());
+        if let Some(printed) = with_printed_numbers(expr) {
+            *expr = printed;
+        }
         mark_bytea_argument(expr);
         mark_vector_arguments(expr);
         mark_list_arguments(expr);
