@@ -281,12 +281,12 @@ pub(crate) fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, E
 
 fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let mut query = input.query()?;
-    if input.contents.has_parenthesis
+    if input.summary.has_parenthesis
         && let Some(call) = call::of_query(&query)
     {
         return Ok(call);
     }
-    if input.contents.has_for {
+    if input.summary.has_for {
         input.locking_clause = transaction::take_locking_clauses(&mut query)?;
     }
     check_query(&mut query)?;

@@ -28,19 +28,19 @@ pub(crate) struct TokenReader<'a> {
     pub alias: AliasResolver,
     /// The notices for the result of the statement.
     pub notices: Vec<String>,
-    pub contents: Contents,
+    pub summary: TokenSummary,
 }
 
-/// What a statement's tokens contain. It saves searching the syntax tree for something that cannot be there.
+/// A summary of a statement's tokens, which lets the parser skip searches of the syntax tree that cannot succeed.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Contents {
+pub(crate) struct TokenSummary {
     pub has_parenthesis: bool,
     pub has_for: bool,
     /// Whether there is the word `public`, or a string argument, which can name a table.
     may_name_public: bool,
 }
 
-impl Contents {
+impl TokenSummary {
     fn of(tokens: &[TokenWithSpan]) -> Self {
         let mut found = Self::default();
         for token in tokens {
@@ -85,7 +85,7 @@ pub fn fold(ident: &Ident) -> String {
 
 impl<'a> TokenReader<'a> {
     pub fn new(dialect: &'a KalamDialect, tokens: Vec<TokenWithSpan>) -> Self {
-        let (count, contents) = (tokens.len(), Contents::of(&tokens));
+        let (count, summary) = (tokens.len(), TokenSummary::of(&tokens));
         let end = tokens
             .last()
             .map_or((1, 1), |token| (token.span.end.line, token.span.end.column));
@@ -101,7 +101,7 @@ impl<'a> TokenReader<'a> {
             locking_clause: None,
             alias: AliasResolver::new(PublicSchema::Literal),
             notices: Vec::new(),
-            contents,
+            summary,
         }
     }
 
@@ -266,7 +266,7 @@ impl<'a> TokenReader<'a> {
     pub fn query(&mut self) -> Result<Box<Query>, Error> {
         let result = self.parser.parse_query();
         let mut query = self.map_parser_error(result)?;
-        if self.contents.may_name_public {
+        if self.summary.may_name_public {
             self.alias.tree(&mut query);
         }
         Ok(query)
