@@ -135,6 +135,7 @@ pub(super) async fn handle(
         writing_calls: kalam_executor::WritingCalls::Idempotent,
         allows_missing_tables: false,
         is_postgres_listener: false,
+        is_untimed: false,
         is_committing: None,
         memory: None,
         is_long_poll: None,

@@ -87,6 +87,7 @@ impl QueryJob {
             writing_calls: kalam_executor::WritingCalls::Idempotent,
             allows_missing_tables: false,
             is_postgres_listener: false,
+            is_untimed: false,
             x_request_id: self.loggable_id(),
             client_ip: Some(self.client_ip),
             ws_origin: None,

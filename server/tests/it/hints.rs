@@ -5,7 +5,7 @@ use crate::harness::TestNode;
 #[tokio::test]
 async fn errors_name_the_next_step() {
     let node = TestNode::start().await;
-    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); INSERT INTO t (id) VALUES (7)").await;
+    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); CREATE TABLE files (id INT PRIMARY KEY, f FILE); INSERT INTO t (id) VALUES (7)").await;
     for (sql, advice) in [
         ("USE shap", "did you mean `shop`?"),
         (
@@ -51,13 +51,17 @@ async fn errors_name_the_next_step() {
             "CREATE TOPIK x",
             "POLICY, FUNCTION, PROCEDURE, TRIGGER, TOPIC, SCHEDULE, SINK",
         ),
-        ("ALTER TABLE t ALTER a TYPE INT", "EXECUTE FOR ALL USERS"),
+        ("ALTER TABLE t ALTER a TYPE INT", "USING CAST(a AS INT)"),
         (
-            "ALTER TABLE t ALTER id TYPE BIGINT",
+            "ALTER TABLE t MODIFY COLUMN id BIGINT",
+            "ALTER COLUMN id TYPE BIGINT",
+        ),
+        (
+            "ALTER TABLE files ALTER id TYPE BIGINT",
             "EXECUTE FOR ALL USERS",
         ),
         (
-            "ALTER TABLE t DROP CONSTRAINT t_pkey",
+            "ALTER TABLE files DROP CONSTRAINT files_pkey",
             "EXECUTE FOR ALL USERS",
         ),
         ("ALTER TABLE t SET SCHEMA shop", "EXECUTE FOR ALL USERS"),

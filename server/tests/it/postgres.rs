@@ -12,12 +12,15 @@ mod error_fields;
 mod formats;
 mod interruptions;
 mod malformed_input;
+mod migration_forms;
 mod pg_dump;
 mod policies;
 mod row_locks;
+mod schema_changes;
 mod sessions;
 mod settings;
 mod statements;
+mod text_search;
 mod transactions;
 
 use serde_json::Value;

@@ -326,6 +326,9 @@ impl Engine {
                 .all(|write| self.fits_table_type(write)),
             "I8: a write has a scope that its table cannot have"
         );
+        if self.rewritten_table(&command).is_some() {
+            Box::pin(self.wait_for_rewrite(&command)).await?;
+        }
         command.packs_rows = self.is_bulk_append(&command)?;
         if command.packs_rows {
             Box::pin(self.pace_append(command.row_count())).await;

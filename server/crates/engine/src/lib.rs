@@ -13,6 +13,7 @@
 //! | `connectors` | The definitions and the status of sinks, sources and schedules. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
 //! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
+//! | `table_rewrite` | Replaces all rows of a table atomically, through a staging table. |
 //! | `id_generator` | The ids that a statement generates, which a replay repeats. |
 //! | `read_view` | A storage snapshot together with the catalog. |
 //! | `engine` | `Engine`: startup, shutdown, writes and DDL. It owns the components below. |
@@ -36,6 +37,7 @@ mod presence;
 mod read_view;
 mod recovered_format;
 mod socket_monitor;
+mod table_rewrite;
 pub mod topics;
 pub mod users;
 
@@ -62,4 +64,5 @@ pub use presence::Presence;
 pub use read_view::ReadView;
 pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
-pub use users::{Credential, NewUser, Users};
+pub use table_rewrite::{RowSource, TableRewrite};
+pub use users::{AccountOptions, Credential, NewUser, Users};

@@ -16,6 +16,9 @@ mod self_service;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kalam_link_core::cell::parse_uuid;
+use kalam_model::Value;
+use kalam_model::user_column;
 use kalam_model::{
     ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
     Timestamp, UserId, UserRecord,
@@ -46,6 +49,8 @@ const LAST_SEEN_PER_COMMAND: usize = 1_000;
 #[derive(Clone)]
 pub enum Credential {
     Password(String),
+    /// A bcrypt hash from another system.
+    PasswordHash(String),
     /// The identity at an external provider, as JSON.
     OAuth(Option<String>),
     Internal,
@@ -55,6 +60,7 @@ impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Password(_) => "Password(…)",
+            Self::PasswordHash(_) => "PasswordHash(…)",
             Self::OAuth(_) => "OAuth(…)",
             Self::Internal => "Internal",
         })
@@ -68,6 +74,13 @@ pub struct NewUser {
     pub role: Role,
     pub email: Option<String>,
     pub credential: Credential,
+}
+
+/// The settings of a new account that only an administrator chooses.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AccountOptions {
+    pub impersonation: Option<Impersonation>,
+    pub is_email_verified: bool,
 }
 
 /// The service that manages and authenticates user accounts.
@@ -164,17 +177,20 @@ impl Users {
 
     /// Creates an account. Fails if the name is taken, even by a deleted account.
     pub async fn create(&self, user: NewUser, now: Timestamp) -> Result<Arc<UserRecord>, Error> {
-        self.create_with(user, None, now).await
+        self.create_with(user, AccountOptions::default(), now).await
     }
 
-    /// Works like [`create`](Self::create), and also applies the statement's impersonation clause for a service
-    /// account.
+    /// Works like [`create`](Self::create), with the optional clauses of CREATE USER.
     pub async fn create_with(
         &self,
         user: NewUser,
-        impersonation: Option<Impersonation>,
+        options: AccountOptions,
         now: Timestamp,
     ) -> Result<Arc<UserRecord>, Error> {
+        let AccountOptions {
+            impersonation,
+            is_email_verified,
+        } = options;
         if impersonation.is_some() {
             require_service(user.role)?;
         }
@@ -185,12 +201,23 @@ impl Users {
             Credential::Password(password) => Authentication::Password {
                 hash: self.hash_password(&user.id, password).await?,
             },
+            Credential::PasswordHash(hash) => {
+                password::check_imported(&hash)?;
+                Authentication::Password { hash }
+            }
             Credential::OAuth(identity) => oidc::authentication(identity)?,
             Credential::Internal => Authentication::Internal,
         };
         self.insert(UserRecord {
             role: user.role,
-            email: user.email,
+            email: user.email.map(|email| {
+                if is_email_verified {
+                    email.to_lowercase()
+                } else {
+                    email
+                }
+            }),
+            is_email_verified,
             impersonation: impersonation.or(Impersonation::default_for(user.role)),
             ..new_record(user.id, authentication, now)
         })
@@ -198,6 +225,14 @@ impl Users {
     }
 
     async fn insert(&self, record: UserRecord) -> Result<Arc<UserRecord>, Error> {
+        // A cast to UUID accepts several spellings, so such a name could pass for the existing account.
+        let canonical = parse_uuid(record.id.as_str())
+            .and_then(|uuid| user_column::user_of(&Value::Uuid(uuid)));
+        if let Some(canonical) = canonical.filter(|canonical| *canonical != record.id)
+            && let Some(existing) = self.get(&canonical)?
+        {
+            return Err(name_taken_error(&existing));
+        }
         match self
             .meta(MetaCommand::CreateUser {
                 user: record.clone(),
@@ -367,6 +402,7 @@ impl Users {
             Authentication::Password { hash } => Some(hash.clone()),
             Authentication::OAuth { .. } | Authentication::Internal | Authentication::Guest => None,
         });
+
         let matches = self.passwords.verify(id, hash, password, from).await?;
         // Check again, so that guesses that were in flight when the lockout began reveal nothing.
         self.lockout.check(id, from, now)?;
@@ -374,6 +410,11 @@ impl Users {
             (Some(user), true) => {
                 self.lockout.succeed(id, from);
                 self.record_activity(&user.id, now);
+                if user.authentication.is_imported()
+                    && let Err(error) = Box::pin(self.replace_hash(&user, password, from)).await
+                {
+                    tracing::warn!(%error, "an imported password hash stays until the next sign-in");
+                }
                 Ok(user)
             }
             _ => {
@@ -381,6 +422,23 @@ impl Users {
                 Err(Error::InvalidCredentials)
             }
         }
+    }
+
+    /// Replaces an imported hash with an Argon2id hash of the same password, which leaves the account's tokens valid.
+    async fn replace_hash(
+        &self,
+        account: &UserRecord,
+        password: &str,
+        from: ClientNetwork,
+    ) -> Result<(), Error> {
+        let hash = self.passwords.hash_for(from, password.to_owned()).await?;
+        let replacing = self.update(&account.id, |user| {
+            if user.authentication == account.authentication {
+                user.authentication = Authentication::Password { hash: hash.clone() };
+            }
+            Ok(())
+        });
+        replacing.await.map(drop)
     }
 
     /// Records that the account was used.
@@ -432,6 +490,16 @@ impl Users {
                 .ok_or_else(|| Error::UserNotFound(id.clone()))?;
             let mut user = UserRecord::clone(&stored);
             change(&mut user)?;
+            // Revoking the tokens closes the subscriptions whose policy filters have the old address.
+            if user.verified_email() != stored.verified_email()
+                && self
+                    .state
+                    .catalog()
+                    .tables()
+                    .any(|table| table.def.has_email_policy())
+            {
+                user.version = stored.version + 1;
+            }
             oidc::revoke_older_tokens(&stored, &mut user);
             user.revision += 1;
             match self

@@ -1,5 +1,6 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
+mod bulk_load;
 pub(crate) mod describe;
 mod dispatch;
 pub(crate) mod file_access;

@@ -22,6 +22,7 @@ pub use executor::describe::VisibleSchema;
 pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
 pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_backup::{Download, ExportOptions, Exports};
+pub use kalam_engine::TableRewrite;
 pub use kalam_planner::cluster::node_report::NodeReport;
 pub use kalam_planner::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use kalam_planner::context::server_facts::{

@@ -28,6 +28,7 @@ mod strings;
 pub mod text_search;
 pub mod time_zones;
 pub mod to_char;
+pub mod tsearch;
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -75,13 +76,14 @@ pub struct Function {
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 15] = [
+    let tables: [&'static [Function]; 16] = [
         casts::FUNCTIONS,
         strings::FUNCTIONS,
         format::FUNCTIONS,
         encoding::FUNCTIONS,
         regexp::FUNCTIONS,
         text_search::FUNCTIONS,
+        tsearch::FUNCTIONS,
         math::FUNCTIONS,
         rounding::FUNCTIONS,
         date_time::FUNCTIONS,

@@ -5,6 +5,7 @@
 //! it stays deterministic (I2). In a cluster, each group's leader proposes its commands, and every member erases purged accounts
 //! from its own files.
 
+mod abandoned_rewrites;
 mod erasure;
 mod future_rows;
 mod old_rows;
@@ -153,6 +154,11 @@ impl RetentionWorker {
         self.schedule.adopt_terms(self.proposer.adopt_terms());
         if !self.schedule.terms.is_empty() {
             let mut commands = self.schedule.due(&self.state, &self.store, now_ms)?;
+            commands.extend(
+                self.schedule
+                    .rewrites
+                    .due(&self.state.catalog(), &self.store)?,
+            );
             let RetentionSchedule {
                 future_rows, terms, ..
             } = &mut self.schedule;
@@ -215,6 +221,7 @@ struct RetentionSchedule {
     topics: topics::Expiry,
     future_rows: future_rows::FutureRows,
     old_rows: old_rows::OldRows,
+    rewrites: abandoned_rewrites::AbandonedRewrites,
     erasure: erasure::Erasure,
     /// The time up to which all purged accounts are either erased or queued in `erasure`.
     purges_known_until: Timestamp,
@@ -232,6 +239,7 @@ impl RetentionSchedule {
     fn new(options: &EngineOptions, now_ms: u64, erased_until: Timestamp) -> Self {
         Self {
             is_member: false,
+            rewrites: abandoned_rewrites::AbandonedRewrites::default(),
             terms: Terms::new(),
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
             audit_ms: u64::from(options.audit_retention_days) * DAY_MS,

@@ -186,8 +186,11 @@ impl Live {
     ) -> Option<(LiveErrorCode, String)> {
         let id = &feed.table().def.id;
         let catalog = self.catalog();
-        let table = catalog.table_by_number(feed.key.slice.table());
-        let Some(table) = table.filter(|table| table.def.id == *id) else {
+        // A rewrite gives the table another number, but keeps its creation time.
+        let Some(table) = catalog
+            .table(id)
+            .filter(|table| table.def.created_at == feed.table().def.created_at)
+        else {
             return Some((LiveErrorCode::NotFound, format!("table not found: `{id}`")));
         };
         let readable = caller.is_some_and(|caller| caller.may_read(&table.def).is_ok());

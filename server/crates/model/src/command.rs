@@ -17,6 +17,7 @@ use crate::audit_log::AuditRecord;
 use crate::connector::{ConnectorCommand, SourceStep};
 use crate::constraint::ForeignKeyViolation;
 use crate::definition_change::DefinitionChange;
+use crate::index::IndexOrigin;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
@@ -31,6 +32,7 @@ use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
 use crate::storage_definition::StorageDef;
 use crate::table::{ColumnId, TableDef, TableNumber};
+use crate::table_replacement::TableReplacement;
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::transaction_read::Read;
@@ -620,6 +622,15 @@ pub enum MetaCommand {
     DropAndPurgeUser {
         id: UserId,
         at: Timestamp,
+    },
+    /// Needs cluster level 18.
+    ReplaceTable(Box<TableReplacement>),
+    /// Changes the properties of an index that do not affect its entries. Needs cluster level 18.
+    AlterIndex {
+        table: TableNumber,
+        index: IndexNumber,
+        name: String,
+        origin: IndexOrigin,
     },
 }
 

@@ -57,6 +57,27 @@ pub struct ForeignKey {
     /// The ON UPDATE action, unless it is NO ACTION. It never runs, because keys are immutable, but migration tools compare it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_update: Option<OnDelete>,
+    /// Set if the foreign key is DEFERRABLE. A transaction then checks it only at COMMIT.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferral: Option<Deferral>,
+}
+
+/// The INITIALLY clause of a DEFERRABLE foreign key, which migration tools compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Deferral {
+    InitiallyImmediate,
+    InitiallyDeferred,
+}
+
+impl Deferral {
+    /// Returns the SQL spelling.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::InitiallyImmediate => "DEFERRABLE",
+            Self::InitiallyDeferred => "DEFERRABLE INITIALLY DEFERRED",
+        }
+    }
 }
 
 /// The referential action that deleting a parent row has on its child rows.

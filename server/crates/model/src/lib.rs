@@ -39,12 +39,14 @@ pub mod snowflake_id;
 pub mod sqlstate;
 pub mod storage_definition;
 pub mod table;
+mod table_replacement;
 pub mod timestamp;
 pub mod topic;
 pub mod transaction_read;
 mod trigger;
 pub mod upload;
 pub mod user;
+pub mod user_column;
 pub mod versioned_msgpack;
 mod view;
 pub mod writer_record;
@@ -60,6 +62,7 @@ pub use command::{
     ApplyResult, Command, ExpiringAnswer, MetaCommand, Mutation, Rejection, RequestRecord,
     TableWrite, WriteCommand, WriteOutcome,
 };
+pub use constraint::Deferral;
 pub use constraint::{
     Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey, ForeignKeyViolation,
     OnDelete,
@@ -103,10 +106,12 @@ pub use server_error::ServerError;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
+pub use table::OwnerCheck;
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, OnPurge, TableDef, TableKind,
     TableNumber, TableOptions, WriteLevel,
 };
+pub use table_replacement::TableReplacement;
 pub use timestamp::Timestamp;
 pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};
 pub use trigger::{TriggerDef, TriggerEvent, TriggerTiming};

@@ -66,6 +66,23 @@ pub enum OnPurge {
     SetNull,
 }
 
+/// The OWNER_CHECK option. It controls which names a write may store in an owner column.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OwnerCheck {
+    /// The role `user` can store only their own name.
+    #[default]
+    Caller,
+    /// Any writer can store the name of any account, as with a foreign key to the accounts.
+    Account,
+}
+
+impl OwnerCheck {
+    #[must_use]
+    pub const fn is_caller(&self) -> bool {
+        matches!(self, Self::Caller)
+    }
+}
+
 macro_rules! spelled {
     ($type:ident { $($variant:ident = $text:literal),+ $(,)? }) => {
         impl $type {
@@ -103,6 +120,7 @@ spelled!(Language { Sql = "sql", PlPgSql = "plpgsql" });
 spelled!(TriggerTiming { Before = "BEFORE", After = "AFTER" });
 spelled!(TriggerEvent { Insert = "INSERT", Delete = "DELETE", Update = "UPDATE" });
 spelled!(OnPurge { Delete = "DELETE", SetNull = "SET NULL" });
+spelled!(OwnerCheck { Caller = "CALLER", Account = "ACCOUNT" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The error for an option value that is not one of the allowed words.
@@ -209,12 +227,17 @@ pub struct TableOptions {
     /// The time after its last write at which a row of a USER or SHARED table may be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_seconds: Option<u32>,
-    /// The TEXT column that names the user who owns a row.
+    /// The [column that names the user](crate::user_column) who owns a row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner_column: Option<ColumnId>,
     /// Set if, and only if, a SHARED table has an owner column.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_purge: Option<OnPurge>,
+    #[serde(default, skip_serializing_if = "OwnerCheck::is_caller")]
+    pub owner_check: OwnerCheck,
+    /// Set in the staging table of a rewrite. The table with this number accepts no writes while the staging table exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<TableNumber>,
 }
 
 impl TableOptions {
@@ -246,6 +269,8 @@ impl Default for TableOptions {
             retention_seconds: None,
             owner_column: None,
             on_purge: None,
+            owner_check: OwnerCheck::Caller,
+            replaces: None,
         }
     }
 }
@@ -369,6 +394,25 @@ impl TableDef {
             || self.columns.iter().any(|column| column.declared.is_some())
             || !self.options.sequences.is_empty()
             || self.foreign_keys().any(|(_, key)| key.on_update.is_some())
+    }
+
+    /// Returns whether a server without storage format 21 and cluster level 18 would misread the table's own definition.
+    #[must_use]
+    pub fn needs_format_21(&self) -> bool {
+        let owner = self.options.owner_column.and_then(|id| self.column(id));
+        self.options.replaces.is_some()
+            || !self.options.owner_check.is_caller()
+            || owner.is_some_and(|column| column.data_type == DataType::Uuid)
+            || self.foreign_keys().any(|(_, key)| key.deferral.is_some())
+            || self.has_email_policy()
+    }
+
+    /// Returns whether a policy depends on the caller's e-mail address.
+    #[must_use]
+    pub fn has_email_policy(&self) -> bool {
+        self.each_policy()
+            .flat_map(Policy::conditions)
+            .any(|condition| condition.root.uses_email())
     }
 
     /// Returns whether a column has [`DeclaredType::Char`], which needs storage format 18 and cluster level 15.

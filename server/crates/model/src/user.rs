@@ -91,7 +91,7 @@ pub enum Quota {
 /// The authentication method of an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Authentication {
-    /// Argon2id hash in PHC string form.
+    /// An Argon2id hash in PHC string form, or an imported bcrypt hash.
     Password { hash: String },
     OAuth {
         /// The identity at an external provider, as the JSON text from the statement.
@@ -115,6 +115,12 @@ impl Authentication {
             Self::Internal => "internal",
             Self::Guest => "guest",
         }
+    }
+
+    /// Returns whether this is a password with a bcrypt hash from another system, which the next sign-in replaces.
+    #[must_use]
+    pub fn is_imported(&self) -> bool {
+        matches!(self, Self::Password { hash } if is_bcrypt(hash))
     }
 
     #[must_use]
@@ -144,4 +150,9 @@ impl ProviderLink {
     pub fn key(&self) -> (String, String) {
         (self.issuer.clone(), self.subject.clone())
     }
+}
+
+#[must_use]
+pub fn is_bcrypt(hash: &str) -> bool {
+    hash.starts_with("$2")
 }

@@ -123,9 +123,7 @@ pub enum Error {
         actual: &'static str,
         expected: &'static str,
     },
-    #[error(
-        "invalid definition of `{column}`: {from} cannot be changed to {to}: a column's type can only be widened"
-    )]
+    #[error("invalid definition of `{column}`: {from} cannot be changed to {to} automatically")]
     TypeChange {
         column: String,
         from: String,
@@ -596,7 +594,7 @@ impl Error {
                 "redefine it with CREATE OR REPLACE VIEW {view}, or drop it"
             )),
             Self::NeededByView { .. } => Some("use CASCADE to drop the view too".to_owned()),
-            Self::TypeChange { .. } => Some(kalam_sql::TYPE_CHANGE_HINT.to_owned()),
+            Self::TypeChange { column, to, .. } => Some(format!("use ALTER COLUMN {column} TYPE {to} USING CAST({column} AS {to})")),
             Self::Backfill { steps, .. } => Some(steps.clone()),
             Self::TableNotFound { hint, .. } | Self::Unsupported { hint, .. } => hint.clone(),
             Self::PolicyViolation { hint, .. } => hint.map(str::to_owned),

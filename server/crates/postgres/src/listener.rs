@@ -14,6 +14,7 @@ mod catalog;
 mod client;
 mod connection;
 mod rows;
+mod setval;
 mod startup;
 mod statement;
 mod transport;

@@ -100,9 +100,18 @@ pub enum Source {
     Ambiguous(String),
     /// The name of a variable, which a column could also have.
     Undecided(String),
-    /// `auth.email()`, the verified address of the caller.
-    Email,
+    Claim(Claim),
     Call(Box<RoutineCall>),
+}
+
+/// A property of the caller that Supabase reads from the access token.
+#[derive(Clone, Copy)]
+pub enum Claim {
+    /// The verified address.
+    Email,
+    Role,
+    /// The user's name.
+    Subject,
 }
 
 /// A call of a routine, which is looked up when the call runs.

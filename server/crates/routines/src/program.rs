@@ -111,6 +111,8 @@ pub enum Instruction {
     Run(Fragment, Destination),
     /// Runs DDL in a DO block.
     Define(String),
+    /// Runs the statement in a string, in a DO block. The other fragments are its parameters.
+    Execute(Fragment, Vec<Fragment>, Destination),
     Jump(Address),
     JumpUnless(Fragment, Address),
     /// Opens a cursor over integers for the next instruction.

@@ -187,7 +187,7 @@ pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr,
 
 /// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form
 /// that they lack.
-pub(crate) fn compile_stored(
+pub fn compile_stored(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
     rules: ExpressionRules,

@@ -15,7 +15,9 @@ pub use crate::expr::conditions::{boolean, negate};
 pub use crate::expr::origin::Origin;
 pub use crate::expr::shared_call::json_row;
 pub use crate::expr::sql_type::SqlType;
-pub use crate::expr::{Comparison, Node, ResolvedOperand, TypedNode, compile_operand};
+pub use crate::expr::{
+    Comparison, Node, ResolvedOperand, TypedNode, compile_operand, compile_stored,
+};
 pub use crate::primary_key_filter::{KeyPart, conjuncts, equal_key};
 pub use crate::query_allowlist::folded_parts;
 pub use crate::scalar_functions::{Function, simple_call};

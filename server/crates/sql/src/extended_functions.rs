@@ -2,6 +2,7 @@
 //! gained with cluster level 3 and storage format 8. An older server cannot evaluate such an expression.
 //! Later functions and forms likewise need later levels and formats.
 
+use kalam_functions::library::tsearch;
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{ConstraintRule, Policy, TableDef};
 use sqlparser::ast;
@@ -131,7 +132,16 @@ pub fn table_needs_level_17(table: &TableDef) -> bool {
             .any(|expr| expr.needs_level_17())
 }
 
-/// Rejects such a form in the condition of a policy or of a topic's source, which every release must evaluate alike.
+/// Returns whether a default or a CHECK constraint calls a function that needs cluster level 18 and storage format 21.
+#[must_use]
+pub fn table_needs_level_18(table: &TableDef) -> bool {
+    let is_new = |expr: &ast::Expr| matches!(expr, ast::Expr::Function(call) if simple_call(call).is_some_and(|(name, _)| tsearch::is_function(&name)));
+    defaults_and_checks(table)
+        .flat_map(|sql| parse_expr(sql))
+        .any(|expr| walk::any_expression(&expr, is_new))
+}
+
+/// Rejects a form of level 17 or 18 in the condition of a policy or of a topic's source, which every release must evaluate alike.
 pub(crate) fn check_frozen_condition(compiled: &Expr, written: &ast::Expr) -> Result<(), Error> {
     match compiled.needs_level_17() {
         true => Err(Error::unsupported_with_hint(

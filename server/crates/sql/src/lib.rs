@@ -51,6 +51,7 @@ pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
+pub use extended_functions::table_needs_level_18;
 pub use extended_functions::{
     calls_text_search, condition_is_extended, needs_level_14, policy_is_extended,
     table_calls_text_search, table_is_extended, table_needs_level_14, table_needs_level_17,
@@ -76,6 +77,7 @@ pub use params::{
     ParameterType, bind_param, decimal_param, highest_parameter, number_param, parameter_index,
     typed_param, untyped_param,
 };
+pub use parse::check_round_trip;
 pub use parse::ddl::{COLUMNS_MAX, TYPE_CHANGE_HINT, check_options};
 pub use parse::{
     CODE_BYTES_MAX, Parsed, STATEMENTS_MAX, canonical, canonical_query, parse, parse_expr,

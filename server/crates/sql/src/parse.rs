@@ -35,6 +35,7 @@ use std::sync::Arc;
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
 use kalam_model::connector::Direction;
+use kalam_model::routine::RoutineKind;
 use kalam_model::topic::ExpressionRules;
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
@@ -234,7 +235,7 @@ pub fn canonical_query(query: &Query) -> String {
 }
 
 /// Checks that an expression can be stored as text. Formatting adds parentheses, which may exceed the nesting limit.
-pub(crate) fn check_round_trip(expr: &Expr) -> Result<(), Error> {
+pub fn check_round_trip(expr: &Expr) -> Result<(), Error> {
     parse_expr(&canonical(expr)).map(|_| ())
 }
 
@@ -482,6 +483,14 @@ fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         ddl::alter_namespace(input)
     } else if input.eat("USER") {
         user::alter_user(input)
+    } else if input.eat("INDEX") {
+        index::alter(input)
+    } else if input.eat("FUNCTION") {
+        routine::alter(input, RoutineKind::Function)
+            .map(|alter| Statement::Routine(Box::new(alter)))
+    } else if input.eat("PROCEDURE") {
+        routine::alter(input, RoutineKind::Procedure)
+            .map(|alter| Statement::Routine(Box::new(alter)))
     } else if input.eat("TYPE") {
         enum_type::alter(input)
     } else {

@@ -7,6 +7,8 @@
 mod deparsed;
 mod expr;
 pub(crate) mod rewrite;
+mod subqueries;
+mod text_search;
 
 use std::ops::ControlFlow;
 

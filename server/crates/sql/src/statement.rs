@@ -5,6 +5,7 @@
 mod properties;
 
 use kalam_link_core::{DataType, Role};
+use kalam_model::OwnerCheck;
 use kalam_model::{
     AccessLevel, ColumnType, DeclaredType, FlushPolicy, Identity, Impersonation, OnPurge, Quota,
     TableKind, WriteLevel,
@@ -424,6 +425,7 @@ pub struct NewOptions {
     pub retention_seconds: Option<Option<u32>>,
     pub owner_column: Option<Option<String>>,
     pub on_purge: Option<OnPurge>,
+    pub owner_check: Option<OwnerCheck>,
 }
 
 /// The change that an ALTER TABLE makes.
@@ -436,12 +438,17 @@ pub enum AlterTable {
     DropColumn {
         name: String,
         if_exists: IfExists,
+        /// Whether the indexes and constraints on the column are dropped too.
+        cascades: bool,
     },
     /// MODIFY COLUMN or ALTER COLUMN … TYPE. `nullable` is set only if the statement has NULL or NOT NULL.
     ModifyColumn {
         name: String,
         new_type: ColumnType,
         nullable: Option<bool>,
+        using: Option<Conversion>,
+        /// False for MODIFY COLUMN, which never changes a value.
+        may_rewrite: bool,
     },
     RenameColumn {
         from: String,
@@ -516,6 +523,7 @@ pub struct CreateUser {
     pub authentication: NewAuthentication,
     pub role: Role,
     pub email: Option<String>,
+    pub is_email_verified: bool,
     pub impersonation: Option<Impersonation>,
 }
 
@@ -523,6 +531,7 @@ pub struct CreateUser {
 #[derive(Clone, PartialEq)]
 pub enum NewAuthentication {
     Password(String),
+    PasswordHash(String),
     OAuth(Option<String>),
     Internal,
 }
@@ -531,6 +540,7 @@ impl std::fmt::Debug for NewAuthentication {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Password(_) => "Password(…)",
+            Self::PasswordHash(_) => "PasswordHash(…)",
             Self::OAuth(_) => "OAuth(…)",
             Self::Internal => "Internal",
         })
@@ -565,4 +575,12 @@ impl std::fmt::Debug for AlterUser {
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }
+}
+
+/// The USING clause of a change of type.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Conversion {
+    pub expr: Box<ast::Expr>,
+    /// Whether the expression is only the column, or its cast to the new type.
+    pub is_plain: bool,
 }

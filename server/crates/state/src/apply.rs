@@ -32,6 +32,7 @@ mod reconcile_schemas;
 mod recover_group;
 mod relay;
 mod rename_table;
+mod replace_table;
 mod rows;
 mod saved_queries_and_history;
 mod segments_and_storages;

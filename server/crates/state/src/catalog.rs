@@ -15,6 +15,7 @@ use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef,
     RoutineDef, TableDef, TableId, TableNumber, ViewDef,
 };
+use kalam_model::{DataType, MemberQuery, Policy};
 use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
 use kalam_store::{Layouts, Reader, system_records};
 
@@ -128,6 +129,8 @@ pub struct Catalog {
     calling_views: usize,
     routines: BTreeMap<TableId, Arc<RoutineDef>>,
     topics: Arc<TopicCatalog>,
+    /// For each staging table, the table that it will replace.
+    rewrites: BTreeMap<TableNumber, TableNumber>,
     /// Resolved on first use, and reset whenever a table changes.
     foreign_keys: OnceLock<Arc<ForeignKeys>>,
 }
@@ -264,6 +267,37 @@ impl Catalog {
         })
     }
 
+    /// Returns the staging tables of the running and the abandoned rewrites.
+    pub fn staging_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.rewrites
+            .keys()
+            .filter_map(|number| self.numbers.get(number))
+    }
+
+    /// Returns whether a staging table is about to replace the table, which therefore accepts no writes.
+    #[must_use]
+    #[inline]
+    pub fn is_being_rewritten(&self, table: TableNumber) -> bool {
+        self.rewrites.values().any(|replaced| *replaced == table)
+    }
+
+    /// Returns whether a version of a table needs storage format 21 and cluster level 18.
+    #[must_use]
+    pub fn needs_format_21(&self, table: &TableDef) -> bool {
+        let user_type = |query: &MemberQuery| {
+            Some(
+                self.table_by_number(query.table)?
+                    .def
+                    .column(query.user_column()?)?
+                    .data_type,
+            )
+        };
+        let mut queries = table.each_policy().flat_map(Policy::member_queries);
+        table.needs_format_21()
+            || kalam_sql::table_needs_level_18(table)
+            || queries.any(|query| user_type(query) == Some(DataType::Uuid))
+    }
+
     /// Returns whether the table still exists and is unchanged.
     #[must_use]
     pub fn is_current(&self, table: &Arc<Table>) -> bool {
@@ -271,19 +305,21 @@ impl Catalog {
             .is_some_and(|known| Arc::ptr_eq(known, table))
     }
 
-    /// Returns the index with this name, and its table.
+    /// Returns the index with this name, and its table. The indexes of a staging table are ignored, because they repeat names.
     #[must_use]
     pub fn index<'a>(
         &'a self,
         namespace: &'a Namespace,
         name: &str,
     ) -> Option<(&'a Arc<Table>, &'a Arc<IndexDef>)> {
-        self.tables_in(namespace).find_map(|table| {
-            Some((
-                table,
-                table.indexes.iter().find(|index| index.name == name)?,
-            ))
-        })
+        self.tables_in(namespace)
+            .filter(|table| table.def.options.replaces.is_none())
+            .find_map(|table| {
+                Some((
+                    table,
+                    table.indexes.iter().find(|index| index.name == name)?,
+                ))
+            })
     }
 
     /// Returns whether a table or view has this name.
@@ -387,6 +423,10 @@ impl Catalog {
 
     fn put_table(&mut self, table: Table) {
         self.foreign_keys.take();
+        match table.def.options.replaces {
+            Some(replaced) => self.rewrites.insert(table.def.number, replaced),
+            None => self.rewrites.remove(&table.def.number),
+        };
         let table = Arc::new(table);
         self.numbers.insert(table.def.number, Arc::clone(&table));
         self.tables.insert(table.def.id.clone(), table);
@@ -396,6 +436,7 @@ impl Catalog {
         self.foreign_keys.take();
         if let Some(table) = self.tables.remove(id) {
             self.numbers.remove(&table.def.number);
+            self.rewrites.remove(&table.def.number);
         }
     }
 

@@ -62,6 +62,10 @@ pub enum Error {
     /// A concurrent write committed first. Read again and retry.
     #[error("conflict with a concurrent change by another request")]
     Conflict,
+    #[error(
+        "table `{0}` is being rewritten or loaded, and accepts no writes until that has finished"
+    )]
+    BeingRewritten(TableId),
     /// A bug: this command cannot have this result.
     #[error("unexpected command result: {0:?}")]
     UnexpectedResult(Box<ApplyResult>),
@@ -307,7 +311,7 @@ impl Error {
             Self::SerialExhausted { .. } => ErrorCode::SqlExecutionError,
             Self::MayNotConsume => ErrorCode::PermissionDenied,
             Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
-            Self::Conflict => ErrorCode::Conflict,
+            Self::Conflict | Self::BeingRewritten(_) => ErrorCode::Conflict,
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,
             Self::TableNotFound(_) => ErrorCode::TableNotFound,

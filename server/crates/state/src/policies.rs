@@ -7,7 +7,7 @@
 //! looked up decide.
 //!
 //! A transaction that has written a membership table bypasses the caches. Its memberships are uncommitted, and would
-//! otherwise be cached as those of its snapshot. A condition that uses the time bypasses them too.
+//! otherwise be cached as those of its snapshot. A condition that uses the time or the caller's address bypasses them too.
 //!
 //! [`memberships`] runs the subqueries, and [`rules`] builds the filter from their results. Memberships that are too
 //! many to list are tested through [`large_sets`].
@@ -20,10 +20,12 @@ mod versioned_cache;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use kalam_model::UserRecord;
 use kalam_model::{
     Caller, Condition, DataType, LookupKey, MemberLookup, MemberOperator, MemberQuery, Policy,
     PolicyFilter, PolicyPurpose, Scope, SeqId, TableDef, TableNumber, Timestamp, UserId,
 };
+use kalam_store::system_records::USERS;
 use kalam_store::{Reader as _, Slice, SliceReader, Snapshot};
 
 pub use memberships::as_type;
@@ -108,7 +110,7 @@ impl Permissions<'_> {
             table.schema_version,
             purpose,
         );
-        let as_of = self.cache_version(&queries, uses_time)?;
+        let as_of = self.cache_version(&queries, uses_time || uses_email(table, purpose))?;
         let cache = &self.policy_cache.filters;
         let filter = match self.cached(cache, &key, &queries, as_of, |filter| filter.lookups())? {
             Some(known) => known,
@@ -195,8 +197,13 @@ impl Permissions<'_> {
                 rules::subqueries(self.catalog, table, &condition.root).unwrap_or_default(),
             );
         }
+        let account = uses_email(table, purpose)
+            .then(|| USERS.get(snapshot, &self.caller.user))
+            .transpose()?
+            .flatten();
         let mut builder = RuleBuilder {
             user: &self.caller.user,
+            email: account.as_ref().and_then(UserRecord::verified_email),
             now,
             snapshot,
             results: Vec::with_capacity(subqueries.len()),
@@ -225,7 +232,7 @@ impl Permissions<'_> {
             usage,
         );
         let queries = query.with_nested();
-        let as_of = self.cache_version(&queries, query.uses_time())?;
+        let as_of = self.cache_version(&queries, query.uses_time() || query.filter.uses_email())?;
         let cache = &self.policy_cache.memberships;
         if let Some(known) = self.cached(cache, &key, &queries, as_of, |known| {
             known.lookups.as_slice()
@@ -246,9 +253,9 @@ impl Permissions<'_> {
     fn cache_version(
         self,
         queries: &[&MemberQuery],
-        uses_time: bool,
+        is_volatile: bool,
     ) -> Result<Option<SeqId>, Error> {
-        if uses_time || queries.iter().any(|query| self.has_pending_writes(query)) {
+        if is_volatile || queries.iter().any(|query| self.has_pending_writes(query)) {
             return Ok(None);
         }
         self.last_change(queries).map(Some)
@@ -333,4 +340,10 @@ impl Permissions<'_> {
         }
         Ok(false)
     }
+}
+
+fn uses_email(table: &TableDef, purpose: PolicyPurpose) -> bool {
+    table
+        .conditions(purpose)
+        .any(|condition| condition.root.uses_email())
 }

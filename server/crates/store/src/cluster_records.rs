@@ -47,7 +47,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         14 => batch.use_format(17),
         15 => batch.use_format(18),
         16 => batch.use_format(19),
-        17.. => batch.use_format(20),
+        17 => batch.use_format(20),
+        18.. => batch.use_format(21),
     }
 }
 

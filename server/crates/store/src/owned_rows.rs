@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use kalam_model::{
-    AllowedValues, Restriction, Row, Scope, SeqId, TableDef, Timestamp, UserId, Value,
-};
+use kalam_model::user_column;
+use kalam_model::{AllowedValues, Restriction, Row, Scope, SeqId, TableDef, Timestamp, UserId};
 
 use crate::system_records::INDEXES;
 use crate::{
@@ -15,10 +14,7 @@ use crate::{
 /// Returns the user that the owner column names, who need not have an account.
 #[must_use]
 pub fn owner_of(table: &TableDef, row: &Row) -> Option<UserId> {
-    match row.0.get(table.owner_position()?)? {
-        Value::Text(name) => UserId::new(name),
-        _ => None,
-    }
+    user_column::user_of(row.0.get(table.owner_position()?)?)
 }
 
 /// Returns the owner and the encoded size of a row version, or `None` if the version is not in the hot tier.
@@ -47,7 +43,10 @@ pub fn list(
     let indexes = INDEXES.under(snapshot, &table.number)?.into_iter();
     let restriction = table.owner_position().map(|column| Restriction {
         column,
-        allowed: AllowedValues::only(Value::Text(user.to_string())),
+        allowed: AllowedValues::OneOf(Vec::from_iter(user_column::value_of(
+            user,
+            table.columns[column].data_type,
+        ))),
     });
     let selector = IndexSelector {
         reader: &SliceReader::new(snapshot, layouts, slice, Timestamp::default()),

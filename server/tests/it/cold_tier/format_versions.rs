@@ -4,6 +4,7 @@
 mod char_and_auto_policies;
 mod extended_routines;
 mod failed_messages;
+mod imported_schemas;
 mod integrity;
 mod postgres_schemas;
 

@@ -1,6 +1,7 @@
 //! Moves databases from PostgreSQL with the commands of the guide, and compares the output of a script on both servers.
 
 use std::fs;
+use std::path::Path;
 
 use tokio::process::Command;
 
@@ -65,13 +66,23 @@ impl Source {
             .env_clear()
             .env(
                 "PATH",
-                format!("{}:{path}", binary.parent().unwrap().display()),
+                format!(
+                    "{}:{}:{path}",
+                    binary.parent().unwrap().display(),
+                    Path::new(env!("CARGO_BIN_EXE_kalamdb-server"))
+                        .parent()
+                        .unwrap()
+                        .display()
+                ),
             )
             .env("PGTZ", "UTC")
+            .env("HOME", dir.path())
+            .env("KALAM_URL", node.url())
+            .env("KALAM_TOKEN", &token)
             .env(
                 "SOURCE_URL",
                 format!(
-                    "host={} user={ROOT} dbname=postgres",
+                    "postgres://{ROOT}@/postgres?host={}",
                     socket.parent().unwrap().display()
                 ),
             )
@@ -101,20 +112,20 @@ fn read(path: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dump_loads_on_one_node_and_in_a_split_cluster() {
     let source = Source::start("shop").await;
-    let (copied, inserted) = (TestNode::start().await, TestNode::start().await);
+    let (copied, imported) = (TestNode::start().await, TestNode::start().await);
     source.move_to(&copied, "Load a dump").await;
-    source.move_to(&inserted, "Load large tables").await;
+    source.move_to(&imported, "Import a database").await;
     let cluster = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
     source.move_to(&cluster[1], "Load a dump").await;
     source
-        .assert_same_output(&[&copied, &inserted, &cluster[2]])
+        .assert_same_output(&[&copied, &imported, &cluster[2]])
         .await;
 }
 
 #[tokio::test]
 async fn users_of_supabase_keep_their_rows_and_policies() {
     let (source, node) = (Source::start("supabase").await, TestNode::start().await);
-    source.move_to(&node, "Move from Supabase").await;
+    source.move_to(&node, "Import a database").await;
     source.assert_same_output(&[&node]).await;
 }
 

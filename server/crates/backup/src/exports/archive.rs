@@ -9,9 +9,9 @@ use arrow::array::{Array as _, ArrayRef, BooleanArray};
 use arrow::datatypes::{Schema, SchemaRef};
 use chrono::{Datelike as _, Timelike as _};
 use kalam_engine::{Engine, Job, ReadView, Table};
+use kalam_model::user_column;
 use kalam_model::{
     AllowedValues, Caller, DataType, Restriction, Scope, SeqRange, Timestamp, UploadId, UserId,
-    Value,
 };
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{EncodedSegment, Writer, block_on};
@@ -203,8 +203,9 @@ fn scan_owned(
         .def
         .owner_position()
         .ok_or(UserDataError::Internal("ON_PURGE has no owner column"))?;
-    let owner = Value::Text(user.to_string());
-    let allowed = AllowedValues::only(owner.clone());
+    let data_type = table.def.columns[column].data_type;
+    let owner = user_column::value_of(user, data_type);
+    let allowed = AllowedValues::OneOf(Vec::from_iter(owner.clone()));
     let selector = IndexSelector {
         reader,
         indexes: &table.indexes,
@@ -217,8 +218,8 @@ fn scan_owned(
             let values = batch
                 .arrays
                 .iter()
-                .flat_map(|array| stored_values(DataType::Text, array));
-            let are_owned = values.map(|value| value.map(|value| Some(value == owner)));
+                .flat_map(|array| stored_values(data_type, array));
+            let are_owned = values.map(|value| value.map(|value| Some(Some(value) == owner)));
             Ok(are_owned
                 .collect::<Result<Vec<_>, _>>()
                 .map(BooleanArray::from)?)

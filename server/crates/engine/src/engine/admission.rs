@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_model::TableId;
 use kalam_model::{Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand};
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
@@ -20,6 +21,9 @@ use super::Engine;
 
 /// The size of the response that an idempotent request may store at the reserve, plus as much for each row it deletes.
 const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;
+
+const REWRITE_WAIT_MAX: Duration = Duration::from_secs(5);
+const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The space that an admitted write holds until it has a result.
 #[derive(Default)]
@@ -128,6 +132,29 @@ impl Engine {
             None if user.is_self_registered => self.sign_up_quota_bytes,
             None => self.user_quota_bytes,
         }
+    }
+
+    /// Returns a table of the write that is being rewritten.
+    #[inline]
+    pub(super) fn rewritten_table(&self, command: &WriteCommand) -> Option<TableId> {
+        let catalog = self.catalog();
+        let write = command
+            .writes
+            .iter()
+            .find(|write| catalog.is_being_rewritten(write.table))?;
+        Some(catalog.table_by_number(write.table)?.def.id.clone())
+    }
+
+    /// Waits for a short rewrite. `apply` then rejects the write because its table has changed, and the statement runs again.
+    pub(super) async fn wait_for_rewrite(&self, command: &WriteCommand) -> Result<(), Error> {
+        let start = tokio::time::Instant::now();
+        while let Some(table) = self.rewritten_table(command) {
+            if start.elapsed() > REWRITE_WAIT_MAX {
+                return Err(Error::BeingRewritten(table));
+            }
+            tokio::time::sleep(REWRITE_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Admits a write whose encoded size is `bytes`, and whose stored response has `response_bytes`.
@@ -239,7 +266,10 @@ impl Engine {
             {
                 continue;
             }
-            if let Some(table) = self.catalog().table_by_number(write.table) {
+            // The rows of a per-user staging table are copies, and the originals already count.
+            if let Some(table) = self.catalog().table_by_number(write.table)
+                && (table.def.options.replaces.is_none() || write.scope == Scope::Shared)
+            {
                 for (user, added) in added_bytes(&table.layouts, write) {
                     if let Some(quota) = self.quota_of(&user, &write.scope)? {
                         users.entry(user).or_insert((quota, 0)).1 += added;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kalam_jobs::Job;
+use kalam_model::IndexOrigin;
 use kalam_model::{
     ApplyResult, AuditRecord, Command, DefinitionChange, GroupId, IndexDef, IndexState,
     MetaCommand, Namespace, QueryList, Rejection, RoutineDef, SavedQuery, StorageDef, TableDef,
@@ -148,7 +149,16 @@ impl Engine {
         checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
     }
 
+    /// Fails if a policy reads a column that `new` drops or retypes, ahead of a statement's first command.
+    pub fn check_policy_columns(&self, old: &TableDef, new: &TableDef) -> Result<(), Error> {
+        let checked = self.catalog().check_policy_columns(old, new);
+        checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
+    }
+
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
+        if self.catalog().needs_format_21(table) {
+            self.require_level(18, "this table definition")?;
+        }
         if kalam_sql::table_needs_level_17(table) {
             self.require_level(17, "this expression in a table definition")?;
         }
@@ -242,6 +252,33 @@ impl Engine {
         // The table may have been renamed since the statement looked it up.
         let table = current.map_or(table, |current| &current.def.id);
         self.indexer.job_of(table, index).map(Some)
+    }
+
+    /// Gives a ready index another name or origin.
+    pub async fn alter_index(
+        &self,
+        index: &IndexDef,
+        name: String,
+        origin: IndexOrigin,
+    ) -> Result<(), Error> {
+        self.require_level(18, "a change to an index")?;
+        match self
+            .meta(MetaCommand::AlterIndex {
+                table: index.table,
+                index: index.number,
+                name,
+                origin,
+            })
+            .await?
+        {
+            ApplyResult::Indexes { .. } => Ok(()),
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+                kind: "index",
+                name,
+            }),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            other => Err(unexpected(other)),
+        }
     }
 
     pub async fn drop_index(&self, index: &IndexDef) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Password rules, and Argon2id hashing on blocking threads.
+//! Password rules, Argon2id hashing on blocking threads, and the verification of imported bcrypt hashes.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use kalam_model::UserId;
+use kalam_model::user::is_bcrypt;
 use kalam_state::Error;
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
@@ -211,7 +212,25 @@ fn verify(
     matches(stored, password)
 }
 
+/// Rejects an imported hash that is malformed, or so costly that verifying it would stall other sign-ins.
+pub(super) fn check_imported(hash: &str) -> Result<(), Error> {
+    let cost = hash
+        .parse::<bcrypt::HashParts>()
+        .map(|parts| parts.get_cost());
+    if is_bcrypt(hash) && cost.is_ok_and(|cost| (4..=14).contains(&cost)) {
+        return Ok(());
+    }
+    Err(Error::WeakPassword {
+        reason: "hash must be a bcrypt hash with a cost from 4 to 14",
+    })
+}
+
 fn matches(stored: &str, password: &str) -> Result<bool, Error> {
+    if is_bcrypt(stored) {
+        return bcrypt::verify(password, stored).map_err(|error| Error::PasswordHash {
+            reason: error.to_string(),
+        });
+    }
     let parsed = PasswordHash::new(stored).map_err(|error| Error::PasswordHash {
         reason: error.to_string(),
     })?;

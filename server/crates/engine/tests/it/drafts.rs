@@ -24,6 +24,7 @@ fn parent_and_child() -> (Fixture, WriteCommand, Command) {
             parent: parent.def.number,
             on_delete: OnDelete::Cascade,
             on_update: None,
+            deferral: None,
         }),
         state: ConstraintState::Valid,
     });

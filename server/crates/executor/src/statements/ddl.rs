@@ -14,6 +14,7 @@ pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
 mod rename_table;
+pub(crate) mod rewrite;
 mod rollback;
 pub(crate) mod routines;
 mod sequences;

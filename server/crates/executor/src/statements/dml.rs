@@ -9,7 +9,6 @@ pub(super) mod generated_query;
 mod insert;
 mod joined_returning;
 mod owner_column;
-mod pending_result;
 mod serials;
 mod target_query;
 mod truncate;
@@ -30,7 +29,7 @@ use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
 use super::commit::{self, CommitUnit};
-pub(crate) use pending_result::PendingResult;
+pub(crate) use kalam_query::pending_result::PendingResult;
 
 /// One statement of an atomic write, with its environment.
 pub(crate) struct Step<'a> {

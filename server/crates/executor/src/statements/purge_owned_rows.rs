@@ -13,6 +13,7 @@ use kalam_engine::{
     Engine, Job, JobInfo, JobKind, JobRequest, JobStatus, Table, table_job_parameters,
 };
 use kalam_link_core::quote;
+use kalam_model::user_column;
 use kalam_model::{
     ApplyResult, Caller, Command, ErrorCode, GroupId, OnPurge, Role, Scope, SeqId, TableDef,
     TableNumber, Timestamp, UserId,
@@ -214,7 +215,7 @@ async fn clear_tables(
         (deletes, Reverse(table.def.number))
     });
     for table in tables {
-        if let Some(sql) = statement_for(&table.def) {
+        if let Some(sql) = statement_for(&table.def, user) {
             match run_in_batches(state, &table.def, &sql, user, FIRST_PASS).await {
                 Err(error) if is_caused_by_rows(&error) => blocked.push((table, sql)),
                 result => outcome = outcome.and(result),
@@ -233,10 +234,12 @@ async fn clear_tables(
     outcome
 }
 
-/// Returns the statement up to its filter, or `None` if the table has no ON_PURGE. `$1` is the user.
-fn statement_for(table: &TableDef) -> Option<String> {
+/// Returns the statement up to its filter, or `None` if the table cannot have rows of the user. `$1` is the user.
+fn statement_for(table: &TableDef, user: &UserId) -> Option<String> {
     let name = quote::qualified(table.id.namespace.as_str(), &table.id.name);
-    let owner = quote::identifier(&table.columns[table.owner_position()?].name);
+    let column = &table.columns[table.owner_position()?];
+    user_column::value_of(user, column.data_type)?;
+    let owner = quote::identifier(&column.name);
     Some(match table.options.on_purge? {
         OnPurge::SetNull => format!("UPDATE {name} SET {owner} = NULL WHERE {owner} = $1"),
         OnPurge::Delete => format!("DELETE FROM {name} WHERE {owner} = $1"),

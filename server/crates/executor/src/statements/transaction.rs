@@ -123,7 +123,7 @@ impl Transaction {
     pub fn interactive(modes: TransactionModes) -> Self {
         Self {
             is_interactive: true,
-            ..Self::new(modes, ConstraintChecks::Immediate)
+            ..Self::new(modes, ConstraintChecks::AsDeclared)
         }
     }
 
@@ -131,7 +131,7 @@ impl Transaction {
     pub fn autocommit() -> Self {
         Self {
             is_autocommit: true,
-            ..Self::new(TransactionModes::default(), ConstraintChecks::Immediate)
+            ..Self::new(TransactionModes::default(), ConstraintChecks::AsDeclared)
         }
     }
 
@@ -280,7 +280,7 @@ impl Transaction {
             });
         };
         let committed = match self.checks {
-            ConstraintChecks::Immediate if !self.is_autocommit => {
+            ConstraintChecks::Immediate | ConstraintChecks::AsDeclared if !self.is_autocommit => {
                 view.newest_committed(&env.state.engine)
             }
             _ => view.committed(),
@@ -353,7 +353,7 @@ impl Transaction {
             return Ok(());
         }
         let checks = match self.checks {
-            ConstraintChecks::Deferred
+            ConstraintChecks::Deferred | ConstraintChecks::AsDeclared
                 if env.caller.role == Role::User
                     && (writes_memberships(&view.catalog, &sealed.writes)
                         || may_reveal_by_cascade(&view.catalog, &sealed.writes)) =>

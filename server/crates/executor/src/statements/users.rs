@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use kalam_engine::AccountOptions;
 use kalam_engine::{Credential, NewUser};
 use kalam_model::{Action, Caller, Role, UserId, UserRecord};
 use kalam_planner::Error;
@@ -27,6 +28,10 @@ pub(crate) async fn create(
     let id = new_user_id(&statement.user)?;
     let credential = match &statement.authentication {
         NewAuthentication::Password(password) => Credential::Password(password.clone()),
+        NewAuthentication::PasswordHash(hash) => {
+            env.state.engine.require_level(18, "PASSWORD HASH")?;
+            Credential::PasswordHash(hash.clone())
+        }
         NewAuthentication::OAuth(identity) => Credential::OAuth(identity.clone()),
         NewAuthentication::Internal => Credential::Internal,
     };
@@ -37,7 +42,14 @@ pub(crate) async fn create(
         credential,
     };
     let users = env.state.engine.users();
-    let creating = users.create_with(user, statement.impersonation, env.now);
+    if statement.is_email_verified {
+        env.state.engine.require_level(13, "a verified address")?;
+    }
+    let options = AccountOptions {
+        impersonation: statement.impersonation,
+        is_email_verified: statement.is_email_verified,
+    };
+    let creating = users.create_with(user, options, env.now);
     match env.audited("CREATE_USER", id.as_str(), creating).await {
         // A dropped account also keeps its name, but nobody can use it.
         Err(kalam_engine::Error::Exists { .. })

@@ -125,10 +125,10 @@ async fn errors_name_the_mistake() {
             None,
         ),
         (
-            "ALTER FUNCTION f()",
+            "ALTER FUNCTION f() RENAME TO g",
             Unsupported,
-            "ALTER FUNCTION is not supported",
-            Some("use CREATE OR REPLACE, or DROP and CREATE"),
+            "changing the name or the body of a routine with ALTER is not supported",
+            Some("use CREATE OR REPLACE"),
         ),
         (
             "SELECT random() FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kalam_link_core::message::Row as SentRow;
 use kalam_model::{Change, ChangeKind, Policy, PolicyCommand};
-use kalam_sql::parse::policy::{ConditionContext, ConditionUse, compile_condition};
+use kalam_policy::{ConditionContext, ConditionUse, compile_condition};
 
 use super::*;
 use crate::routing::feed_index::FeedIndex;

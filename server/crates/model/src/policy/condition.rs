@@ -38,6 +38,9 @@ pub struct RowFilter {
     /// Whether the expression calls NOW() or a similar function. Only a condition for writes can.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_time: bool,
+    /// Whether the expression calls `auth.email()`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_email: bool,
 }
 
 /// A membership check, which compares some columns of a row with the columns that a subquery selects. A correlated
@@ -125,10 +128,10 @@ impl Conjunction {
         columns
     }
 
-    /// Returns whether the conjunction reads only primary key columns of `table`, which is its own table.
+    /// Returns whether only memberships and the primary key of `table`, which is its own table, decide the conjunction.
     #[must_use]
     pub fn is_key_only(&self, table: &TableDef) -> bool {
-        self.columns().into_iter().all(|id| table.is_key(id))
+        self.columns().into_iter().all(|id| table.is_key(id)) && !self.uses_email()
     }
 
     /// Returns the membership checks on the rows of its own table. The checks within their subqueries are left out.
@@ -139,11 +142,25 @@ impl Conjunction {
         checks
     }
 
+    /// Returns whether the result depends on the caller's e-mail address.
+    #[must_use]
+    pub fn uses_email(&self) -> bool {
+        self.any_filter(|filter| filter.uses_email)
+    }
+
     fn uses_time(&self) -> bool {
+        self.any_filter(|filter| filter.uses_time)
+    }
+
+    /// Tests all row filters, including those of subqueries.
+    fn any_filter(&self, test: fn(&RowFilter) -> bool) -> bool {
         let mut found = false;
         self.visit(&mut |part| {
-            found |= part.filter.as_ref().is_some_and(|filter| filter.uses_time)
-                || part.memberships.iter().any(|check| check.query.uses_time());
+            found |= part.filter.as_ref().is_some_and(test)
+                || part
+                    .memberships
+                    .iter()
+                    .any(|check| check.query.filter.any_filter(test));
         });
         found
     }

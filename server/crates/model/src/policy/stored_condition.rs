@@ -65,6 +65,7 @@ impl From<Condition> for StoredCondition {
                     sql: "false".to_owned(),
                     columns: Vec::new(),
                     uses_time: false,
+                    uses_email: false,
                 }),
                 memberships: Vec::new(),
                 tree: Some(root),

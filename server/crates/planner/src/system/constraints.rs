@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote;
 use kalam_link_core::{DataType, Value};
+use kalam_model::Deferral;
 use kalam_model::{
     Caller, ColumnId, Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey,
     IndexDef, IndexOrigin, IndexState, OnDelete, TableDef,
@@ -44,6 +45,7 @@ pub struct ConstraintDescription {
     pub parent: Option<Arc<Table>>,
     pub on_delete: Option<&'static str>,
     pub on_update: Option<&'static str>,
+    pub deferral: Option<Deferral>,
     /// The index that was created for the constraint.
     pub index: Option<String>,
     pub is_validated: bool,
@@ -129,6 +131,7 @@ fn of_key(
         parent: None,
         on_delete: None,
         on_update: None,
+        deferral: None,
         index: None,
         is_validated: true,
     }
@@ -170,12 +173,17 @@ fn of_foreign_key(
     {
         definition += &format!(" {}", column_list(def, columns));
     }
+    definition.extend(
+        key.deferral
+            .map(|deferral| format!(" {}", deferral.as_str())),
+    );
     let mut indexes = table.indexes.iter();
     let index = indexes.find(|index| index.origin == IndexOrigin::ForeignKey && key.can_use(index));
     ConstraintDescription {
         parent: parent.cloned(),
         on_delete: Some(key.on_delete.as_str()),
         on_update: key.on_update.as_ref().map(OnDelete::as_str),
+        deferral: key.deferral,
         index: index.map(|index| index.name.clone()),
         ..of_rule(def, constraint, definition)
     }

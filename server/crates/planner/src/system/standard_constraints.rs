@@ -1,6 +1,7 @@
 //! The tables of `information_schema` that describe constraints, in the format of the SQL standard.
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::Deferral;
 use kalam_model::{ConstraintKind, TableDef};
 
 use super::constraints::{ConstraintDescription, visible_rows};
@@ -59,7 +60,12 @@ pub(super) const REFERENTIAL_CONSTRAINTS: SystemTable = SystemTable {
 };
 
 fn table_constraints(def: &TableDef, constraint: &ConstraintDescription) -> Vec<Vec<Value>> {
-    let rest = [text(constraint.kind.as_str()), text("NO"), text("NO")];
+    let flag = |is_set| text(if is_set { "YES" } else { "NO" });
+    let rest = [
+        text(constraint.kind.as_str()),
+        flag(constraint.deferral.is_some()),
+        flag(constraint.deferral == Some(Deferral::InitiallyDeferred)),
+    ];
     vec![
         [
             qualified(def, &constraint.name),

@@ -83,6 +83,9 @@ fn options(table: &TableDef) -> serde_json::Value {
     if let Some(position) = table.owner_position() {
         shown["owner_column"] = json!(table.columns[position].name);
     }
+    if !options.owner_check.is_caller() {
+        shown["owner_check"] = json!(options.owner_check.as_str());
+    }
     if let Some(action) = options.on_purge {
         shown["on_purge"] = json!(action.as_str());
     }

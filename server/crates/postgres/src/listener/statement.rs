@@ -13,6 +13,7 @@ use serde_json::Value as Json;
 
 use super::client::Client;
 use super::query_error;
+use super::setval::SetvalQuery;
 use crate::catalog::CatalogQuery;
 use crate::protocol::command::{Action, Command};
 use crate::protocol::parameters::{Parameter, with_casts};
@@ -36,6 +37,8 @@ pub(super) struct Statement {
     start: Option<usize>,
     pub command: Command,
     pub catalog_query: Option<Arc<CatalogQuery>>,
+    /// If set, `catalog_query` only describes the result.
+    pub setval: Option<Box<SetvalQuery>>,
     pub parameters: Vec<Parameter>,
     /// The text with the casts of its parameters, if all executions need the same casts.
     cast_sql: OnceLock<String>,
@@ -88,12 +91,20 @@ impl Statement {
     pub fn new(text: &str, start: Option<usize>) -> Result<Self, Error> {
         let sql = rewrite::postgres_syntax(text);
         let command = Command::of(&sql).map_err(|error| error.located(&sql, text, start))?;
-        let catalog_query = if command.keywords == "SELECT" {
+        let mut catalog_query = if command.keywords == "SELECT" {
             CatalogQuery::parse(text, &sql)?.map(Arc::new)
         } else {
             None
         };
+        let setval = (catalog_query.is_none() && command.parameters == 0)
+            .then(|| SetvalQuery::parse(&sql))
+            .flatten()
+            .map(Box::new);
+        if let Some(call) = setval.as_ref().map(|setval| setval.call("NULL", "NULL")) {
+            catalog_query = CatalogQuery::parse(&call, &call)?.map(Arc::new);
+        }
         Ok(Self {
+            setval,
             original: (sql != text).then(|| text.to_owned()),
             start,
             sql,

@@ -135,6 +135,24 @@ impl InputRows {
         }
     }
 
+    /// Returns a copy of the rows from `start` on that have about `bytes` bytes. It has at least one row.
+    #[must_use]
+    pub fn part(&self, start: usize, bytes: usize) -> Self {
+        let mut part = Self::new(self.columns.clone());
+        for row in self.values.chunks(self.columns.len()).skip(start) {
+            for value in row {
+                match value {
+                    InputValue::Owned(value) => part.push(value.clone()),
+                    InputValue::Text(range) => part.push_text(&self.strings[range.clone()]),
+                }
+            }
+            if part.size().written_bytes_min() >= bytes {
+                break;
+            }
+        }
+        part
+    }
+
     /// Returns the number of complete rows.
     pub fn row_count(&self) -> usize {
         self.values.len() / self.columns.len()

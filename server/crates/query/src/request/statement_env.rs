@@ -70,6 +70,8 @@ pub struct RequestMeta<'a> {
     pub allows_missing_tables: bool,
     /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
     pub is_postgres_listener: bool,
+    /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
+    pub is_untimed: bool,
     pub lock_wait: LockWait,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
@@ -81,6 +83,15 @@ pub struct RequestMeta<'a> {
 }
 
 impl RequestMeta<'_> {
+    fn deadline(&self, limits: &Limits) -> Instant {
+        const WEEK: Duration = Duration::from_hours(7 * 24);
+        if self.is_untimed {
+            Instant::now() + WEEK
+        } else {
+            limits.deadline()
+        }
+    }
+
     pub fn mark_long_poll(&self) {
         if let Some(flag) = self.is_long_poll {
             flag.store(true, Ordering::Relaxed);
@@ -212,7 +223,7 @@ impl<'a> StatementEnv<'a> {
             has_pending_writes: false,
             cte_results: &[],
             batch: None,
-            deadline: state.limits.deadline(),
+            deadline: meta.deadline(&state.limits),
             result_budget: ResultBudget::new(&state.limits),
             meta,
             pending_audit: None,
@@ -226,7 +237,7 @@ impl<'a> StatementEnv<'a> {
     /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
-        self.deadline = self.state.limits.deadline();
+        self.deadline = self.meta.deadline(&self.state.limits);
     }
 
     /// Returns the size of the statement's text and input rows.

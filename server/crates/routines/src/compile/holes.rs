@@ -14,6 +14,7 @@ use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};
 use super::cursor::Cursor;
 use super::{Compiler, Origin, VariableConflict};
 use crate::conditions::error;
+use crate::fragment::Claim;
 use crate::fragment::{
     CallSite, Fragment, FragmentKind, Hole, Inputs, RoutineCall, SELECT, Source,
 };
@@ -150,6 +151,7 @@ impl Compiler<'_> {
         let may_call_per_row =
             writes.is_empty() && !self.has_ddl && kind != FragmentKind::CatalogCondition;
         if let Some(rejection) = self.column_argument(&references, &cursor) {
+            self.check_functions_exist(&references)?;
             return if may_call_per_row {
                 self.with_row_calls(&text, kind)
             } else {
@@ -396,6 +398,23 @@ impl Compiler<'_> {
         })
     }
 
+    /// Fails if a client's statement calls an unknown function, which no lookup could replace.
+    fn check_functions_exist(&self, references: &[Reference]) -> Result<(), Error> {
+        let mut calls = references
+            .iter()
+            .filter(|one| matches!(one.kind, ReferenceKind::Call { .. }) && one.parts[0] != "auth");
+        match calls.find(|call| {
+            self.object_id(&call.parts)
+                .is_none_or(|id| self.catalog.routine(&id).is_none())
+        }) {
+            Some(call) if self.origin == Origin::Client => Err(kalam_sql::Error::UnknownFunction {
+                function: format!("{:.64}", call.parts.join(".")),
+            }
+            .into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Compiles the argument list at the cursor.
     fn call(
         &mut self,
@@ -404,8 +423,10 @@ impl Compiler<'_> {
         column_name: Option<String>,
         cursor: &mut Cursor<'_>,
     ) -> Result<Source, Error> {
-        if name == ["auth", "email"] && site == CallSite::Expression && cursor.eat("( )") {
-            return Ok(Source::Email);
+        if site == CallSite::Expression
+            && let Some(claim) = read_claim(name, cursor)
+        {
+            return Ok(Source::Claim(claim));
         }
         let unknown = || kalam_sql::Error::UnknownFunction {
             function: format!("{:.64}", name.join(".")),
@@ -557,4 +578,20 @@ fn catalog_name(cursor: &Cursor<'_>) -> Option<String> {
         };
         is_catalog.then_some(name)
     })
+}
+
+/// Reads the rest of `auth.email()`, `auth.role()` or `auth.jwt() ->> 'claim'`. Other claims do not exist, and a guard must not
+/// mistake them for NULL.
+fn read_claim(name: &[String], cursor: &mut Cursor<'_>) -> Option<Claim> {
+    const FORMS: [(&str, &str, Claim); 5] = [
+        ("email", "( )", Claim::Email),
+        ("role", "( )", Claim::Role),
+        ("jwt", "( ) - > > 'email'", Claim::Email),
+        ("jwt", "( ) - > > 'role'", Claim::Role),
+        ("jwt", "( ) - > > 'sub'", Claim::Subject),
+    ];
+    FORMS
+        .into_iter()
+        .find(|(function, rest, _)| name == ["auth", function] && cursor.eat(rest))
+        .map(|(.., claim)| claim)
 }

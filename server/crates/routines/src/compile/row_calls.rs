@@ -95,7 +95,11 @@ impl CallBinder<'_, '_> {
         let parts = routine_name(name)
             .map(|name| Vec::from_iter(name.namespace.into_iter().chain([name.name])));
         let Some(id) = parts
-            .filter(|parts| *parts != ["auth", "email"])
+            .filter(|parts| {
+                !["email", "role", "jwt"]
+                    .iter()
+                    .any(|name| *parts == ["auth", name])
+            })
             .and_then(|parts| compiler.object_id(&parts))
         else {
             return Ok(None);

@@ -51,6 +51,7 @@ impl Compiler<'_> {
             "RAISE" => self.raise(),
             "ASSERT" => self.assert(),
             "GET" => self.get_diagnostics(),
+            "EXECUTE" if self.has_ddl && !self.cursor.is("AS") => self.execute(),
             "PERFORM" => {
                 let text = format!("{SELECT}{}", self.cursor.until(&[])?);
                 let (query, _) = self.sql(text)?;
@@ -60,6 +61,36 @@ impl Compiler<'_> {
             _ => {
                 self.cursor.at = start;
                 self.sql_statement()
+            }
+        }
+    }
+
+    /// Compiles the rest of `EXECUTE string [INTO [STRICT] targets] [USING values]`.
+    fn execute(&mut self) -> Result<(), Error> {
+        let (text, mut parameters, mut destination) = (
+            self.expression_until(&["INTO", "USING"])?,
+            Vec::new(),
+            Destination::Discard,
+        );
+        loop {
+            if matches!(destination, Destination::Discard) && self.cursor.eat("INTO") {
+                let rows = if self.cursor.eat("STRICT") {
+                    ExpectedRows::ExactlyOne
+                } else {
+                    ExpectedRows::Any
+                };
+                destination = Destination::Into {
+                    targets: self.targets()?,
+                    rows,
+                };
+            } else if self
+                .cursor
+                .eat(if parameters.is_empty() { "USING" } else { "," })
+            {
+                parameters.push(self.expression_until(&[",", "INTO"])?);
+            } else {
+                self.emit(Instruction::Execute(text, parameters, destination));
+                return Ok(());
             }
         }
     }
@@ -284,7 +315,7 @@ impl Compiler<'_> {
             _ if self.cursor.is_any(&SQL_KEYWORDS) => return Ok(()),
             "OPEN" | "FETCH" | "MOVE" | "CLOSE" => return Err(unsupported_cursor()),
             "EXECUTE" => {
-                "write the statement itself, which runs for the caller and can use variables"
+                "write the statement itself, which runs for the caller and can use variables; only a DO block can run a string"
             }
             "COMMIT" | "ROLLBACK" | "SAVEPOINT" => {
                 "a call is atomic: use RAISE EXCEPTION to roll it back"

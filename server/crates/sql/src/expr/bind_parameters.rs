@@ -7,6 +7,7 @@ use kalam_functions::result_types::{arithmetic_type, is_numeric, union_type};
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, UserId, Value};
 use kalam_model::Timestamp;
+use kalam_model::user_column;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -136,7 +137,16 @@ impl Binder<'_> {
     }
 
     /// Binds a boolean operator.
-    fn boolean_operator(&self, node: Node) -> Result<Node, Error> {
+    fn boolean_operator(&self, mut node: Node) -> Result<Node, Error> {
+        match &mut node {
+            Node::Compare { operands, .. } | Node::IsDistinct(operands) => {
+                self.compare_user_as_text(operands.iter_mut().collect())?
+            }
+            Node::InList { input, list } => {
+                self.compare_user_as_text(list.iter_mut().chain([&mut **input]).collect())?
+            }
+            _ => {}
+        }
         Ok(match node {
             Node::Compare { operator, operands } => Node::Compare {
                 operator,
@@ -178,6 +188,29 @@ impl Binder<'_> {
             }
             other => other,
         })
+    }
+
+    /// Casts the UUIDs among compared operands to TEXT, if one operand is a user whom no UUID names. The bound name would
+    /// otherwise be read as a UUID literal, which may be invalid or name another user.
+    fn compare_user_as_text(&self, operands: Vec<&mut TypedNode>) -> Result<(), Error> {
+        let has_user = operands.iter().any(|one| {
+            matches!(
+                one.node,
+                Node::Call {
+                    function: Function::CurrentUser,
+                    ..
+                }
+            )
+        });
+        if has_user && user_column::value_of(self.user, DataType::Uuid).is_none() {
+            for uuid in operands
+                .into_iter()
+                .filter(|one| one.ty == Ty::Known(DataType::Uuid))
+            {
+                *uuid = cast_to(uuid.clone(), DataType::Text, OnFailure::Error, self.ast)?;
+            }
+        }
+        Ok(())
     }
 
     fn case(

@@ -128,7 +128,11 @@ pub(super) fn do_block(input: &mut TokenReader<'_>) -> Result<Statement, Error> 
             .iter()
             .any(|word| before.eq_ignore_ascii_case(word))
     };
-    let is_ddl = |code: &[&str]| starts_statement(code[0]) && is_definition(&code[1..]);
+    let is_ddl = |code: &[&str]| {
+        starts_statement(code[0])
+            && (is_definition(&code[1..])
+                || code[1].eq_ignore_ascii_case("EXECUTE") && !code[2].eq_ignore_ascii_case("AS"))
+    };
     if code_pieces(&text).1.windows(3).any(is_ddl) {
         return Ok(Statement::DoWithDdl { body: text });
     }

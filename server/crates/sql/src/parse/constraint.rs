@@ -1,5 +1,6 @@
 //! Parses constraints in CREATE TABLE and ALTER TABLE. The executor resolves their columns and tables.
 
+use kalam_model::Deferral;
 use kalam_model::OnDelete;
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
@@ -41,6 +42,7 @@ pub struct NewForeignKey {
     pub parent_columns: Vec<String>,
     pub on_delete: NewAction,
     pub on_update: Option<OnDelete>,
+    pub deferral: Option<Deferral>,
 }
 
 /// A referential action.
@@ -57,8 +59,24 @@ pub enum NewAction {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConstraintChange {
     Add(NewConstraint),
-    Drop { name: String, if_exists: IfExists },
-    Validate { name: String },
+    /// `ADD … UNIQUE USING INDEX`, or the same with PRIMARY KEY.
+    AddUsingIndex {
+        name: Option<String>,
+        index: String,
+        is_primary_key: bool,
+    },
+    Drop {
+        name: String,
+        if_exists: IfExists,
+        cascades: bool,
+    },
+    Rename {
+        from: String,
+        to: String,
+    },
+    Validate {
+        name: String,
+    },
 }
 
 /// Parses a table constraint, if one comes next.
@@ -69,7 +87,7 @@ pub(crate) fn table_constraint(
         return Ok(None);
     }
     let name = input.after("CONSTRAINT", constraint_name)?;
-    let rule = if input.eat("PRIMARY KEY") {
+    let mut rule = if input.eat("PRIMARY KEY") {
         NewRule::PrimaryKey(input.column_list()?)
     } else if input.eat("UNIQUE") {
         null_treatment(input)?;
@@ -83,7 +101,7 @@ pub(crate) fn table_constraint(
     } else {
         return Err(input.expected("PRIMARY KEY, UNIQUE, CHECK or FOREIGN KEY"));
     };
-    timing(input)?;
+    timing(input, &mut rule)?;
     let can_skip_rows = matches!(rule, NewRule::Check(_) | NewRule::ForeignKey(_));
     Ok(Some(NewConstraint {
         name,
@@ -99,7 +117,7 @@ pub(crate) fn column_constraint(
 ) -> Result<Option<NewConstraint>, Error> {
     let name = input.after("CONSTRAINT", constraint_name)?;
     let columns = || vec![column.to_owned()];
-    let rule = if input.eat("PRIMARY KEY") {
+    let mut rule = if input.eat("PRIMARY KEY") {
         NewRule::PrimaryKey(columns())
     } else if input.eat("UNIQUE") {
         null_treatment(input)?;
@@ -118,7 +136,7 @@ pub(crate) fn column_constraint(
     } else {
         return Ok(None);
     };
-    timing(input)?;
+    timing(input, &mut rule)?;
     Ok(Some(NewConstraint {
         name,
         rule,
@@ -126,20 +144,56 @@ pub(crate) fn column_constraint(
     }))
 }
 
-/// Parses `DROP CONSTRAINT …` or `VALIDATE CONSTRAINT …` in ALTER TABLE, if one comes next.
+/// Parses `DROP CONSTRAINT`, `VALIDATE CONSTRAINT` or `ADD … USING INDEX` in ALTER TABLE, if one comes next.
 pub(crate) fn change(input: &mut TokenReader<'_>) -> Result<Option<ConstraintChange>, Error> {
+    let is_using_index = |at| {
+        input.word(at).as_deref() == Some("USING") && input.word(at + 1).as_deref() == Some("INDEX")
+    };
+    let uses_index = input.is("ADD") && (2..=5).any(is_using_index);
     if input.eat("DROP CONSTRAINT") {
         let if_exists = input.if_exists();
         let name = constraint_name(input)?;
-        // Both mean the same, because no object can depend on a constraint that can be dropped.
-        let _ = input.eat("CASCADE") || input.eat("RESTRICT");
-        Ok(Some(ConstraintChange::Drop { name, if_exists }))
+        let cascades = !input.eat("RESTRICT") && input.eat("CASCADE");
+        Ok(Some(ConstraintChange::Drop {
+            name,
+            if_exists,
+            cascades,
+        }))
+    } else if uses_index {
+        add_using_index(input).map(Some)
     } else if input.eat("VALIDATE CONSTRAINT") {
         let name = constraint_name(input)?;
         Ok(Some(ConstraintChange::Validate { name }))
     } else {
         Ok(None)
     }
+}
+
+fn add_using_index(input: &mut TokenReader<'_>) -> Result<ConstraintChange, Error> {
+    input.expect("ADD")?;
+    let name = input.after("CONSTRAINT", constraint_name)?;
+    let is_primary_key = input.eat("PRIMARY KEY");
+    input.expect(if is_primary_key {
+        "USING INDEX"
+    } else {
+        "UNIQUE USING INDEX"
+    })?;
+    let index = input.truncated_name("the name of an index")?;
+    Ok(ConstraintChange::AddUsingIndex {
+        name,
+        index,
+        is_primary_key,
+    })
+}
+
+/// Parses the rest of `RENAME CONSTRAINT`.
+pub(crate) fn rename(input: &mut TokenReader<'_>) -> Result<ConstraintChange, Error> {
+    let from = constraint_name(input)?;
+    input.expect("TO")?;
+    Ok(ConstraintChange::Rename {
+        from,
+        to: constraint_name(input)?,
+    })
 }
 
 /// Returns whether a table constraint comes next. A column may be named after one of its keywords, but is then followed
@@ -205,6 +259,7 @@ fn references(input: &mut TokenReader<'_>, columns: Vec<String>) -> Result<NewRu
         parent,
         parent_columns,
         on_delete: on_delete.unwrap_or(NewAction::NoAction),
+        deferral: None,
         on_update: match on_update {
             None | Some(NewAction::NoAction) => None,
             Some(NewAction::Restrict) => Some(OnDelete::Restrict),
@@ -233,15 +288,23 @@ fn action(input: &mut TokenReader<'_>) -> Result<NewAction, Error> {
     }
 }
 
-/// Parses the clauses that say when a constraint is checked. Only the defaults are supported.
-fn timing(input: &mut TokenReader<'_>) -> Result<(), Error> {
-    input.eat("NOT DEFERRABLE");
-    input.eat("INITIALLY IMMEDIATE");
-    if input.is("DEFERRABLE") || input.is("INITIALLY DEFERRED") {
-        return Err(Error::unsupported_with_hint(
-            "DEFERRABLE",
-            "send BEGIN … COMMIT as one request, which checks unique values and foreign keys at its end",
-        ));
+/// Parses the clauses that say when a constraint is checked.
+fn timing(input: &mut TokenReader<'_>, rule: &mut NewRule) -> Result<(), Error> {
+    let is_deferrable = !input.eat("NOT DEFERRABLE") && input.eat("DEFERRABLE");
+    let deferral = if !input.eat("INITIALLY IMMEDIATE") && input.eat("INITIALLY DEFERRED") {
+        Some(Deferral::InitiallyDeferred)
+    } else {
+        is_deferrable.then_some(Deferral::InitiallyImmediate)
+    };
+    match rule {
+        NewRule::ForeignKey(key) => key.deferral = deferral,
+        _ if deferral.is_none() => {}
+        _ => {
+            return Err(Error::unsupported_with_hint(
+                "DEFERRABLE on another constraint than a foreign key",
+                "send BEGIN … COMMIT as one request, which checks unique values at its end",
+            ));
+        }
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{canonical, check_round_trip, option_list};
 use crate::error::Error;
+use crate::statement::Statement;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::{TokenReader, fold};
 
@@ -39,6 +40,11 @@ pub enum IndexStatement {
     },
     Reindex {
         index: TableRef,
+    },
+    Rename {
+        index: TableRef,
+        if_exists: IfExists,
+        to: String,
     },
     Show {
         table: Option<TableRef>,
@@ -338,4 +344,16 @@ fn reject_clauses(input: &TokenReader<'_>, clauses: &[&str]) -> Result<(), Error
         .map_or(Ok(()), |words| {
             Err(Error::unsupported(format!("{words} in CREATE INDEX")))
         })
+}
+
+/// Parses the rest of `ALTER INDEX`.
+pub(crate) fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let (if_exists, index) = (input.if_exists(), input.table("the name of an index")?);
+    input.expect("RENAME TO")?;
+    let to = input.truncated_name("the new name of the index")?;
+    Ok(Statement::Index(IndexStatement::Rename {
+        index,
+        if_exists,
+        to,
+    }))
 }

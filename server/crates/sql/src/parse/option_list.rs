@@ -211,6 +211,7 @@ fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<b
             let expected = |_| invalid_value(name, "expected 'DELETE' or 'SET NULL'");
             options.on_purge = Some(value.parsed(name).map_err(expected)?);
         }
+        "OWNER_CHECK" => options.owner_check = Some(value.parsed(name)?),
         "ACCESS_LEVEL" => options.access_level = Some(value.parsed(name)?),
         "WRITE_LEVEL" => options.write_level = Some(value.parsed(name)?),
         "FLUSH_POLICY" => options.flush_policy = Some(value.parsed(name)?),

@@ -1,23 +1,17 @@
 //! Parses the statements that manage policies, and GRANT and REVOKE for the UPDATE privilege.
 
-mod condition;
-mod row_filter;
-mod subquery;
-mod terms;
-
 use kalam_model::{PolicyCommand, PrivilegeChange};
 use sqlparser::ast;
+use sqlparser::ast::Expr;
 use sqlparser::tokenizer::{Span, Token};
-
-pub use condition::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
-pub use row_filter::not_allowed;
-pub use subquery::is_scan;
+use std::ops::ControlFlow;
 
 use super::routine::is_user_role;
 use crate::error::Error;
 use crate::query_allowlist::check_expr;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::{TokenReader, fold};
+use crate::walk;
 
 /// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
@@ -298,4 +292,30 @@ fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<ast::Expr>,
     input.expect_token(&Token::RParen)?;
     check_expr(&mut condition)?;
     Ok(Some(condition))
+}
+
+/// Replaces each `auth.email()` in a row filter with the caller's verified address.
+#[must_use]
+pub fn with_email(mut filter: Expr, email: Option<&str>) -> Expr {
+    let _: ControlFlow<()> = walk::expressions_mut(&mut filter, |expr| {
+        if is_email(expr) {
+            let value = Expr::value(email.map_or(ast::Value::Null, |email| {
+                ast::Value::SingleQuotedString(email.to_owned())
+            }));
+            *expr = Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr: Box::new(value),
+                data_type: ast::DataType::Text,
+                array: false,
+                format: None,
+            };
+        }
+        ControlFlow::Continue(())
+    });
+    filter
+}
+
+#[must_use]
+pub fn is_email(expr: &Expr) -> bool {
+    matches!(expr, Expr::Function(call) if call.to_string().replace('"', "").eq_ignore_ascii_case("auth.email()"))
 }

@@ -9,7 +9,7 @@ use kalam_model::{PrivilegeChange, Role};
 use sqlparser::ast::DataType;
 use sqlparser::tokenizer::Token;
 
-pub use definition::{CreateRoutine, WrittenReturn};
+pub use definition::{CreateRoutine, RoutineChange, WrittenReturn};
 pub use trigger::CreateTrigger;
 
 use crate::enum_names::written_name;
@@ -23,6 +23,7 @@ use crate::{element_type, is_unsized_vector};
 #[derive(Clone, Debug, PartialEq)]
 pub enum RoutineStatement {
     Create(CreateRoutine),
+    Alter(RoutineList, RoutineChange),
     Drop {
         routines: RoutineList,
         if_exists: IfExists,
@@ -56,6 +57,8 @@ impl RoutineStatement {
         match self {
             Self::Create(new) if new.kind == RoutineKind::Function => "CREATE FUNCTION",
             Self::Create(_) => "CREATE PROCEDURE",
+            Self::Alter(routines, _) if routines.kind == RoutineKind::Function => "ALTER FUNCTION",
+            Self::Alter(..) => "ALTER PROCEDURE",
             Self::Drop { routines, .. } if routines.kind == RoutineKind::Function => {
                 "DROP FUNCTION"
             }
@@ -111,6 +114,21 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<RoutineSta
         return rest(input, start, kind).map(Some);
     }
     Ok(None)
+}
+
+/// Parses the rest of `ALTER FUNCTION` or `ALTER PROCEDURE`.
+pub(crate) fn alter(
+    input: &mut TokenReader<'_>,
+    kind: RoutineKind,
+) -> Result<RoutineStatement, Error> {
+    let signatures = vec![signature(input)?];
+    if input.is_at_end() {
+        return Err(input.expected("a clause such as SECURITY DEFINER"));
+    }
+    Ok(RoutineStatement::Alter(
+        RoutineList { kind, signatures },
+        definition::change(input)?,
+    ))
 }
 
 /// Parses the type of an argument or a result.

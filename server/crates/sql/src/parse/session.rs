@@ -29,6 +29,7 @@ pub enum SessionStatement {
     CloseAll,
     /// A statement with which connection pools reset state that KalamDB does not have, such as `UNLISTEN *`.
     NothingToReset,
+    SetConstraints,
     Copy(Box<CopyStatement>),
 }
 
@@ -52,6 +53,14 @@ pub fn parse(text: &str) -> Result<Option<SessionStatement>, Error> {
             values: Vec::new(),
             is_local: false,
         }
+    } else if input.eat("SET CONSTRAINTS") {
+        if !input.eat("ALL") {
+            input.comma_separated(|input| input.table("the name of a constraint"))?;
+        }
+        if !input.eat("DEFERRED") {
+            input.expect("IMMEDIATE")?;
+        }
+        S::SetConstraints
     } else if input.eat("SET") {
         set(input)?
     } else if input.eat("RESET ALL") {

@@ -19,12 +19,13 @@ pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Erro
     let user = input.user()?;
     input.eat("WITH");
     let authentication = authentication(input)?;
-    let (mut role, mut email, mut impersonation) = (None, None, None);
+    let (mut role, mut email, mut impersonation, mut is_email_verified) = (None, None, None, false);
     loop {
         if role.is_none() && input.eat("ROLE") {
             role = Some(read_role(input)?);
         } else if email.is_none() && input.eat("EMAIL") {
             email = Some(read_email(input)?);
+            is_email_verified = input.eat("VERIFIED");
         } else if impersonation.is_none()
             && let Some(setting) = read_impersonation(input)
         {
@@ -40,12 +41,15 @@ pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Erro
         authentication,
         role,
         email,
+        is_email_verified,
         impersonation,
     }))
 }
 
 fn authentication(input: &mut TokenReader<'_>) -> Result<NewAuthentication, Error> {
-    if input.eat("PASSWORD") {
+    if input.eat("PASSWORD HASH") {
+        Ok(NewAuthentication::PasswordHash(input.string("a hash")?))
+    } else if input.eat("PASSWORD") {
         Ok(NewAuthentication::Password(input.string("a password")?))
     } else if input.eat("OAUTH") {
         if !matches!(input.token(), Token::SingleQuotedString(_)) {

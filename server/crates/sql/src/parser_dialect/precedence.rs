@@ -23,6 +23,7 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
         T::Caret => POWER,
         T::CustomBinaryOperator(_)
         | T::AtArrow
+        | T::AtAt
         | T::ArrowAt
         | T::Overlap
         | T::Question

@@ -1,4 +1,4 @@
-//! Rewrites array syntax into the forms that the planner knows, before the allow-list checks a query.
+//! Rewrites array and text search syntax into the forms that the planner knows, before the allow-list checks a query.
 
 use std::ops::ControlFlow;
 
@@ -11,6 +11,7 @@ use sqlparser::ast::{
 };
 
 use super::{deparsed, finish, flow, single_part};
+use super::{subqueries, text_search};
 use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::scalar_functions::plain_argument;
@@ -39,7 +40,7 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Error> {
         call_to_unnest(factor);
-        flow(number_elements(factor))
+        flow(number_elements(factor).and_then(|()| subqueries::call_in_from(factor)))
     }
 
     fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<Error> {
@@ -49,9 +50,13 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         deparsed::restore(expr);
+        text_search::rewrite(expr);
         normalize_subscripts(expr);
         cast_numeric_elements(expr);
-        flow(self.array_literal_to_list(expr))
+        flow(
+            self.array_literal_to_list(expr)
+                .and_then(|()| subqueries::array_of_query(expr)),
+        )
     }
 }
 

@@ -148,7 +148,11 @@ impl Statement {
             | Self::CreateView(_)
             | Self::DropView(_)
             | Self::Extension(_)
-            | Self::Index(IndexStatement::Create(_) | IndexStatement::Reindex { .. })
+            | Self::Index(
+                IndexStatement::Create(_)
+                | IndexStatement::Reindex { .. }
+                | IndexStatement::Rename { .. },
+            )
             | Self::Index(IndexStatement::Drop { .. } | IndexStatement::DropVector { .. })
             | Self::Policy(PolicyStatement::Create(_) | PolicyStatement::Alter(_))
             | Self::Policy(PolicyStatement::Drop { .. } | PolicyStatement::UpdatePrivilege(_))

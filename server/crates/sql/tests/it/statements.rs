@@ -365,6 +365,7 @@ fn transactions() {
 fn users() {
     let create = |authentication, role, email: Option<&str>| {
         Statement::CreateUser(CreateUser {
+            is_email_verified: false,
             user: "al ice".to_owned(),
             if_exists: IfExists::Fail,
             authentication,

@@ -285,6 +285,7 @@ fn alter_table() {
         (
             "DROP COLUMN c",
             AlterTable::DropColumn {
+                cascades: false,
                 name: name(),
                 if_exists: IfExists::Fail,
             },
@@ -292,6 +293,7 @@ fn alter_table() {
         (
             "DROP COLUMN IF EXISTS C",
             AlterTable::DropColumn {
+                cascades: false,
                 name: name(),
                 if_exists: IfExists::Ignore,
             },
@@ -299,6 +301,8 @@ fn alter_table() {
         (
             "MODIFY COLUMN c BIGINT",
             AlterTable::ModifyColumn {
+                using: None,
+                may_rewrite: false,
                 name: name(),
                 new_type: DataType::BigInt.into(),
                 nullable: None,
@@ -307,6 +311,8 @@ fn alter_table() {
         (
             "MODIFY COLUMN c VARCHAR(9) NOT NULL",
             AlterTable::ModifyColumn {
+                using: None,
+                may_rewrite: false,
                 name: name(),
                 new_type: kalam_model::ColumnType {
                     max_chars: Some(9),
@@ -318,6 +324,8 @@ fn alter_table() {
         (
             "MODIFY COLUMN c TEXT NULL",
             AlterTable::ModifyColumn {
+                using: None,
+                may_rewrite: false,
                 name: name(),
                 new_type: DataType::Text.into(),
                 nullable: Some(true),

@@ -101,7 +101,11 @@ impl Applier {
             .into());
         }
         check_rows_stay_readable(&table, &[])?;
-        if !self.catalog.has_enums_of(&table) {
+        let is_unavailable = |old| {
+            self.catalog.table_by_number(old).is_none() || self.catalog.is_being_rewritten(old)
+        };
+        if !self.catalog.has_enums_of(&table) || table.options.replaces.is_some_and(is_unavailable)
+        {
             return Err(Rejection::Stale.into());
         }
         let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
@@ -117,10 +121,11 @@ impl Applier {
             if table.kind == TableKind::Stream || !index.fits(&table) {
                 return Err(Rejection::Malformed { table: number }.into());
             }
-            if self
-                .catalog
-                .index(&table.id.namespace, &index.name)
-                .is_some()
+            if table.options.replaces.is_none()
+                && self
+                    .catalog
+                    .index(&table.id.namespace, &index.name)
+                    .is_some()
             {
                 return Err(Rejection::Stale.into());
             }
@@ -171,6 +176,9 @@ impl Applier {
         if table.policies.is_some() {
             batch.use_format(4)?;
         }
+        if self.catalog.needs_format_21(table) {
+            batch.use_format(21)?;
+        }
         store_table(batch, table)
     }
 
@@ -186,9 +194,7 @@ impl Applier {
         self.catalog
             .check_routine_dependencies(|table| table == id, |_| false)?;
         system_records::TABLES.delete(batch, id);
-        system_records::TABLE_HISTORY.delete_under(batch, &number)?;
-        system_records::INDEXES.delete_under(batch, &number)?;
-        system_records::SERIAL_COUNTERS.delete_under(batch, &number)?;
+        delete_numbered_records(batch, number)?;
         self.drop_connectors(batch, |def| {
             def.kind == ConnectorKind::KafkaSource { table: number }
         })?;
@@ -318,8 +324,22 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     if kalam_sql::table_needs_level_17(table) {
         batch.use_format(20)?;
     }
+    if table.needs_format_21() || kalam_sql::table_needs_level_18(table) {
+        batch.use_format(21)?;
+    }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
+    Ok(())
+}
+
+/// Deletes the records of a table that are stored under its number.
+pub(super) fn delete_numbered_records(
+    batch: &mut Batch,
+    number: TableNumber,
+) -> Result<(), ApplyError> {
+    system_records::TABLE_HISTORY.delete_under(batch, &number)?;
+    system_records::INDEXES.delete_under(batch, &number)?;
+    system_records::SERIAL_COUNTERS.delete_under(batch, &number)?;
     Ok(())
 }
 

@@ -96,6 +96,14 @@ fn follow_ups_of(batch: &Batch, command: &Command) -> Result<Vec<Command>, Error
             let tables = change.tables.iter().cloned();
             tables.map(|table| Command::PutSchema { table }).collect()
         }
+        Command::Meta(MetaCommand::ReplaceTable(change)) => {
+            // A user group applies these one at a time. Its writes to the new table must find the foreign keys redirected.
+            let tables = change.dependents.iter().chain([&change.table]).cloned();
+            let schemas = tables.map(|table| Command::PutSchema { table });
+            schemas
+                .chain([Command::DropTable { table: change.old }])
+                .collect()
+        }
         _ => Vec::new(),
     })
 }

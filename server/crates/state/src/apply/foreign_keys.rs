@@ -106,6 +106,13 @@ impl ReferenceChecks {
         Ok(())
     }
 
+    /// Forgets the references of DEFERRABLE foreign keys. As in PostgreSQL, ON DELETE RESTRICT is never deferred.
+    pub fn skip_deferrable(&mut self) {
+        self.referenced.retain(|keys| !keys.link.is_deferrable);
+        self.restricted
+            .retain(|keys| !keys.link.is_deferrable || keys.link.on_delete == OnDelete::Restrict);
+    }
+
     /// Returns the next write that cascades to late children, or `None` if there are no more. Call it after the last
     /// mutation, and collect and apply the write like any other.
     pub fn next_cascade(&mut self, reader: &impl Reader) -> Result<Option<TableWrite>, ApplyError> {

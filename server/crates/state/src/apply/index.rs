@@ -98,6 +98,39 @@ impl Applier {
         self.publish_indexes(batch, table)
     }
 
+    pub(super) fn alter_index(
+        &mut self,
+        batch: &mut Batch,
+        key: (TableNumber, IndexNumber),
+        name: String,
+        origin: IndexOrigin,
+    ) -> Result<ApplyResult, ApplyError> {
+        let table = self
+            .catalog
+            .table_by_number(key.0)
+            .ok_or(Rejection::Stale)?;
+        let ready = system_records::INDEXES
+            .get(batch, &key)?
+            .filter(|def| def.state == IndexState::Ready);
+        let def = ready
+            .filter(|_| !self.catalog.is_being_rewritten(key.0))
+            .ok_or(Rejection::Stale)?;
+        if name != def.name && self.catalog.index(&table.def.id.namespace, &name).is_some() {
+            return Err(Rejection::Exists { name }.into());
+        }
+        batch.use_format(8)?;
+        system_records::INDEXES.put(
+            batch,
+            &key,
+            &IndexDef {
+                name,
+                origin,
+                ..def
+            },
+        );
+        self.publish_indexes(batch, key.0)
+    }
+
     pub(super) fn drop_index(
         &mut self,
         batch: &mut Batch,

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kalam_model::user_column;
 use kalam_model::{
     Change, ChangeKind, ColumnId, LookupKey, MemberLookup, MemberQuery, Policy, Row, SeqId,
     TableNumber, UserId, Value,
@@ -115,15 +116,15 @@ impl MembershipChange {
         let of_row = |row: &Row| {
             let mut found = Self::for_all_users(table.number, change.seq);
             match (query.lookup, value_in(row, query.lookup_column)?) {
-                (MemberLookup::CurrentUser, Value::Text(name)) => {
+                (MemberLookup::CurrentUser, name) => {
                     let selected = query.selected.first();
                     found.member = Some(AffectedMembership {
-                        user: UserId::new(name)?,
+                        user: user_column::user_of(&name)?,
                         query: Arc::clone(query),
                         value: selected.map_or(Some(Value::Null), |id| value_in(row, *id))?,
                     });
                 }
-                (MemberLookup::CurrentUser, _) => return None,
+
                 (MemberLookup::Nested, value) => {
                     found.nested = Some(NestedChange {
                         query: Arc::clone(query),

@@ -27,6 +27,13 @@ impl Applier {
             M::ChangeDefinitions(change) => self.change_definitions(batch, &change),
             M::DropTable { id, number } => self.drop_table(batch, &id, number),
             M::RenameTable { table, views } => self.rename_table(batch, table, views),
+            M::ReplaceTable(change) => self.replace_table(batch, &change),
+            M::AlterIndex {
+                table,
+                index,
+                name,
+                origin,
+            } => self.alter_index(batch, (table, index), name, origin),
             M::ReserveSerials {
                 table,
                 column,

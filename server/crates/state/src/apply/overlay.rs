@@ -37,6 +37,8 @@ pub struct Overlay {
 pub enum ConstraintChecks {
     /// After each statement, and again at the commit.
     Immediate,
+    /// Like `Immediate`, except for DEFERRABLE foreign keys.
+    AsDeclared,
     /// Only at the commit.
     Deferred,
 }
@@ -104,10 +106,13 @@ fn write_statement(
 ) -> Result<SeqId, ApplyError> {
     let (mut next, mut references) = (first, ReferenceChecks::new(first));
     for write in writes {
-        if checks == ConstraintChecks::Immediate {
+        if checks != ConstraintChecks::Deferred {
             references.collect(catalog.foreign_keys(), &*batch, write, next)?;
         }
         next = write_slice(batch, catalog, write, (first, next), checks, postings)?;
+    }
+    if checks == ConstraintChecks::AsDeclared {
+        references.skip_deferrable();
     }
     references.verify(&*batch)?;
     Ok(next)
@@ -147,7 +152,7 @@ fn write_slice(
     if target.is_truncated {
         cold_tier::take_segments(batch, &slice, SeqRange::ALL)?;
     }
-    if checks == ConstraintChecks::Immediate {
+    if checks != ConstraintChecks::Deferred {
         target.indexes.check(batch)?;
     }
     Ok(next)

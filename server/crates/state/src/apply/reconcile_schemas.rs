@@ -11,7 +11,7 @@ use super::Applier;
 use crate::catalog::Catalog;
 use crate::error::Error;
 
-/// Applies the missing commands. On the first start, this also creates the default namespace.
+/// Applies the missing commands, and drops the staging tables of interrupted rewrites. On the first start, this also creates the default namespace.
 pub fn reconcile_schemas(applier: &mut Applier, store: &Store) -> Result<(), Error> {
     let mut batch = store.batch();
     for command in missing_commands(applier) {
@@ -20,6 +20,15 @@ pub fn reconcile_schemas(applier: &mut Applier, store: &Store) -> Result<(), Err
                 rejection,
             ))));
         }
+    }
+    for staging in applier.catalog().staging_tables() {
+        let (id, number) = (staging.def.id.clone(), staging.def.number);
+        // If an administrator has made another object depend on the table, the server must still start.
+        let dropping = applier.apply_with_follow_up(
+            &mut batch,
+            Command::Meta(MetaCommand::DropTable { id, number }),
+        );
+        dropping.map_err(|failure| failure.error)?;
     }
     applier.finish(&mut batch);
     if !batch.is_empty() {

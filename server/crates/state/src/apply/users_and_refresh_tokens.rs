@@ -156,6 +156,9 @@ impl Applier {
         if user.default_table_type.is_some() {
             batch.use_format(17)?;
         }
+        if user.authentication.is_imported() {
+            batch.use_format(21)?;
+        }
         if user.quota.is_some() {
             batch.use_format(7)?;
         }

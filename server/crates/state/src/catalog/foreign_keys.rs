@@ -15,6 +15,7 @@ pub struct ForeignKeyLink {
     pub child: Arc<Layouts>,
     pub parent: Arc<Layouts>,
     pub on_delete: OnDelete,
+    pub is_deferrable: bool,
     pub to_parent: ParentLookup,
     pub to_children: ChildLookup,
 }
@@ -62,6 +63,7 @@ impl ForeignKeys {
                         child: Arc::clone(child),
                         parent: Arc::clone(parent),
                         on_delete: key.on_delete.clone(),
+                        is_deferrable: key.deferral.is_some(),
                         to_parent,
                         to_children,
                     });

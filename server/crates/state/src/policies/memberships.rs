@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kalam_model::user_column;
 use kalam_model::{
     AllowedValues, DataType, LookupKey, MemberLookup, MemberOperator, MemberQuery, Membership,
     PolicyRule, Restriction, Row, Scope, SeqRange, Timestamp, Value, ValueSet,
@@ -106,12 +107,15 @@ impl Subquery<'_> {
         usage: Usage,
     ) -> Result<Members, Error> {
         let query = &self.check.query;
-        let user = Value::Text(permissions.caller.user.as_str().to_owned());
+        let user = user_column::value_of(
+            &permissions.caller.user,
+            self.table.def.columns[self.lookup_column].data_type,
+        );
         let keys = (usage == Usage::Statement && is_list(self.check))
-            .then(|| MembershipKeys::new(&self.table.def, query, &user))
+            .then(|| MembershipKeys::new(&self.table.def, query, user.as_ref()?))
             .flatten();
         let values = match query.lookup {
-            MemberLookup::CurrentUser => Some(ValueSet::new(vec![user])),
+            MemberLookup::CurrentUser => Some(ValueSet::new(Vec::from_iter(user))),
             MemberLookup::Nested => PolicyRule::listed_values(rules, self.lookup_column),
         };
         let reader = self.reader(permissions);

@@ -16,6 +16,8 @@ use crate::catalog::Catalog;
 /// A builder for the rules of one user in one snapshot.
 pub(super) struct RuleBuilder<'a> {
     pub user: &'a UserId,
+    /// The user's verified address, if a condition needs it.
+    pub email: Option<&'a str>,
     /// The time of the statement, or `None` for reads, whose policies cannot use it.
     pub now: Option<Timestamp>,
     pub snapshot: &'a Snapshot,
@@ -185,6 +187,13 @@ impl RuleBuilder<'_> {
     fn row_filter(&self, target: Target<'_>, filter: &RowFilter) -> Option<PolicyRule> {
         let (Target { table, on_error }, mut rule) = (target, PolicyRule::default());
         let bound = kalam_sql::parse_expr(&filter.sql)
+            .map(|expr| {
+                if filter.uses_email {
+                    kalam_sql::parse::policy::with_email(expr, self.email)
+                } else {
+                    expr
+                }
+            })
             .and_then(|expr| Predicate::bind_policy(&expr, table, None, self.user, self.now));
         let Ok(predicate) = bound else {
             return on_error.then_some(rule);

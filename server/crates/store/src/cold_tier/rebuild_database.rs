@@ -311,6 +311,9 @@ impl Recovery<'_> {
             if def.has_file_column() {
                 batch.use_format(11)?;
             }
+            if def.needs_format_21() {
+                batch.use_format(21)?;
+            }
             if def.has_char_column() {
                 batch.use_format(18)?;
             }

@@ -20,6 +20,7 @@ model        | link-core search |
 functions    | link-core search model | sqlparser
 sql          | link-core search model functions | sqlparser
 plain-query  | link-core search model functions sql | sqlparser
+policy       | link-core model functions sql | sqlparser
 segment      | model | arrow futures object_store parquet reqwest tokio
 range-cache  | |
 wal          | |
@@ -35,7 +36,7 @@ dialect      | link-core search model sql store | arrow datafusion futures
 planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio
 routines     | link-core model functions sql engine planner |
 query        | link-core search model sql plain-query store engine backup dialect planner routines | arrow futures sqlparser tokio
-executor     | link-core model sql segment store engine connectors backup dialect planner routines query | arrow futures tokio
+executor     | link-core model sql policy segment store engine connectors backup dialect planner routines query | arrow futures tokio
 serving      | link-core model segment store engine raft backup executor | axum futures reqwest tokio
 postgres     | link-core model sql engine executor serving | futures sqlparser tokio
 server       | link-core model segment store engine raft connectors backup executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http

@@ -1,21 +1,21 @@
 //! ALTER TABLE. Each change creates a new schema version, and stored rows keep the version that they were written with.
 
 mod backfill;
+mod change_type;
 mod not_null;
 mod several;
 
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::Value;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, ColumnType, SerialCounter, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
-use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
 
 use self::not_null::NullCheck;
@@ -25,7 +25,7 @@ use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
     column_definition, constraints, definition_change, rename_table, require_permission, sequences,
-    show_tables, tables, triggers,
+    tables, triggers,
 };
 
 /// The maximum number of attempts when the table is altered concurrently.
@@ -59,7 +59,7 @@ pub(crate) async fn run(
             _ => alter(env, reference, &table, change).await,
         }
     });
-    let outcome = if may_take_several_commands(change) {
+    let outcome = if may_take_several_commands(change) || rewrites(env, &table, change)? {
         let outcome = env.audited_steps("ALTER_TABLE", &target, altering).await?;
         if matches!(outcome, Outcome::Altered(_)) {
             env.audit("ALTER_TABLE", &target, "success").await?;
@@ -98,6 +98,7 @@ fn may_take_several_commands(change: &AlterTable) -> bool {
         }
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
+        AlterTable::DropColumn { cascades, .. } => *cascades,
         AlterTable::Constraint(_) | AlterTable::Several(_) => true,
         AlterTable::SetOptions(options) => options.owner_column.is_some(),
         _ => false,
@@ -122,6 +123,29 @@ async fn alter(
             } else {
                 apply(env, reference, change).await?
             }
+        }
+        AlterTable::ModifyColumn {
+            name,
+            new_type,
+            using,
+            ..
+        } if rewrites(env, table, change)? => {
+            let rewriting =
+                change_type::rewrite(env, table, name, new_type.clone(), using.as_ref());
+            Outcome::Altered(Box::pin(rewriting).await?)
+        }
+        AlterTable::DropColumn {
+            name,
+            cascades: true,
+            ..
+        } if let Some(at) = table.def.column_index(name) => {
+            Box::pin(constraints::release_column(
+                env,
+                table,
+                table.def.columns[at].id,
+            ))
+            .await?;
+            apply(env, reference, change).await?
         }
         AlterTable::AdvanceSerial { name, used } => {
             let (engine, column) = (&env.state.engine, serial_column(table, name, *used)?);
@@ -235,7 +259,9 @@ fn plan_change(
             }
             add_column(env, &mut def, column)?
         }
-        AlterTable::DropColumn { name, if_exists } => {
+        AlterTable::DropColumn {
+            name, if_exists, ..
+        } => {
             if def.column_index(name).is_none() && *if_exists == IfExists::Ignore {
                 return Ok(PlannedChange::Nothing(format!("Column '{name}' not found")));
             }
@@ -246,8 +272,9 @@ fn plan_change(
             name,
             new_type,
             nullable,
+            ..
         } => {
-            modify_column(env, table, &mut def, name, new_type.clone())?;
+            change_type::widen(env, table, &mut def, name, new_type)?;
             match nullable {
                 Some(nullable) => set_nullable(table, &mut def, name, *nullable)?,
                 None => None,
@@ -313,14 +340,33 @@ fn plan_change(
             ));
         }
     };
-    owner_column::check(&def)?;
-    sequences::follow_column_changes(&mut def);
-    constraints::follow_column_changes(table, &mut def)?;
-    triggers::follow_column_changes(&table.def, &mut def)?;
+    follow_column_changes(table, &mut def)?;
     Ok(PlannedChange::Changed {
         def: Box::new(def),
         check,
     })
+}
+
+/// Adapts the other parts of `def`, the next version of `table`, to its columns.
+fn follow_column_changes(table: &Table, def: &mut TableDef) -> Result<(), Error> {
+    owner_column::check(def)?;
+    sequences::follow_column_changes(def);
+    constraints::follow_column_changes(table, def)?;
+    triggers::follow_column_changes(&table.def, def)
+}
+
+/// Returns whether the change is one of type that needs a rewrite.
+fn rewrites(env: &StatementEnv<'_>, table: &Table, change: &AlterTable) -> Result<bool, Error> {
+    match change {
+        AlterTable::ModifyColumn {
+            name,
+            new_type,
+            using,
+            may_rewrite: true,
+            ..
+        } => change_type::needs_rewrite(env, table, name, new_type, using.as_ref()),
+        _ => Ok(false),
+    }
 }
 
 /// Returns whether the table has the column, but an earlier ADD COLUMN has not finished making it NOT NULL.
@@ -399,52 +445,6 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
     def.options.pending_not_null.remove(&dropped.id);
     def.options.serial_restarts.remove(&dropped.id);
     Ok(())
-}
-
-fn modify_column(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    def: &mut TableDef,
-    name: &str,
-    mut new_type: ColumnType,
-) -> Result<(), Error> {
-    column_definition::resolve_declared(env, &mut new_type.declared)?;
-    let data_type = new_type.data_type;
-    let index = dml_plan::column(name, table)?;
-    let is_key = def.is_key(def.columns[index].id);
-    let column = &mut def.columns[index];
-    // The stored values are not rewritten, so they must stay equal to the strings that they were written as.
-    if let Some(own) = &mut new_type.declared
-        && !column
-            .declared
-            .as_ref()
-            .is_some_and(kalam_model::DeclaredType::has_char)
-    {
-        own.keep_trailing_spaces();
-    }
-    // Another sort order would change the meaning of constraints and policies.
-    let is_allowed = new_type.allows_values_of(&column.column_type())
-        && (column.enum_type().is_none() || column.declared == new_type.declared);
-    // Stored keys and index entries contain the key's values, whose encoding depends on the type but not on the length.
-    if is_key && (column.data_type != data_type || !is_allowed) {
-        return Err(kalam_sql::Error::Invalid {
-            message: format!("column '{name}' of the primary key cannot be changed"),
-            hint: Some(KEY_CHANGE_HINT),
-        }
-        .into());
-    }
-    if !kalam_store::widens(column.data_type, data_type) || !is_allowed {
-        return Err(Error::TypeChange {
-            column: name.to_owned(),
-            from: show_tables::shown_type(column),
-            to: new_type.to_string(),
-        });
-    }
-    column.data_type = data_type;
-    column.max_chars = new_type.max_chars;
-    column.declared = new_type.declared;
-    column.initial = coerce(std::mem::replace(&mut column.initial, Value::Null), column)?;
-    column_definition::default_value(env, column).map(drop)
 }
 
 fn set_nullable(

@@ -146,6 +146,10 @@ pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Resul
         other => Error::definition(&column.name, format!("invalid default: {other}")),
     };
     match kalam_sql::compile_default(column).map_err(invalid)? {
+        // The default is meant for users whose names are UUIDs, which the administrator's need not be.
+        Some(default) if default.reads_user() && column.data_type == DataType::Uuid => {
+            Ok(Value::Null)
+        }
         Some(default) => default
             .assign(&RowValues::NONE, &env.eval(), column)
             .map_err(invalid),

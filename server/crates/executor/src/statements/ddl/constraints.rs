@@ -3,7 +3,7 @@
 //! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
 //! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
 //! `new_column` adds the constraints of ADD COLUMN, and `owner_column` defines the column that names a row's owner.
-//! `primary_key` replaces a hidden key.
+//! `primary_key` adds and drops a primary key, and `rename` gives a constraint or its index another name.
 
 mod add;
 mod column_changes;
@@ -14,6 +14,7 @@ mod new_column;
 pub(super) mod owner_column;
 mod primary_key;
 mod remove;
+mod rename;
 
 use std::sync::Arc;
 
@@ -27,10 +28,11 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
 
+pub(super) use self::add::replace_foreign_key_index;
 pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
 use self::names::Names;
 pub(super) use self::new_column::add_to_column;
-pub(super) use self::remove::{check_unreferenced, drop_from_copy, release_tables};
+pub(super) use self::remove::{check_unreferenced, drop_from_copy, release_column, release_tables};
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;
@@ -52,7 +54,7 @@ pub(super) async fn create_table(
     Ok(engine.create_table(def, indexes).await?)
 }
 
-/// Runs ADD, DROP or VALIDATE CONSTRAINT.
+/// Runs ADD, DROP, RENAME or VALIDATE CONSTRAINT.
 pub(super) async fn alter(
     env: &StatementEnv<'_>,
     reference: &TableRef,
@@ -61,8 +63,37 @@ pub(super) async fn alter(
     match change {
         ConstraintChange::Add(new) => drop(add::add(env, reference, new).await?),
         ConstraintChange::Validate { name } => add::validate(env, reference, name).await?,
-        ConstraintChange::Drop { name, if_exists } => {
-            match (remove::by_name(env, reference, name).await?, if_exists) {
+        ConstraintChange::Rename { from, to } => {
+            rename::constraint(env, reference, from, to).await?
+        }
+        ConstraintChange::AddUsingIndex {
+            name,
+            index,
+            is_primary_key,
+        } => {
+            let (name, columns) =
+                rename::index_to_constraint(env, reference, index, name.as_deref()).await?;
+            if *is_primary_key {
+                add::add(
+                    env,
+                    reference,
+                    &NewConstraint {
+                        name: Some(name),
+                        rule: NewRule::PrimaryKey(columns),
+                        is_not_valid: false,
+                    },
+                )
+                .await?;
+            }
+        }
+        ConstraintChange::Drop {
+            name,
+            if_exists,
+            cascades,
+        } => {
+            let is_dropped = remove::by_name(env, reference, name).await?
+                || primary_key::drop_named(env, reference, name, *cascades).await?;
+            match (is_dropped, if_exists) {
                 (true, _) => {}
                 (false, IfExists::Fail) => return Err(not_found(name)),
                 (false, IfExists::Ignore) => {

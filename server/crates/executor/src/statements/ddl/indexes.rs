@@ -1,4 +1,4 @@
-//! CREATE INDEX, DROP INDEX, REINDEX and SHOW INDEXES.
+//! CREATE INDEX, ALTER INDEX, DROP INDEX, REINDEX and SHOW INDEXES.
 
 use std::sync::Arc;
 
@@ -39,6 +39,11 @@ pub(crate) async fn run(
         IndexStatement::Drop { index, if_exists } => remove(env, index, *if_exists).await,
         IndexStatement::DropVector { table, column } => remove_vector(env, table, column).await,
         IndexStatement::Reindex { index } => reindex(env, index),
+        IndexStatement::Rename {
+            index,
+            if_exists,
+            to,
+        } => rename(env, index, *if_exists, to).await,
         IndexStatement::Show { table } => show(env, table.as_ref()),
     }
 }
@@ -396,7 +401,7 @@ async fn remove(
     let mut suggestion = None;
     for table in catalog
         .tables()
-        .filter(|table| env.caller.can_see(&table.def))
+        .filter(|table| env.caller.can_see(&table.def) && table.def.options.replaces.is_none())
     {
         let Some(index) = table
             .indexes
@@ -413,6 +418,7 @@ async fn remove(
             let (constraint, table) = (index.name.clone(), table.def.id.clone());
             return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
         }
+        Box::pin(super::constraints::replace_foreign_key_index(env, index)).await?;
         let dropping = env.state.engine.drop_index(index);
         match env.audited("DROP_INDEX", &name, dropping).await {
             Err(kalam_engine::Error::IndexNotFound(_)) => break,
@@ -423,6 +429,48 @@ async fn remove(
     match if_exists {
         IfExists::Ignore => Ok(env.message(format!("Index '{name}' not found"))),
         IfExists::Fail => Err(Error::IndexNotFound { name, suggestion }),
+    }
+}
+
+async fn rename(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    if_exists: IfExists,
+    to: &str,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let (catalog, namespace) = (
+        env.catalog(),
+        reference
+            .namespace
+            .as_deref()
+            .unwrap_or(env.namespace.as_str()),
+    );
+    let name = format!("{namespace}.{}", reference.name);
+    let tables = catalog.tables().filter(|table| {
+        env.caller.can_see(&table.def) && table.def.id.namespace.as_str() == namespace
+    });
+    let found = tables
+        .flat_map(|table| &table.indexes)
+        .find(|index| index.name == reference.name)
+        .cloned();
+    match (found, if_exists) {
+        (Some(index), _) => {
+            env.audited(
+                "ALTER_INDEX",
+                &name,
+                env.state
+                    .engine
+                    .alter_index(&index, to.to_owned(), index.origin),
+            )
+            .await?;
+            Ok(env.message(format!("Index '{name}' renamed to '{to}'")))
+        }
+        (None, IfExists::Ignore) => Ok(env.message(format!("Index '{name}' not found"))),
+        (None, IfExists::Fail) => Err(Error::IndexNotFound {
+            name,
+            suggestion: None,
+        }),
     }
 }
 

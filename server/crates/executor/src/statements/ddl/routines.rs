@@ -1,4 +1,4 @@
-//! CREATE and DROP of functions and procedures, and the privilege to call them.
+//! CREATE, ALTER and DROP of functions and procedures, and the privilege to call them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::PublicSchema;
+use kalam_sql::parse::routine::RoutineChange;
 use kalam_sql::parse::routine::{CreateRoutine, RoutineList, RoutineStatement, WrittenReturn};
 use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
 
@@ -28,6 +29,7 @@ pub(crate) async fn run(
     }
     let change = definition_change::run(env, |builder| match statement {
         RoutineStatement::Create(new) => create(env, builder, new),
+        RoutineStatement::Alter(routines, change) => alter(env, builder, routines, change),
         RoutineStatement::Drop {
             routines,
             if_exists,
@@ -102,7 +104,9 @@ fn audit_entry(env: &StatementEnv<'_>, statement: &RoutineStatement) -> (String,
     let mut action = statement.command_tag().replace(' ', "_");
     let target = match statement {
         RoutineStatement::Create(new) => full_name(env, &new.name),
-        RoutineStatement::Drop { routines, .. } => full_names(env, routines),
+        RoutineStatement::Alter(routines, _) | RoutineStatement::Drop { routines, .. } => {
+            full_names(env, routines)
+        }
         RoutineStatement::Privilege {
             routines, roles, ..
         } => {
@@ -173,6 +177,25 @@ fn create(
     def.is_extended = check_definition(env, &def)?;
     builder.put_routine(def);
     Ok(env.message(format!("Routine '{id}' {verb} successfully")))
+}
+
+fn alter(
+    env: &StatementEnv<'_>,
+    builder: &mut ChangeBuilder<'_>,
+    list: &RoutineList,
+    change: &RoutineChange,
+) -> Result<StatementResult, Error> {
+    for mut def in listed(env, &builder.catalog, list, IfExists::Fail)? {
+        def.security = change.security.unwrap_or(def.security);
+        def.is_strict = change.is_strict.unwrap_or(def.is_strict);
+        def.search_path = change.search_path.clone().unwrap_or(def.search_path);
+        def.is_extended = check_definition(env, &def)?;
+        builder.put_routine(def);
+    }
+    Ok(env.message(format!(
+        "Routine '{}' altered successfully",
+        full_names(env, list)
+    )))
 }
 
 fn argument_types(def: &RoutineDef) -> Vec<ValueType> {

@@ -31,13 +31,14 @@ pub(super) fn change(
     let column = &def.columns[index];
     match change {
         SequenceChange::Own(name) => {
-            if def.options.sequences.contains_key(&column.id) {
-                return Err(Error::definition(
+            return match def.options.sequences.get(&column.id) {
+                None => own(env, def, index, Some(name), None),
+                Some(owned) if owned.name == name.name && owned.identity.is_none() => Ok(()),
+                Some(_) => Err(Error::definition(
                     &column.name,
                     "it already owns a sequence",
-                ));
-            }
-            return own(env, def, index, Some(name), None);
+                )),
+            };
         }
         SequenceChange::SetDefault(name) => {
             if !is_beside(env, def, name) || !is_owner(def, index, &name.name) {

@@ -90,7 +90,14 @@ pub(crate) async fn evaluate(
     if table.def.has_file_column() {
         Box::pin(file_values::resolve_rows(env, &table.def, &mut rows)).await?;
     }
-    OwnerColumn::of(env, &table.def).map_or(Ok(()), |owner| owner.check_inserted(env, &rows))?;
+    let check_owner = || {
+        OwnerColumn::of(env, &table.def).map_or(Ok(()), |owner| owner.check_inserted(env, &rows))
+    };
+    // Whether an account exists is not revealed to a caller whom the policies reject.
+    let checks_account = !table.def.options.owner_check.is_caller();
+    if !checks_account {
+        check_owner()?;
+    }
     check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
@@ -102,6 +109,9 @@ pub(crate) async fn evaluate(
     rows.iter()
         .try_for_each(|row| required.check_new(table, row, NewRow::Inserted))?;
     (rows.iter().zip(1..)).try_for_each(|(row, number)| check_row(table, row, Some(number)))?;
+    if checks_account {
+        check_owner()?;
+    }
     let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
         None => {
@@ -274,7 +284,7 @@ async fn upsert(
                     continue;
                 }
                 if let Some((owner, new)) = OwnerColumn::of(env, &table.def).zip(new.as_ref()) {
-                    owner.check_unchanged(owner.value(&found.row), new)?;
+                    owner.check_updated(env, owner.value(&found.row), new)?;
                 }
                 new.iter()
                     .try_for_each(|new| policies.after.check_new(table, new, NewRow::Updated))?;

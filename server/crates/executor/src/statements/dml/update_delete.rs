@@ -81,7 +81,7 @@ pub(crate) async fn update(
             continue;
         }
         if let Some((owner, old)) = OwnerColumn::of(env, &table.def).zip(old_owner) {
-            owner.check_unchanged(&old, &new)?;
+            owner.check_updated(env, &old, &new)?;
         }
         after.check_new(table, &new, NewRow::Updated)?;
         new.0.append(&mut joined);

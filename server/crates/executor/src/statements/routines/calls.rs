@@ -18,6 +18,7 @@ use kalam_routines::program::{FIRST_ARGUMENT, Program, Target};
 use kalam_routines::values::{Column, Columns, Datum, Rows, row_bytes};
 
 use super::evaluate::{Output, single_value};
+use super::host::Wanted;
 use super::host::Writes;
 use super::interpreter::Interpreter;
 
@@ -244,7 +245,7 @@ impl Interpreter<'_, '_> {
             .into_iter()
             .map(parameter)
             .collect::<Result<_, _>>()?;
-        self.run_text(&sql, &params).await
+        self.run_text(&sql, &params, Wanted::Count).await
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use kalam_link_core::{BytesEncoding, DataType, Value, quote};
+use kalam_model::Role;
 use kalam_model::connector::Schedule;
 use kalam_model::routine::ValueType;
 use kalam_model::{DeclaredType, Field, TableId};
@@ -13,6 +14,7 @@ use kalam_planner::{Error, system};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::conditions::{ambiguous, error};
+use kalam_routines::fragment::Claim;
 use kalam_routines::fragment::{Fragment, FragmentKind, Inputs, RoutineCall, Source, parameter};
 use kalam_routines::values::{Column, Datum, Rows, convert_row, not_a_record, row_bytes};
 use kalam_sql::{EvalContext, RowValues, ScanBudget};
@@ -173,11 +175,8 @@ impl Interpreter<'_, '_> {
         {
             let start = inputs.values.len();
             match &hole.source {
-                Source::Email => {
-                    let user = self.env.state.engine.users().get(&self.env.caller.user)?;
-                    let email = user.as_deref().and_then(|user| user.verified_email());
-                    let email = email.map_or(Value::Null, |email| Value::Text(email.to_owned()));
-                    inputs.push(number, email, Some(DataType::Text));
+                Source::Claim(claim) => {
+                    inputs.push(number, claim_value(self.env, *claim)?, Some(DataType::Text))
                 }
                 Source::Call(call) => {
                     inputs.push_pending(number, self.value_type_of(call)?);
@@ -291,14 +290,20 @@ impl Interpreter<'_, '_> {
     }
 
     /// Runs a statement that is not a fragment.
-    pub(super) async fn run_text(&mut self, sql: &str, params: &[Json]) -> Result<Rows, Error> {
-        let parsed = kalam_sql::parse_with(sql, &[], self.env.catalog().public_schema())?.pop();
-        let prepared = Prepared::new(parsed.ok_or(kalam_sql::Error::Empty)?);
+    pub(super) async fn run_text(
+        &mut self,
+        sql: &str,
+        params: &[Json],
+        wanted: Wanted,
+    ) -> Result<Rows, Error> {
+        let mut parsed = kalam_sql::parse_with(sql, params, self.env.catalog().public_schema())?;
+        kalam_sql::Error::check_count(parsed.len(), 1, "statements in the string of EXECUTE")?;
+        let prepared = Prepared::new(parsed.pop().ok_or(kalam_sql::Error::Empty)?);
         self.host
             .run(
                 statement_env(self.env, &prepared, sql, params),
                 &prepared,
-                Wanted::Count,
+                wanted,
             )
             .await
     }
@@ -396,4 +401,15 @@ pub(super) fn to_batch(rows: Rows) -> Result<(Vec<Field>, RecordBatch), Error> {
         .collect();
     let (_, batch) = batch_of(&fields, &rows?)?;
     Ok((fields, batch))
+}
+
+fn claim_value(env: &StatementEnv<'_>, claim: Claim) -> Result<Value, Error> {
+    let account = env.state.engine.users().get(&env.caller.user)?;
+    let text = match claim {
+        Claim::Email => account.as_deref().and_then(|user| user.verified_email()),
+        Claim::Role if env.caller.role == Role::User => Some("authenticated"),
+        Claim::Role => Some("service_role"),
+        Claim::Subject => Some(env.caller.user.as_str()),
+    };
+    Ok(text.map_or(Value::Null, |text| Value::Text(text.to_owned())))
 }

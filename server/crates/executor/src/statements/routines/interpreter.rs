@@ -138,7 +138,12 @@ impl<'a, 't> Interpreter<'a, 't> {
             Instruction::Run(statement, destination) => {
                 self.run_statement(statement, destination).await?
             }
-            Instruction::Define(sql) => drop(Box::pin(self.run_text(sql, &[])).await?),
+            Instruction::Define(sql) => {
+                drop(Box::pin(self.run_text(sql, &[], Wanted::Count)).await?)
+            }
+            Instruction::Execute(text, parameters, destination) => {
+                Box::pin(self.execute_string(text, parameters, destination)).await?
+            }
             Instruction::Jump(target) => self.next = *target,
             Instruction::JumpUnless(condition, target) => {
                 if self.value_as(condition, DataType::Boolean).await? != Value::Boolean(true) {
@@ -254,18 +259,70 @@ impl<'a, 't> Interpreter<'a, 't> {
             Destination::Result if !shape.is_set => Wanted::First(1),
             Destination::Cursor | Destination::Result => Wanted::First(usize::MAX),
         };
-        let Rows {
-            columns,
-            mut rows,
-            mut count,
-        } = self.rows(statement, wanted).await?;
-        match destination {
-            Destination::Discard
-                if let Some(call) = statement.only_call()
-                    && statement.is_call_statement() =>
-            {
-                return self.assign_outputs(call, rows);
+        let rows = self.rows(statement, wanted).await?;
+        match (destination, statement.only_call()) {
+            (Destination::Discard, Some(call)) if statement.is_call_statement() => {
+                self.assign_outputs(call, rows.rows)
             }
+            _ => self.deliver(rows, destination),
+        }
+    }
+
+    async fn execute_string(
+        &mut self,
+        text: &Fragment,
+        parameters: &[Fragment],
+        destination: &Destination,
+    ) -> Result<(), Error> {
+        let sql = self.text(Some(text)).await?.ok_or_else(|| {
+            error(
+                "null_value_not_allowed",
+                "the string of EXECUTE cannot be null",
+            )
+        })?;
+        let (_, code) = kalam_sql::code_pieces(&sql);
+        // The listener applies `kalam.table_type` only to the statements that it can see.
+        if self.env.meta.is_postgres_listener
+            && code
+                .get(..2)
+                .is_some_and(|words| words.join(" ").eq_ignore_ascii_case("CREATE TABLE"))
+        {
+            return Err(kalam_sql::Error::unsupported_with_hint(
+                "CREATE TABLE in EXECUTE",
+                "write CREATE SHARED TABLE or CREATE USER TABLE",
+            )
+            .into());
+        }
+        let mut params = Vec::new();
+        for parameter in parameters {
+            params.push(match self.typed_datum(parameter).await?.0.into_scalar()? {
+                Value::Null => serde_json::Value::Null,
+                Value::Boolean(flag) => flag.into(),
+                Value::SmallInt(number) => number.into(),
+                Value::Int(number) => number.into(),
+                Value::BigInt(number) => number.into(),
+                other => text_of(&other)?.into(),
+            });
+        }
+        let (rows, found) = (
+            self.run_text(&sql, &params, Wanted::First(2)).await?,
+            self.frame.slots[FOUND].clone(),
+        );
+        self.deliver(rows, destination)?;
+        self.frame.slots[FOUND] = found;
+        Ok(())
+    }
+
+    fn deliver(&mut self, result: Rows, destination: &Destination) -> Result<(), Error> {
+        let (
+            Rows {
+                columns,
+                mut rows,
+                mut count,
+            },
+            shape,
+        ) = (result, &self.frame.program.result);
+        match destination {
             Destination::Discard => {}
             Destination::Into {
                 rows: ExpectedRows::ExactlyOne,

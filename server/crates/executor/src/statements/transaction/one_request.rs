@@ -108,7 +108,7 @@ pub(crate) async fn evaluate(
         .iter()
         .any(|step| Reach::of(&step.env, step.prepared).uses_tables());
     let checks = if has_routines {
-        ConstraintChecks::Immediate
+        ConstraintChecks::AsDeclared
     } else {
         ConstraintChecks::Deferred
     };

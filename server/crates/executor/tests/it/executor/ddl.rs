@@ -195,7 +195,14 @@ async fn modify_column_widens_a_type() {
         );
     }
     let key = code(&db, &root, "ALTER TABLE t MODIFY COLUMN id BIGINT").await;
-    assert_eq!(key, ErrorCode::InvalidSql);
+    assert_eq!(key, ErrorCode::InvalidInput);
+    // ALTER COLUMN … TYPE rewrites the table instead.
+    db.run(&root, "ALTER TABLE t ALTER p TYPE DECIMAL(12,2), ALTER f TYPE FLOAT, ALTER s TYPE TEXT, ALTER id TYPE BIGINT").await;
+    assert_eq!(
+        db.rows(&root, "SELECT id, s, f, p FROM t WHERE id = 3")
+            .await,
+        r#"[["3","9223372036854775807",0.1,"12345678.12"]]"#
+    );
 }
 
 #[tokio::test]

@@ -239,7 +239,10 @@ impl Compiler {
             _ => return Err(unsupported("this FROM item")),
         };
         let column = alias.map_or(Ok(name.clone()), |alias| scope::alias_name(&alias.name))?;
-        let mut plan = self.subplan(|this| this.function_scan(&name, arguments, column))?;
+        let mut plan = self.subplan(|this| match arguments.len() {
+            2.. if name == "unnest" => this.unnest_together(arguments),
+            _ => this.function_scan(&name, arguments, column),
+        })?;
         if *has_ordinality {
             plan.columns.push(Column::new("ordinality", Type::INT8));
         }
@@ -265,6 +268,38 @@ impl Compiler {
             }
             None => Err(classify::mixed_relations()),
         }
+    }
+
+    /// Compiles `unnest` of several arrays, which has a column for each. A shorter array is padded with NULL.
+    fn unnest_together(&mut self, arrays: Vec<&Expr>) -> Result<Plan> {
+        let mut calls = Vec::new();
+        for array in self.exprs(arrays)? {
+            calls.push(self.call("unnest", vec![array])?.0);
+        }
+        let columns = calls
+            .iter()
+            .map(|call| Column::new("unnest", call.pg_type.clone()))
+            .collect();
+        Ok(Plan::new(columns, move |run| {
+            let arrays = calls
+                .iter()
+                .map(|call| call.eval(run))
+                .collect::<Result<Vec<_>>>()?;
+            let mut rows = Vec::new();
+            for (at, ordinality) in (0..arrays
+                .iter()
+                .map(|array| array.items().len())
+                .max()
+                .unwrap_or(0))
+                .zip(1..)
+            {
+                let items = arrays
+                    .iter()
+                    .map(|array| array.items().get(at).cloned().unwrap_or(Value::Null));
+                rows.push(run.new_row(items.chain([Value::Int(ordinality)]).collect())?);
+            }
+            Ok(Rc::new(rows))
+        }))
     }
 
     /// Compiles a function in FROM. Each row has its ordinality after the declared columns.

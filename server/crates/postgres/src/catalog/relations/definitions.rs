@@ -117,6 +117,10 @@ impl Catalog<'_> {
                 if let Some(columns) = set_null_columns {
                     text += &format!(" ({})", self.column_list(constraint.table, columns));
                 }
+                text.extend(
+                    key.deferral
+                        .map(|deferral| format!(" {}", deferral.as_str())),
+                );
                 text
             }
         };

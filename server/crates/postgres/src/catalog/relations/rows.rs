@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
+use kalam_model::Deferral;
 use kalam_model::{Action, Condition, ConstraintKind, Identity, OnDelete, PolicyCommand, Role};
 
 use super::build::primary_key_oid;
@@ -330,11 +331,16 @@ fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<
                 }
                 _ => (0, None, None, [" "; 3]),
             };
+        let deferral = match &constraint.rule {
+            Rule::ForeignKey { key, .. } => key.deferral,
+            _ => None,
+        };
         add_row! { writer;
             oid: *oid, conname: constraint.name.as_str(), contype: contype, convalidated: constraint.is_valid,
             connamespace: catalog.namespace_oid(catalog.relations[&constraint.table].namespace),
             conrelid: constraint.table, conindid: index, conkey: Value::array(constraint.columns.clone()),
             conislocal: true, connoinherit: check.is_none(), conbin: check,
+            condeferrable: deferral.is_some(), condeferred: deferral == Some(Deferral::InitiallyDeferred),
             confrelid: parent, confupdtype: on_update, confdeltype: on_delete, confmatchtype: match_type,
             confkey: parent_columns.map(Value::array), confdelsetcols: set_null_columns.map(Value::array),
         };

@@ -65,6 +65,9 @@ SELECT c.oid AS relid, nspname AS schemaname, relname
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind = 'r' AND nspname <> 'pg_catalog';
 
+CREATE VIEW pg_catalog.pg_statio_all_tables AS
+SELECT relid, schemaname, relname FROM pg_stat_user_tables;
+
 CREATE VIEW pg_catalog.pg_stat_user_indexes AS
 SELECT relid, indexrelid, schemaname, t.relname, i.relname AS indexrelname
 FROM pg_stat_user_tables t JOIN pg_index ON indrelid = relid JOIN pg_class i ON i.oid = indexrelid;

@@ -72,6 +72,7 @@ fn table(number: u32) -> Table {
         parent: TableNumber(number.saturating_sub(1)),
         on_delete: OnDelete::Cascade,
         on_update: None,
+        deferral: None,
     };
     let def = TableDef {
         number: TableNumber(number),

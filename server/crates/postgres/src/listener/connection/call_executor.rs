@@ -16,6 +16,7 @@ use kalam_link_core::quote;
 use kalam_link_core::statements::enclosable;
 use kalam_model::{Caller, Role};
 use kalam_serving::metrics::RunningSql;
+use kalam_sql::code_pieces;
 use serde_json::Value as Json;
 
 use super::Connection;
@@ -198,6 +199,9 @@ impl Connection {
             presence: Some(&self.presence),
             allows_missing_tables: unit == Unit::Uninterrupted
                 && self.settings.get("check_function_bodies")?.1 == "off",
+            is_untimed: unit == Unit::Uninterrupted
+                && self.caller.role.is_admin()
+                && is_schema_change(&request.sql),
             lock_wait: self.lock_wait(unit),
             is_committing: Some(&is_committing),
             ..meta
@@ -280,4 +284,19 @@ impl Connection {
             ..RequestMeta::default()
         }
     }
+}
+
+/// Returns whether a statement is CREATE INDEX or ALTER TABLE, whose duration grows with the table.
+fn is_schema_change(sql: &str) -> bool {
+    let (_, code) = code_pieces(sql);
+    let starts_with = |words: &[&str]| {
+        code.len() > words.len()
+            && code
+                .iter()
+                .zip(words)
+                .all(|(piece, word)| piece.eq_ignore_ascii_case(word))
+    };
+    starts_with(&["ALTER", "TABLE"])
+        || starts_with(&["CREATE", "INDEX"])
+        || starts_with(&["CREATE", "UNIQUE", "INDEX"])
 }

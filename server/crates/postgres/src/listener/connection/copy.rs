@@ -1,17 +1,22 @@
 //! Runs COPY. An export is a query and an import is one INSERT, so both follow the usual permissions, policies and limits.
+//!
+//! An import that exceeds one write becomes many INSERTs into a staging table, if that table can replace the target.
 
 use std::sync::Arc;
 
 use futures::TryFutureExt;
+use kalam_executor::TableRewrite;
 use kalam_executor::{InputRows, RequestReservation};
 use kalam_link_core::DataType;
 use kalam_link_core::http::SqlRequest;
+use kalam_link_core::quote;
 use kalam_model::Field;
 use kalam_sql::parse::copy::CopyStatement;
 use serde_json::Value as Json;
 
 use super::Connection;
 use super::call_executor::Attachments;
+use super::call_executor::Unit;
 use super::run_statement::{Fetch, Position};
 use crate::listener::query_error;
 use crate::listener::statement::Statement;
@@ -25,7 +30,12 @@ use crate::protocol::{Error, Type, parameters, types};
 /// The number of rows after which an import lets other tasks run.
 const ROWS_PER_YIELD: usize = 1_024;
 
-/// The target of an import, and the rows so far.
+/// The share of the write limit that one INSERT into a staging table has.
+const BATCHES_PER_WRITE: usize = 64;
+
+const LARGE_COPY_HINT: &str = "an administrator can copy any amount into an empty SHARED table without triggers, outside a transaction";
+
+/// The target of an import, and the rows that are not yet written.
 struct Import<'a> {
     table: &'a str,
     fields: Vec<Field>,
@@ -34,6 +44,12 @@ struct Import<'a> {
     /// The line of each row.
     lines: Vec<u64>,
     memory: RequestReservation,
+    unit: Unit,
+    /// Whether the transaction has nothing else, so that the rows can be committed early.
+    is_alone: bool,
+    /// The rewrite that has the earlier rows, if they have exceeded one write.
+    load: Option<TableRewrite>,
+    written: u64,
 }
 
 impl Connection {
@@ -120,31 +136,115 @@ impl Connection {
             fields,
             lines: Vec::new(),
             memory: RequestReservation::default(),
+            unit,
+            is_alone: !self.transaction.is_explicit && self.transaction.session.is_none(),
+            load: None,
+            written: 0,
         };
-        self.receive_rows(&mut import, copy).await?;
+        let result = self.load(&mut import, copy).await;
+        if let Some(load) = &import.load {
+            load.cancel().await;
+        }
+        result
+    }
+
+    async fn load(&mut self, import: &mut Import<'_>, copy: &CopyStatement) -> Result<u64, Error> {
+        self.receive_rows(import, copy).await?;
         if !copy.format.is_binary && import.types.contains(&Type::TIMESTAMPTZ) {
             self.warn_about_time_zone();
         }
-        let Import { rows, lines, .. } = import;
-        let mut request = SqlRequest {
-            namespace_id: query.namespace_id,
-            ..rows.insert_into(table)
+        let (rows, lines) = import.take_rows();
+        if import.load.is_none() {
+            match self.insert(import, import.table, &rows, &lines).await {
+                Err(error) if error.code == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
+                    self.begin_load(import, error).await?
+                }
+                inserted => return inserted,
+            }
+        }
+        self.insert_in_batches(import, &rows, &lines).await?;
+        if let Some(load) = &import.load {
+            let (executor, request) = (
+                &self.context.runner.executor,
+                self.insert_request(&rows, import.table),
+            );
+            executor
+                .finish_load(&self.caller, &request, load)
+                .await
+                .map_err(query_error)?;
+        }
+        Ok(import.written)
+    }
+
+    /// Switches to a staging table, or fails with `too_large`.
+    async fn begin_load(&mut self, import: &mut Import<'_>, too_large: Error) -> Result<(), Error> {
+        if import.is_alone && self.role().is_none() {
+            let request = self.insert_request(&import.rows, import.table);
+            import.load = self
+                .context
+                .runner
+                .executor
+                .begin_load(&self.caller, &request)
+                .await
+                .map_err(query_error)?;
+        }
+        if import.load.is_none() {
+            return Err(too_large.with_hint(LARGE_COPY_HINT));
+        }
+        (import.unit, self.transaction.session) = (Unit::Alone, None);
+        Ok(())
+    }
+
+    async fn insert_in_batches(
+        &mut self,
+        import: &mut Import<'_>,
+        rows: &InputRows,
+        lines: &[u64],
+    ) -> Result<(), Error> {
+        let Some(id) = import.load.as_ref().map(|load| &load.staging().def.id) else {
+            return Ok(());
         };
+        let (table, mut start) = (quote::qualified(id.namespace.as_str(), &id.name), 0);
+        while start < rows.row_count() {
+            let part = Arc::new(rows.part(
+                start,
+                self.context.limits.command_bytes_max / BATCHES_PER_WRITE,
+            ));
+            import.written += self.insert(import, &table, &part, &lines[start..]).await?;
+            start += part.row_count();
+        }
+        Ok(())
+    }
+
+    async fn insert(
+        &mut self,
+        import: &Import<'_>,
+        table: &str,
+        rows: &Arc<InputRows>,
+        lines: &[u64],
+    ) -> Result<u64, Error> {
+        let mut request = self.insert_request(rows, table);
         self.apply_role(&mut request, Effect::Write)?;
-        let rows = Arc::new(rows);
         let attachments = Attachments {
-            input_rows: Some(&rows),
+            input_rows: Some(rows),
             ..Attachments::default()
         };
-        let inserted = self.call_with(&request, attachments, unit).await;
+        let inserted = self.call_with(&request, attachments, import.unit).await;
         inserted.map(|result| result.row_count).map_err(|error| {
             let index = error.details.row.and_then(|row| row.checked_sub(1));
             let context = match index.and_then(|index| lines.get(index as usize)) {
-                Some(line) => format!("COPY {table}, line {line}"),
-                None => format!("COPY {table}"),
+                Some(line) => format!("COPY {}, line {line}", import.table),
+                None => format!("COPY {}", import.table),
             };
             error.with_context(context)
         })
+    }
+
+    fn insert_request(&self, rows: &InputRows, table: &str) -> SqlRequest {
+        SqlRequest {
+            namespace_id: self.namespace(),
+            ..rows.insert_into(table)
+        }
     }
 
     async fn receive_rows(
@@ -175,10 +275,24 @@ impl Connection {
                         .close_on_error(Err(Error::protocol("unexpected message during COPY")));
                 }
             }
-            while import.read_row(&mut reader, bytes_max).map_err(|error| {
+            while import.read_row(&mut reader).map_err(|error| {
                 error.with_context(format!("COPY {}, line {}", import.table, reader.line))
             })? {
-                if import.lines.len().is_multiple_of(ROWS_PER_YIELD) {
+                let bytes = import.rows.size().written_bytes_min();
+                if import.load.is_none() && bytes > bytes_max {
+                    let too_large =
+                        query_error(kalam_executor::Error::StatementTooLarge { bytes_max });
+                    self.begin_load(
+                        import,
+                        too_large
+                            .with_context(format!("COPY {}, line {}", import.table, reader.line)),
+                    )
+                    .await?;
+                }
+                if import.load.is_some() && bytes >= bytes_max / BATCHES_PER_WRITE {
+                    let (rows, lines) = import.take_rows();
+                    self.insert_in_batches(import, &rows, &lines).await?;
+                } else if import.lines.len().is_multiple_of(ROWS_PER_YIELD) {
                     tokio::task::yield_now().await;
                 }
             }
@@ -191,8 +305,16 @@ impl Connection {
 }
 
 impl Import<'_> {
+    fn take_rows(&mut self) -> (Arc<InputRows>, Vec<u64>) {
+        let empty = InputRows::new(self.fields.iter().map(|field| field.name.clone()).collect());
+        (
+            Arc::new(std::mem::replace(&mut self.rows, empty)),
+            std::mem::take(&mut self.lines),
+        )
+    }
+
     /// Takes the reader's next row. Returns false if the reader has no complete row.
-    fn read_row(&mut self, reader: &mut CopyReader, bytes_max: usize) -> Result<bool, Error> {
+    fn read_row(&mut self, reader: &mut CopyReader) -> Result<bool, Error> {
         let has_row = reader.next_row(&mut |index, value| {
             let field = &self.fields[index];
             push_value(&mut self.rows, value, field, &self.types[index]).map_err(|mut error| {
@@ -204,11 +326,6 @@ impl Import<'_> {
             return Ok(false);
         }
         self.lines.push(reader.line);
-        if self.rows.size().written_bytes_min() > bytes_max {
-            return Err(query_error(kalam_executor::Error::StatementTooLarge {
-                bytes_max,
-            }));
-        }
         Ok(true)
     }
 }

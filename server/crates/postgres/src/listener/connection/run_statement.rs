@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kalam_executor::{IsolationLevel, StatementResult};
 use kalam_link_core::diagnostics;
 use kalam_link_core::http::SqlRequest;
+use kalam_link_core::quote;
 use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 
@@ -15,6 +16,7 @@ use crate::catalog::CatalogQuery;
 use crate::listener::advisory_locks::HeldLocks;
 use crate::listener::catalog::CatalogRequest;
 use crate::listener::rows::Rows;
+use crate::listener::setval::SetvalQuery;
 use crate::listener::statement::Statement;
 use crate::protocol::command::{Action, Effect};
 use crate::protocol::error::sqlstate;
@@ -53,6 +55,9 @@ impl Connection {
         // A client must always be able to roll back, and COMMIT has its own checks.
         if !statement.command.ends_failure() {
             self.admit(statement).await?;
+        }
+        if let Some(setval) = &statement.setval {
+            return Box::pin(self.run_setval(setval)).await;
         }
         if let Some(query) = &statement.catalog_query {
             return Box::pin(self.run_catalog_query(statement, query, values)).await;
@@ -226,6 +231,35 @@ impl Connection {
             Effect::Write if is_alone && isolation != IsolationLevel::Serializable => Unit::Alone,
             Effect::Read | Effect::Write | Effect::Call => Unit::Transaction,
         })
+    }
+
+    async fn run_setval(&mut self, setval: &SetvalQuery) -> Result<Rows, Error> {
+        let (query, mut calls) = (Statement::new(&setval.arguments, None)?, Vec::new());
+        let mut rows = self
+            .run(&query, &[], Position::BeforeOthers, Fetch::InParts)
+            .await?;
+        let literal = |value: Option<&str>| value.map_or_else(|| "NULL".to_owned(), quote::literal);
+        rows.send(&mut self.client, 2, |_, row| {
+            calls.push(setval.call(&literal(row[0].as_deref()), &literal(row[1].as_deref())));
+            Ok(())
+        })
+        .await?;
+        drop(rows);
+        let call = match &calls[..] {
+            [] => setval.call("NULL", "NULL") + " WHERE false",
+            [call] => call.clone(),
+            _ => {
+                return Err(Error::unsupported("setval for several rows of a table")
+                    .with_hint("select max(id)"));
+            }
+        };
+        self.run(
+            &Statement::new(&call, None)?,
+            &[],
+            Position::Last,
+            Fetch::InParts,
+        )
+        .await
     }
 
     async fn run_catalog_query(

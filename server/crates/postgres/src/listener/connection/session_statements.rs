@@ -60,6 +60,7 @@ impl Connection {
             S::Deallocate(None) => self.statements.clear(),
             S::CloseAll => self.portals.clear(),
             S::NothingToReset => {}
+S::SetConstraints => self.notify(Severity::Notice, sqlstate::SUCCESS, "SET CONSTRAINTS has no effect: a DEFERRABLE foreign key is always checked at COMMIT"),
         }
         Ok(Rows::default())
     }

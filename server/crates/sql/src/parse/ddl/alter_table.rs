@@ -12,12 +12,14 @@ use crate::error::Error;
 use crate::parse::constraint::{self, ConstraintChange, NewConstraint, NewRule};
 use crate::parse::no_effect;
 use crate::parse::option_list;
+use crate::query_allowlist::check_expr;
+use crate::statement::Conversion;
 use crate::statement::IfExists;
 use crate::statement::{AlterTable, NewOptions, SequenceChange, Statement};
 use crate::token_reader::{TokenReader, fold};
 use crate::type_names::defined_type;
 
-/// The workaround for a change of type that does not widen the column.
+/// The workaround for a change of type in a table that cannot be rewritten.
 pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the values with UPDATE (in a USER table, inside EXECUTE FOR ALL USERS), then use DROP COLUMN and RENAME COLUMN";
 
 /// The words after which `only` is the name of the table.
@@ -115,11 +117,8 @@ fn rename(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         }
         return Ok(AlterTable::RenameTable { to });
     }
-    if input.is("CONSTRAINT") && !input.is("CONSTRAINT TO") {
-        return Err(Error::unsupported_with_hint(
-            "RENAME CONSTRAINT",
-            "add the constraint under the new name, and drop the old one",
-        ));
+    if !input.is("CONSTRAINT TO") && input.eat("CONSTRAINT") {
+        return constraint::rename(input).map(AlterTable::Constraint);
     }
     input.eat("COLUMN");
     let from = input.name("the name of a column")?;
@@ -173,10 +172,12 @@ fn drop_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     }
     let if_exists = input.if_exists();
     let name = input.name("the name of a column")?;
-    if let Some(word @ ("CASCADE" | "RESTRICT")) = input.word(0).as_deref() {
-        return Err(Error::unsupported(format!("{word} in DROP COLUMN")));
-    }
-    Ok(AlterTable::DropColumn { name, if_exists })
+    let cascades = !input.eat("RESTRICT") && input.eat("CASCADE");
+    Ok(AlterTable::DropColumn {
+        name,
+        if_exists,
+        cascades,
+    })
 }
 
 fn modify_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
@@ -197,6 +198,8 @@ fn modify_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         name,
         new_type,
         nullable,
+        using: None,
+        may_rewrite: false,
     })
 }
 
@@ -253,16 +256,22 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
 /// Parses the rest of `ALTER COLUMN name TYPE`.
 fn change_type(input: &mut TokenReader<'_>, name: String) -> Result<AlterTable, Error> {
     let new_type = data_type(input)?;
-    if input.eat("USING") && !is_plain_conversion(&input.expr()?, &name, &new_type) {
-        return Err(Error::unsupported_with_hint(
-            "USING with an expression other than a cast of the column",
-            TYPE_CHANGE_HINT,
-        ));
+    let mut using = None;
+    if input.eat("USING") {
+        let mut expr = input.expr()?;
+        check_expr(&mut expr)?;
+        let is_plain = is_plain_conversion(&expr, &name, &new_type);
+        using = Some(Conversion {
+            expr: Box::new(expr),
+            is_plain,
+        });
     }
     Ok(AlterTable::ModifyColumn {
         name,
         new_type,
         nullable: None,
+        using,
+        may_rewrite: true,
     })
 }
 

@@ -104,6 +104,7 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
         deletes_on_disconnect,
         retention_seconds,
         owner_column: _,
+        owner_check: _,
         on_purge,
     } = options;
     let is_stream = kind == TableKind::Stream;

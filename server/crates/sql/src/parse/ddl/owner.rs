@@ -4,7 +4,6 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::unknown_object;
 use crate::error::Error;
 use crate::parse::routine::signature;
 use crate::token_reader::TokenReader;
@@ -21,12 +20,9 @@ pub(crate) fn owner_change(input: &mut TokenReader<'_>) -> Result<bool, Error> {
             input.if_exists();
             input.table("a name")?;
         }
-        Some("FUNCTION" | "PROCEDURE") => {
-            let unsupported = unknown_object(input, "ALTER");
+        Some("FUNCTION" | "PROCEDURE") if has_owner_clause(input) => {
             input.parser.advance_token();
-            if signature(input).is_err() || !input.is("OWNER") {
-                return Err(unsupported);
-            }
+            signature(input)?;
         }
         _ => return Ok(false),
     }
@@ -35,4 +31,18 @@ pub(crate) fn owner_change(input: &mut TokenReader<'_>) -> Result<bool, Error> {
     let notice = "OWNER TO has no effect: every administrator has an owner's permissions";
     input.notices.push(notice.to_owned());
     Ok(true)
+}
+
+fn has_owner_clause(input: &TokenReader<'_>) -> bool {
+    /// More than the tokens of any signature. Looking ahead takes time in proportion to the distance.
+    const TOKENS_MAX: usize = 1_000;
+    let mut statement = (0..TOKENS_MAX).take_while(|at| {
+        !matches!(
+            input.parser.peek_nth_token_ref(*at).token,
+            Token::EOF | Token::SemiColon
+        )
+    });
+    statement.any(|at| {
+        input.word(at).as_deref() == Some("OWNER") && input.word(at + 1).as_deref() == Some("TO")
+    })
 }

@@ -56,6 +56,14 @@ pub enum WrittenReturn {
     RowsOf(TableRef),
 }
 
+/// The clauses of ALTER FUNCTION. Each is `None` if the statement leaves it unchanged.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RoutineChange {
+    pub security: Option<Security>,
+    pub is_strict: Option<bool>,
+    pub search_path: Option<Option<Namespace>>,
+}
+
 /// The clauses after RETURNS, which can come in any order.
 #[derive(Default)]
 struct Options {
@@ -115,6 +123,35 @@ pub(super) fn create(
         search_path: options.search_path.unwrap_or_default().pop(),
         body,
     })
+}
+
+pub(super) fn change(input: &mut TokenReader<'_>) -> Result<RoutineChange, Error> {
+    let mut options = Options::default();
+    loop {
+        if input.eat("RESET SEARCH_PATH") || input.eat("RESET ALL") {
+            options.search_path = Some(Vec::new());
+        } else if ["RENAME", "SET SCHEMA", "LANGUAGE", "AS", "RETURN"]
+            .iter()
+            .any(|words| input.is(words))
+        {
+            return Err(Error::unsupported_with_hint(
+                "changing the name or the body of a routine with ALTER",
+                "use CREATE OR REPLACE",
+            ));
+        } else if !options.read(input)? {
+            let Options {
+                security,
+                is_strict,
+                search_path,
+                ..
+            } = options;
+            return Ok(RoutineChange {
+                security,
+                is_strict,
+                search_path: search_path.map(|mut names| names.pop()),
+            });
+        }
+    }
 }
 
 /// Parses a parenthesized list of arguments, which may be empty.

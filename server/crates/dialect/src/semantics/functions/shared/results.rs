@@ -68,6 +68,7 @@ impl ResultBuilder {
             (Values::Integers(numbers), Datum::Boolean(flag)) => numbers.append_value(flag.into()),
             (Values::Floats(numbers), Datum::Null) => numbers.append_null(),
             (Values::Floats(numbers), Datum::Double(number)) => numbers.append_value(number),
+            (Values::Floats(numbers), Datum::Float(number)) => numbers.append_value(number.into()),
             (Values::Scalars(scalars), Datum::Null) => {
                 scalars.push(ScalarValue::try_from(&self.arrow_type)?)
             }

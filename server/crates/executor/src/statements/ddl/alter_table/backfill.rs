@@ -63,6 +63,7 @@ pub(super) async fn add_column(
     let undo = AlterTable::DropColumn {
         name: column.name.clone(),
         if_exists: IfExists::Ignore,
+        cascades: false,
     };
     apply(env, reference, &undo).await?;
     Err(match error {

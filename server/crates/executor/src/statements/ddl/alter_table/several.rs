@@ -50,8 +50,18 @@ async fn dry_run(
     // The new columns in which the existing rows get a value.
     let mut filled = BTreeSet::new();
     for change in changes {
+        let drops_key = matches!(change, AlterTable::Constraint(ConstraintChange::Drop { name, .. }) if *name == copy.def.primary_key_name());
+        if drops_key
+            || matches!(change, AlterTable::DropColumn { cascades: true, .. })
+            || super::rewrites(env, &copy, change)?
+        {
+            return Ok(None);
+        }
         if let AlterTable::Constraint(change) = change {
-            if let ConstraintChange::Drop { name, if_exists } = change {
+            if let ConstraintChange::Drop {
+                name, if_exists, ..
+            } = change
+            {
                 constraints::drop_from_copy(&mut copy, name, *if_exists)?;
             }
             is_atomic = false;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_link_core::ErrorCode;
+use kalam_model::IndexOrigin;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
 };
@@ -183,8 +184,32 @@ fn names_for<'a>(
     Ok(names)
 }
 
+/// Creates an index for each foreign key that only `dropped` serves, unless that index was created for a foreign key.
+pub(crate) async fn replace_foreign_key_index(
+    env: &StatementEnv<'_>,
+    dropped: &IndexDef,
+) -> Result<(), Error> {
+    let current = || {
+        env.state
+            .engine
+            .catalog()
+            .table_by_number(dropped.table)
+            .cloned()
+            .ok_or(Error::Conflict)
+    };
+    let def = Arc::clone(&current()?.def);
+    for (_, key) in def.foreign_keys() {
+        let mut rest = Table::clone(&*current()?);
+        rest.indexes.retain(|index| index.number != dropped.number);
+        if dropped.origin != IndexOrigin::ForeignKey && key.can_use(dropped) {
+            ensure_index(env, &rest, key).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Waits until an index finds the children of a parent. The index outlasts a timeout, so that a retry can continue.
-async fn ensure_index(
+pub(super) async fn ensure_index(
     env: &StatementEnv<'_>,
     table: &Table,
     key: &ForeignKey,

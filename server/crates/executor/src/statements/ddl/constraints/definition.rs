@@ -164,6 +164,7 @@ fn foreign_key(
             .filter(|_| env.state.engine.require_level(14, "ON UPDATE").is_ok()),
         columns,
         parent: parent.def.number,
+        deferral: new.deferral,
     }))
 }
 

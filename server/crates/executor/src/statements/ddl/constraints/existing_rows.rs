@@ -15,7 +15,7 @@ use kalam_store::foreign_key::ParentLookup;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot, hot_tier};
 
 /// Fails if a row of `table` violates the constraint, or with the engine's `Conflict` if the table has been altered.
-pub(super) async fn check(
+pub(crate) async fn check(
     env: &StatementEnv<'_>,
     table: &Table,
     constraint: &Constraint,

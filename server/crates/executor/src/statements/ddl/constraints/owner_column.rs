@@ -1,7 +1,9 @@
 //! Defines the options OWNER_COLUMN and ON_PURGE, and the index that finds an owner's rows in a SHARED table.
 
 use kalam_engine::Table;
-use kalam_model::{DataType, IndexDef, IndexOrigin, OnPurge, TableDef, TableKind};
+use kalam_model::OwnerCheck;
+use kalam_model::user_column::can_name_user;
+use kalam_model::{IndexDef, IndexOrigin, OnPurge, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -19,15 +21,24 @@ pub(crate) fn set(
     def: &mut TableDef,
     new: &NewOptions,
 ) -> Result<(), Error> {
+    def.options.owner_check = new.owner_check.unwrap_or(def.options.owner_check);
     match &new.owner_column {
         Some(Some(name)) => {
             env.state.engine.require_level(13, "OWNER_COLUMN")?;
             let position = dml_plan::column(name, &Table::of(def.clone()))?;
             let column = &mut def.columns[position];
-            column.default.get_or_insert_with(|| DEFAULT.to_owned());
+            if def.options.owner_check.is_caller() {
+                column.default.get_or_insert_with(|| DEFAULT.to_owned());
+            }
             def.options.owner_column = Some(column.id);
         }
-        Some(None) => (def.options.owner_column, def.options.on_purge) = (None, None),
+        Some(None) => {
+            (
+                def.options.owner_column,
+                def.options.on_purge,
+                def.options.owner_check,
+            ) = (None, None, OwnerCheck::Caller)
+        }
         None => {}
     }
     def.options.on_purge = new.on_purge.or(def.options.on_purge);
@@ -40,15 +51,19 @@ pub(crate) fn check(def: &TableDef) -> Result<(), Error> {
     let Some(column) = def.owner_position().map(|position| &def.columns[position]) else {
         return match on_purge {
             Some(_) => Err(Error::definition(&def.id, "ON_PURGE needs OWNER_COLUMN")),
+            None if !def.options.owner_check.is_caller() => {
+                Err(Error::definition(&def.id, "OWNER_CHECK needs OWNER_COLUMN"))
+            }
             None => Ok(()),
         };
     };
     let default = column.default.as_deref().unwrap_or_default();
-    let problem = if column.data_type != DataType::Text {
-        "must have the type TEXT"
-    } else if !default
-        .trim_matches(['(', ')'])
-        .eq_ignore_ascii_case("CURRENT_USER")
+    let problem = if !can_name_user(column.data_type) {
+        "must have the type TEXT or UUID"
+    } else if def.options.owner_check.is_caller()
+        && !default
+            .trim_matches(['(', ')'])
+            .eq_ignore_ascii_case("CURRENT_USER")
     {
         "must have the default CURRENT_USER()"
     } else if def.kind == TableKind::Shared && on_purge.is_none() {

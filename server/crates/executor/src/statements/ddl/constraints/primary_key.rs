@@ -1,4 +1,6 @@
-//! ADD PRIMARY KEY, for a table that has a hidden key. Other statements, on any node, keep writing during the first two steps.
+//! Adds and drops a primary key. Dropping one rewrites the table, and so does adding one to a large table.
+//!
+//! A smaller table gets its key in three steps. Other statements, on any node, keep writing during the first two.
 //!
 //! 1. The columns become NOT NULL.
 //! 2. A UNIQUE constraint with the key's name is added.
@@ -20,19 +22,91 @@ use kalam_store::rekey;
 
 use super::add::add_unique;
 use super::remove;
+use super::{add, owner_column};
 use crate::statements::ddl::alter_table::{self, KEY_CHANGE_HINT, next_version};
+use crate::statements::ddl::rewrite;
 use crate::statements::ddl::{definition_change, tables};
+
+/// The number of keys and index entries from which a rewrite is used, because one commit would need too much memory.
+const ENTRIES_MAX: u64 = 200_000;
+
+/// Drops the primary key, and returns false if it has another name.
+pub(super) async fn drop_named(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    name: &str,
+    cascades: bool,
+) -> Result<bool, Error> {
+    let table = tables::target_table(env, reference)?;
+    if !super::rename::is_key_name(&table, name) {
+        return Ok(false);
+    }
+    if cascades && rewrite::obstacle(env, &table)?.is_none() {
+        let engine = &env.state.engine;
+        for link in engine
+            .catalog()
+            .foreign_keys()
+            .referencing(table.def.number)
+        {
+            remove::matching(engine, link.child_number(), &|one| one.name == link.name).await?;
+        }
+    }
+    let mut keyless = Table::clone(&*tables::target_table(env, reference)?);
+    Arc::make_mut(&mut keyless.def).add_hidden_key();
+    // A foreign key or an owner column may have used the primary key as its index.
+    let keyless_def = Arc::clone(&keyless.def);
+    owner_column::ensure_index(env, &keyless, &keyless_def).await?;
+    for (_, key) in keyless_def.foreign_keys() {
+        keyless
+            .indexes
+            .clone_from(&tables::target_table(env, reference)?.indexes);
+        add::ensure_index(env, &keyless, key).await?;
+    }
+    let table = tables::target_table(env, reference)?;
+    let mut def = next_version(env, &table);
+    def.constraints
+        .retain(|one| one.rule != ConstraintRule::PrimaryKey);
+    def.add_hidden_key();
+    rewrite::run(
+        env,
+        &table,
+        def,
+        None,
+        ("dropping a primary key", KEY_CHANGE_HINT),
+    )
+    .await?;
+    Ok(true)
+}
 
 /// Adds the key, and returns its name.
 pub(super) async fn add(
     env: &StatementEnv<'_>,
     reference: &TableRef,
-    table: &Table,
+    table: &Arc<Table>,
     new: &NewConstraint,
     columns: &[String],
 ) -> Result<String, Error> {
     let name = (new.name.clone()).unwrap_or_else(|| table.def.primary_key_name());
     let keyed = with_key(env, table, &name, columns)?;
+    let rows_max = ENTRIES_MAX / (table.indexes.len() as u64 + 1);
+    if rewrite::obstacle(env, table)?.is_none()
+        && rewrite::count_rows(env, &table.def, rows_max).await? >= rows_max
+    {
+        let mut def = keyed;
+        def.columns
+            .iter_mut()
+            .filter(|column| def.primary_key.contains(&column.id))
+            .for_each(|column| column.nullable = false);
+        rewrite::run(
+            env,
+            table,
+            def,
+            None,
+            ("adding a primary key", KEY_CHANGE_HINT),
+        )
+        .await?;
+        return Ok(name);
+    }
     let mut nullable = Vec::from_iter(keyed.key_indexes().map(|at| &keyed.columns[at]));
     nullable.retain(|column| column.nullable);
     let set_nullable = |name: &str, nullable| AlterTable::SetNullable {

@@ -12,10 +12,10 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::unique_constraints;
-use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, KEY_CHANGE_HINT};
+use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
 use crate::statements::ddl::tables;
 
-/// Drops a constraint. Returns false if the table has none with this name.
+/// Drops a constraint other than the primary key. Returns false if the table has none with this name.
 pub(super) async fn by_name(
     env: &StatementEnv<'_>,
     reference: &TableRef,
@@ -24,17 +24,14 @@ pub(super) async fn by_name(
     let (engine, table) = (&env.state.engine, tables::target_table(env, reference)?);
     let unique = unique_constraints(&table).find(|one| one.name == name);
     if let Some(index) = unique.cloned() {
+        super::replace_foreign_key_index(env, &index).await?;
         return match engine.drop_index(&index).await {
             Err(IndexNotFound(_)) => Ok(false),
             dropped => Ok(dropped.map(|()| true)?),
         };
     }
     let has_name = |one: &Constraint| one.name == name && one.rule != ConstraintRule::PrimaryKey;
-    if matching(engine, table.def.number, &has_name).await? {
-        return Ok(true);
-    }
-    // The primary key comes last, because RENAME TO can give its default name to another constraint too.
-    check_not_key(&table.def, name).map(|()| false)
+    Ok(matching(engine, table.def.number, &has_name).await?)
 }
 
 /// Drops a constraint from a copy of a table, to check a statement before it runs.
@@ -47,21 +44,41 @@ pub(crate) fn drop_from_copy(
     let count = def.constraints.len() + table.indexes.len();
     (def.constraints).retain(|one| one.name != name || one.rule == ConstraintRule::PrimaryKey);
     (table.indexes).retain(|one| one.name != name || one.origin != IndexOrigin::UniqueConstraint);
-    if def.constraints.len() + table.indexes.len() == count {
-        check_not_key(def, name)?;
-        if if_exists == IfExists::Fail {
-            return Err(super::not_found(name));
-        }
+    if def.constraints.len() + table.indexes.len() == count && if_exists == IfExists::Fail {
+        return Err(super::not_found(name));
     }
     Ok(())
 }
 
-fn check_not_key(def: &TableDef, name: &str) -> Result<(), Error> {
-    if !def.declared_key().is_empty() && name == def.primary_key_name() {
-        return Err(Error::Unsupported {
-            what: "dropping a primary key".to_owned(),
-            hint: Some(KEY_CHANGE_HINT.to_owned()),
-        });
+/// Drops the constraints and indexes that use a column, for DROP COLUMN … CASCADE.
+pub(crate) async fn release_column(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    column: ColumnId,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    // DROP COLUMN rejects these columns, and must then have dropped nothing.
+    if table.def.is_key(column) || table.def.options.owner_column == Some(column) {
+        return Ok(());
+    }
+    let mut without = TableDef::clone(&table.def);
+    without.columns.retain(|one| one.id != column);
+    engine.check_policy_columns(&table.def, &without)?;
+    while matching(engine, table.def.number, &|one| {
+        one.rule.columns().contains(&column)
+    })
+    .await?
+    {}
+    for index in table
+        .indexes
+        .iter()
+        .filter(|index| index.has_column(column))
+    {
+        super::replace_foreign_key_index(env, index).await?;
+        match engine.drop_index(index).await {
+            Err(IndexNotFound(_)) => {}
+            dropped => dropped?,
+        }
     }
     Ok(())
 }

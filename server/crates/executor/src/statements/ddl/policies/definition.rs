@@ -8,12 +8,10 @@ use kalam_model::{
     ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, RoutineDef, TableDef,
 };
 use kalam_planner::Error;
+use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Ident, ObjectName, ObjectNamePart};
-use kalam_sql::parse::policy::{
-    AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, Scans, SubqueryMode, check_clauses,
-    compile_condition, compile_expanded,
-};
+use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, SubqueryMode, check_clauses};
 use kalam_sql::walk;
 
 use super::expansion::Expander;

@@ -14,13 +14,14 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::{AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId};
 use kalam_planner::Error;
+use kalam_policy::{ConditionUse, not_allowed};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     self, BinaryOperator, Expr, FunctionArg, Ident, ObjectName, Query, SelectItem, SetExpr,
     VisitorMut,
 };
 use kalam_sql::from_items;
-use kalam_sql::parse::policy::{ConditionUse, not_allowed};
+
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
 use kalam_sql::{PublicSchema, balanced, fold, walk};

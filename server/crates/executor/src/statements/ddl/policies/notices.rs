@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kalam_engine::Catalog;
 use kalam_model::{MemberLookup, Policy, PolicyPurpose, TableDef};
-use kalam_sql::parse::policy::is_scan;
+use kalam_policy::is_scan;
 
 use super::definition::missing_index;
 use super::negated_subqueries::{

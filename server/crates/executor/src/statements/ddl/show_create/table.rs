@@ -161,6 +161,7 @@ fn with_clause(def: &TableDef) -> String {
         deletes_on_disconnect,
         retention_seconds,
         on_purge,
+        owner_check,
         ..
     } = &def.options;
     let write_level = def.write_level();
@@ -176,6 +177,7 @@ fn with_clause(def: &TableDef) -> String {
         def.owner_position()
             .map(|at| format!("OWNER_COLUMN={}", literal(&def.columns[at].name))),
         on_purge.map(|action| format!("ON_PURGE='{action}'")),
+        (!owner_check.is_caller()).then(|| format!("OWNER_CHECK='{owner_check}'")),
         retention_seconds.map(|seconds| format!("RETENTION_SECONDS={seconds}")),
         flush_policy.map(|policy| format!("FLUSH_POLICY='{policy}'")),
         (storage_id != TableOptions::LOCAL_STORAGE)

@@ -103,17 +103,22 @@ impl Expander<'_> {
     /// Converts a value to a declared type. A needless cast would hide a column, the user or a subquery from the compiler.
     fn converted(&self, value: Expr, target: &ValueType) -> Result<Expr, Error> {
         use DataType::{BigInt, Boolean, Decimal, Int, SmallInt, Text};
-        let source = self.column_of(&value).map(|(_, column)| column.data_type);
-        let of = self
-            .column_of(&value)
-            .and_then(|(_, column)| column.enum_type());
+        let column = self
+            .column_of(kalam_policy::selected_value(bare(&value)).unwrap_or(&value))
+            .map(|(_, column)| column);
+        let (source, of) = (
+            column.map(|column| column.data_type),
+            column.and_then(ColumnDef::enum_type),
+        );
         let fits = match (source, target) {
             _ if let Some(of) = of => *target == ValueType::Enum(of.id.clone()),
             (Some(Decimal { .. }), ValueType::Numeric)
             | (Some(SmallInt | Int | BigInt), ValueType::Fixed(SmallInt | Int | BigInt)) => true,
             (Some(source), _) => ValueType::Fixed(source) == *target,
             (None, ValueType::Fixed(Boolean)) => !matches!(bare(&value), Expr::Value(_)),
-            (None, _) => *target == ValueType::Fixed(Text) && is_current_user(&value),
+            (None, _) => {
+                matches!(target, ValueType::Fixed(Text | DataType::Uuid)) && is_current_user(&value)
+            }
         };
         // Parsing also applies the limits on nesting to the growing expression.
         let text = canonical(bare(&value));

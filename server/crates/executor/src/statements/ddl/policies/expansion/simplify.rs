@@ -20,6 +20,17 @@ impl Expander<'_> {
             } => {
                 return self.is_text(value).then(|| Expr::clone(value));
             }
+            // The user's name is compared with a UUID without a cast.
+            Expr::Cast {
+                expr: value,
+                data_type: ast::DataType::Uuid,
+                ..
+            } => return is_current_user(value).then(|| Expr::clone(value)),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::LongArrow,
+                right,
+            } => return claim(left, right),
             Expr::BinaryOp {
                 left,
                 op: op @ (BinaryOperator::Eq | BinaryOperator::NotEq),
@@ -58,13 +69,34 @@ impl Expander<'_> {
 
 /// Returns the value of Supabase's `auth.role()`. It is constant, because policies apply only to signed-in users.
 pub(super) fn auth_role(call: &ast::Function) -> Option<Expr> {
+    is_auth(call, "role")
+        .then(|| Expr::value(ast::Value::SingleQuotedString("authenticated".to_owned())))
+}
+
+/// Returns the equivalent of Supabase's `auth.jwt() ->> 'claim'`, for the claims that an account has.
+fn claim(token: &Expr, name: &Expr) -> Option<Expr> {
+    let name = match bare(name) {
+        Expr::Cast { expr, .. } => expr,
+        name => name,
+    };
+    let equivalent = match name.to_string().as_str() {
+        "'sub'" => "CURRENT_USER()",
+        "'email'" => "auth.email()",
+        "'role'" => "'authenticated'",
+        _ => return None,
+    };
+    kalam_sql::parse_expr(equivalent)
+        .ok()
+        .filter(|_| matches!(bare(token), Expr::Function(call) if is_auth(call, "jwt")))
+}
+
+fn is_auth(call: &ast::Function, function: &str) -> bool {
     let name = call
         .name
         .0
         .iter()
         .filter_map(|part| part.as_ident().map(fold));
-    (name.eq(["auth", "role"]) && *call == kalam_sql::call(call.name.clone(), Vec::new()))
-        .then(|| Expr::value(ast::Value::SingleQuotedString("authenticated".to_owned())))
+    name.eq(["auth", function]) && *call == kalam_sql::call(call.name.clone(), Vec::new())
 }
 
 fn boolean(expr: &Expr) -> Option<bool> {

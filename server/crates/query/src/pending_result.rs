@@ -6,15 +6,16 @@ use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::{Field, Row, is_provisional};
 use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, ResultBudget};
-use kalam_query::prepared::row_projection::{RowProjection, RowSeq};
-use kalam_query::request::idempotency::WriteResult;
-use kalam_query::request::statement_env::StatementEnv;
-use kalam_query::write_set::{FoldedWrites, PendingRowId, SealedWrites};
 use kalam_routines::values::{Column, Rows};
 use serde_json::value::RawValue;
 
+use crate::prepared::row_projection::{RowProjection, RowSeq};
+use crate::request::idempotency::WriteResult;
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::{FoldedWrites, PendingRowId, SealedWrites};
+
 /// The result of a step, before its rows have sequence numbers.
-pub(crate) struct PendingResult {
+pub struct PendingResult {
     verb: &'static str,
     schema: Vec<Field>,
     pub row_count: u64,
@@ -36,7 +37,7 @@ enum Placeholder {
 
 /// The number of sequence number placeholders in the most recently appended row.
 #[derive(Clone, Copy)]
-pub(crate) struct PlaceholderCount(usize);
+pub struct PlaceholderCount(usize);
 
 impl PendingResult {
     pub fn new(verb: &'static str, returning: &RowProjection) -> Self {
@@ -189,7 +190,7 @@ impl PendingResult {
     }
 }
 
-pub(super) fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
+pub fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
     let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
     let values = cells.iter().zip(fields).map(|(cell, field)| {
         value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {

@@ -6,7 +6,6 @@ use std::ops::ControlFlow;
 use kalam_link_core::statements::parameter_number;
 use kalam_model::{DataType, DeclaredType};
 use kalam_planner::Error;
-use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
 use kalam_sql::from_items::NamedItem;
 use kalam_sql::{
@@ -14,21 +13,23 @@ use kalam_sql::{
 };
 use serde_json::Value as Json;
 
+use crate::request::statement_env::StatementEnv;
+
 /// The protocol has no dimension for a parameter.
 const ANY_VECTOR: DataType = DataType::Embedding(1);
 
 /// The type of each parameter, as far as it is known. The first type that is found for a parameter stays.
-pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
+pub struct ParameterTypes(pub Vec<Option<ParameterType>>);
 
 impl ParameterTypes {
-    pub(crate) fn set(&mut self, index: usize, expected: impl Into<ParameterType>) {
+    pub fn set(&mut self, index: usize, expected: impl Into<ParameterType>) {
         if let Some(slot) = self.0.get_mut(index) {
             slot.get_or_insert(expected.into());
         }
     }
 
     /// Returns a value for each parameter. An unknown type counts as TEXT.
-    pub(super) fn samples(&self) -> Vec<Json> {
+    pub fn samples(&self) -> Vec<Json> {
         self.0
             .iter()
             .map(|known| {
@@ -40,7 +41,7 @@ impl ParameterTypes {
     }
 
     /// Records the type of an expression's result, which applies to the parameters that can be that result.
-    pub(super) fn expect(&mut self, expr: &Expr, data_type: impl Into<ParameterType>) {
+    pub fn expect(&mut self, expr: &Expr, data_type: impl Into<ParameterType>) {
         let data_type: ParameterType = data_type.into();
         let results = match expr {
             Expr::Cast {
@@ -73,11 +74,7 @@ impl ParameterTypes {
             .for_each(|result| self.expect(result, data_type));
     }
 
-    pub(super) async fn infer(
-        &mut self,
-        env: &StatementEnv<'_>,
-        query: &ast::Query,
-    ) -> Result<(), Error> {
+    pub async fn infer(&mut self, env: &StatementEnv<'_>, query: &ast::Query) -> Result<(), Error> {
         let _ = walk::visit(query, self);
         if self.read_syntax(query) || self.read_compiled(env, query) {
             return Ok(());
@@ -113,7 +110,7 @@ impl ParameterTypes {
     /// lacks a type. Returns whether it has.
     fn read_compiled(&mut self, env: &StatementEnv<'_>, query: &ast::Query) -> bool {
         let mut types = Self(self.0.clone());
-        for (index, found) in kalam_query::read::compiled_parameters(env, query) {
+        for (index, found) in crate::read::compiled_parameters(env, query) {
             types.set(index, found);
         }
         let is_untyped = |expr: &Expr| {
@@ -128,7 +125,7 @@ impl ParameterTypes {
 
     /// Records the types that casts, logical operators and functions require. Returns whether every parameter in the tree
     /// has a type.
-    pub(super) fn read_syntax(&mut self, tree: &impl ast::Visit) -> bool {
+    pub fn read_syntax(&mut self, tree: &impl ast::Visit) -> bool {
         let mut untyped = BTreeSet::new();
         let _ = walk::expressions(tree, |expr| {
             match expr {

@@ -2,11 +2,11 @@
 
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 
-use crate::walk;
+use kalam_sql::walk;
 
 /// An expression or its negation.
 #[derive(Clone, Copy)]
-pub(super) struct Term<'a> {
+pub(crate) struct Term<'a> {
     pub expr: &'a Expr,
     pub is_negated: bool,
 }

@@ -2,21 +2,24 @@
 
 use std::ops::ControlFlow;
 
-use kalam_link_core::{DataType, UserId};
+use kalam_link_core::UserId;
 use kalam_model::topic::ExpressionRules;
+use kalam_model::user_column::can_name_user;
 use kalam_model::{ColumnDef, RowFilter, TableDef, Timestamp};
+use kalam_sql::parse::policy::{is_email, with_email};
 use sqlparser::ast::{self, BinaryOperator, Expr};
 
-use super::terms::Term;
-use crate::error::Error;
-use crate::expr::columns::SEQ;
-use crate::expr::{ColumnScope, Node, compile_stored};
-use crate::parse::{canonical, parse_expr};
-use crate::parser_dialect::balanced;
-use crate::predicate::Predicate;
-use crate::scalar_functions::Function;
-use crate::token_reader::fold;
-use crate::walk;
+use crate::terms::Term;
+use kalam_sql::ColumnScope;
+use kalam_sql::Error;
+use kalam_sql::Predicate;
+use kalam_sql::balanced;
+use kalam_sql::expr_tree::Function;
+use kalam_sql::expr_tree::SEQ;
+use kalam_sql::expr_tree::{Node, compile_stored};
+use kalam_sql::fold;
+use kalam_sql::walk;
+use kalam_sql::{canonical, parse_expr};
 
 const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns with checks such as \
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER()) and \
@@ -24,7 +27,7 @@ const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns 
 
 /// A table and the alias by which expressions refer to it.
 #[derive(Clone, Copy)]
-pub(super) struct AliasedTable<'a> {
+pub(crate) struct AliasedTable<'a> {
     pub table: &'a TableDef,
     pub alias: Option<&'a str>,
 }
@@ -64,7 +67,7 @@ impl<'a> AliasedTable<'a> {
             _ => return None,
         };
         let column = self.column(column).ok()?;
-        (column.data_type == DataType::Text).then_some(column)
+        can_name_user(column.data_type).then_some(column)
     }
 
     /// Combines `terms` into a stored row filter. Returns `None` if they match every row. `user` and `now` are
@@ -85,8 +88,15 @@ impl<'a> AliasedTable<'a> {
             return Ok(None);
         }
         let mut filter = balanced(parts, &BinaryOperator::And);
-        Predicate::bind_policy(&filter, self.table, self.alias, user, Some(now))
-            .map_err(in_policy)?;
+        let uses_email = walk::any_expression(&filter, is_email);
+        Predicate::bind_policy(
+            &with_email(filter.clone(), None),
+            self.table,
+            self.alias,
+            user,
+            Some(now),
+        )
+        .map_err(in_policy)?;
         let mut columns = Vec::new();
         let named = walk::expressions_mut(&mut filter, |expr| {
             let name = match expr {
@@ -110,13 +120,14 @@ impl<'a> AliasedTable<'a> {
         columns.sort_unstable();
         columns.dedup();
         let sql = canonical(&filter);
-        let stored = parse_expr(&sql)?;
+        let stored = with_email(parse_expr(&sql)?, None);
         Predicate::bind_policy(&stored, self.table, None, user, Some(now))?;
         let uses_time = Predicate::bind_policy(&stored, self.table, None, user, None).is_err();
         Ok(Some(RowFilter {
             sql,
             columns,
             uses_time,
+            uses_email,
         }))
     }
 }

@@ -4,19 +4,19 @@
 //! subquery then depends only on the user, so it runs once and not for every row.
 
 use kalam_functions::result_types::is_integer;
-use kalam_link_core::DataType;
+use kalam_model::user_column::can_name_user;
 use kalam_model::{
     ColumnDef, ColumnId, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership,
     TableKind,
 };
 use sqlparser::ast::{self, Expr, Ident, SelectItem, SetExpr};
 
-use super::condition::{Compiler, Ors, Scans, Scope};
-use super::row_filter::{AliasedTable, not_allowed};
-use super::terms::Term;
-use crate::error::Error;
-use crate::query_shape::QueryShape;
-use crate::statement::TableRef;
+use crate::condition::{Compiler, Ors, Scans, Scope};
+use crate::row_filter::{AliasedTable, not_allowed};
+use crate::terms::Term;
+use kalam_sql::Error;
+use kalam_sql::query_shape::QueryShape;
+use kalam_sql::statement::TableRef;
 
 /// Returns whether a subquery finds its rows neither by the user's name nor through a nested check.
 #[must_use]
@@ -47,7 +47,7 @@ struct Comparison {
 
 impl<E: From<Error>> Compiler<'_, E> {
     /// Compiles a term that is IN or EXISTS. A subquery that finds its rows through an OR yields one check per operand.
-    pub(super) fn memberships(
+    pub(crate) fn memberships(
         &mut self,
         term: Term<'_>,
         scope: Scope<'_>,
@@ -280,7 +280,7 @@ impl<'a> Subquery<'a> {
         let selected = selected
             .ok_or_else(|| not_allowed("IN with a subquery that does not select one column"))?;
         let selected = own.column(selected)?;
-        if outer.is_current_user(probe) && selected.data_type == DataType::Text {
+        if outer.is_current_user(probe) && can_name_user(selected.data_type) {
             // NOT IN equals NOT EXISTS only for a column that can never be NULL.
             if self.is_negated && !own.table.is_key(selected.id) {
                 return Err(needs_not_exists(

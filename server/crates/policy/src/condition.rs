@@ -10,12 +10,12 @@ use kalam_model::{
 };
 use sqlparser::ast::{Expr, Ident};
 
-use super::row_filter::AliasedTable;
-use super::terms::Term;
-use crate::error::Error;
-use crate::parse::{canonical, check_round_trip};
-use crate::statement::TableRef;
-use crate::walk;
+use crate::row_filter::AliasedTable;
+use crate::terms::Term;
+use kalam_sql::Error;
+use kalam_sql::statement::TableRef;
+use kalam_sql::walk;
+use kalam_sql::{canonical, check_round_trip};
 
 /// The maximum size of a condition, which is stored with every version of its table.
 const CONDITION_BYTES_MAX: usize = 8 << 10;
@@ -112,9 +112,11 @@ pub fn compile_expanded<E: From<Error>>(
         ConditionUse::Reads => Ors::AsAlternatives,
         ConditionUse::WritesOnly => Ors::InFilters,
     };
+    let mut expanded = expanded.clone();
+    crate::single_row::rewrite(&mut expanded, context)?;
     let condition = Condition {
         sql,
-        root: compiler.root(expanded, ors)?,
+        root: compiler.root(&expanded, ors)?,
         needs_format_9: true,
     };
     Ok(check_time(condition, usage)?)
@@ -131,7 +133,7 @@ fn check_time(condition: Condition, usage: ConditionUse) -> Result<Condition, Er
 }
 
 /// The state of compiling one condition.
-pub(super) struct Compiler<'a, E> {
+pub(crate) struct Compiler<'a, E> {
     pub context: &'a ConditionContext<'a, E>,
     /// The number of membership checks so far.
     pub checks: usize,
@@ -147,7 +149,7 @@ pub(super) struct Compiler<'a, E> {
 
 /// The place of a conjunction within the condition.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     pub own: AliasedTable<'a>,
     /// The table of the enclosing query, if the conjunction is part of a subquery.
     pub outer: Option<AliasedTable<'a>>,
@@ -158,7 +160,7 @@ pub(super) struct Scope<'a> {
 
 /// The treatment of an OR that has no subquery.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ors {
+pub(crate) enum Ors {
     InFilters,
     /// Each operand can then use its own index.
     AsAlternatives,
@@ -225,7 +227,7 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
         let filter = filter.map_err(|error| self.explained(error, scope))?;
         if let (Some(filter), Some(_)) = (&filter, scope.outer) {
             self.has_extended_subquery |=
-                crate::condition_is_extended(&filter.sql, scope.own.table);
+                kalam_sql::condition_is_extended(&filter.sql, scope.own.table);
         }
         Ok(filter)
     }

@@ -1,0 +1,233 @@
+//! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a new or dropped primary key, and a COPY
+//! that exceeds one write.
+
+use std::sync::Arc;
+
+use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
+use kalam_model::{
+    IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, TableReplacement, Timestamp,
+    Value,
+};
+use kalam_planner::Error;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::constraint_checks::check_row;
+use kalam_sql::{Expr, IdSource, RowValues};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
+
+use super::constraints::existing_rows;
+use crate::statements::commit;
+
+/// Returns the property that keeps a table from being rewritten, if it has one.
+pub(super) fn obstacle(
+    env: &StatementEnv<'_>,
+    table: &Table,
+) -> Result<Option<&'static str>, Error> {
+    let (engine, def) = (&env.state.engine, &table.def);
+    let catalog = engine.catalog();
+    // A view follows a renamed column through the table's history, which a rewrite does not keep.
+    let mut bindings = catalog.views().filter_map(|view| view.binding(&def.id));
+    let has_old_names = bindings.any(|one| {
+        one.columns.iter().any(|name| {
+            one.resolve(name, &table.history)
+                .is_some_and(|column| column.name != *name)
+        })
+    });
+    let obstacles = [
+        (def.kind == TableKind::Stream, "a STREAM table"),
+        (def.has_file_column(), "a table with a FILE column"),
+        (
+            table
+                .indexes
+                .iter()
+                .any(|index| index.state != IndexState::Ready),
+            "a table with an unfinished index",
+        ),
+        (
+            catalog.has_streams(&engine.snapshot(), def.number)?,
+            "a table that a topic or a connector uses",
+        ),
+        (
+            has_old_names,
+            "a table with a view from before RENAME COLUMN",
+        ),
+        (
+            engine
+                .require_level(TableReplacement::LEVEL, "a rewrite")
+                .is_err(),
+            "a cluster that is not fully upgraded",
+        ),
+    ];
+    Ok(obstacles
+        .into_iter()
+        .find_map(|(applies, name)| applies.then_some(name)))
+}
+
+/// Gives a table the definition `new`, and returns the result. The column at the position in `converted` gets the values of that
+/// expression. `change` and `hint` describe the statement for a table that has an [`obstacle`].
+pub(super) async fn run(
+    env: &StatementEnv<'_>,
+    table: &Arc<Table>,
+    new: TableDef,
+    converted: Option<(usize, Expr)>,
+    (change, hint): (&str, &str),
+) -> Result<Arc<Table>, Error> {
+    if let Some(obstacle) = obstacle(env, table)? {
+        return Err(Error::Unsupported {
+            what: format!("{change} in {obstacle}"),
+            hint: Some(hint.to_owned()),
+        });
+    }
+    let old = &table.def;
+    let changes_key = new.primary_key != old.primary_key
+        || converted
+            .as_ref()
+            .is_some_and(|(at, _)| old.is_key(old.columns[*at].id));
+    if changes_key
+        && let [link, ..] = env
+            .state
+            .engine
+            .catalog()
+            .foreign_keys()
+            .referencing(old.number)
+    {
+        let (constraint, table) = (link.name.clone(), link.child.current().id.clone());
+        return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
+    }
+    let indexes = table
+        .indexes
+        .iter()
+        .filter(|index| !index.becomes_key_of(&new));
+    let indexes = indexes.map(|index| IndexDef::clone(index)).collect();
+    let target = Table::of(new.clone());
+    let rewrite =
+        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
+    let filling = async {
+        let convert = |row| {
+            new_row(
+                env,
+                (old, row),
+                &target,
+                rewrite.staging(),
+                converted.as_ref(),
+            )
+        };
+        match env.with_deadline(rewrite.copy_rows(convert)).await?? {
+            None => finish(env, &rewrite).await,
+            Some(Rejection::DuplicateKey { .. }) => Err(Error::duplicate_key(&target.def, None)),
+            Some(other) => Err(commit::check_retryable(other, env, None, false)
+                .err()
+                .unwrap_or(Error::Conflict)),
+        }
+    };
+    let result = filling.await;
+    rewrite.cancel().await;
+    result
+}
+
+/// Starts a load that is too large for one write. Returns `None` unless the caller is an administrator, and the table is an empty
+/// SHARED table without triggers.
+pub(crate) async fn begin_load(
+    env: &StatementEnv<'_>,
+    table: &Arc<Table>,
+) -> Result<Option<TableRewrite>, Error> {
+    let def = &table.def;
+    let is_plain =
+        def.kind == TableKind::Shared && def.triggers.is_empty() && obstacle(env, table)?.is_none();
+    if !env.caller.role.is_admin() || !is_plain || count_rows(env, def, 1).await? > 0 {
+        return Ok(None);
+    }
+    let mut new = TableDef::clone(def);
+    new.constraints
+        .iter_mut()
+        .for_each(|one| one.state = kalam_model::ConstraintState::Valid);
+    let indexes = table
+        .indexes
+        .iter()
+        .map(|index| IndexDef::clone(index))
+        .collect();
+    let rewrite =
+        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Client).await?;
+    if count_rows(env, def, 1).await? > 0 {
+        rewrite.cancel().await;
+        return Ok(None);
+    }
+    Ok(Some(rewrite))
+}
+
+/// Checks the remaining constraints of a filled staging table, and puts that table in place.
+pub(crate) async fn finish(
+    env: &StatementEnv<'_>,
+    rewrite: &TableRewrite,
+) -> Result<Arc<Table>, Error> {
+    for constraint in rewrite.unchecked_constraints() {
+        existing_rows::check(env, rewrite.staging(), &constraint).await?;
+    }
+    Ok(rewrite.finish().await?)
+}
+
+/// Counts the rows of all users, and stops at about `rows_max`.
+pub(super) async fn count_rows(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    rows_max: u64,
+) -> Result<u64, Error> {
+    let (snapshot, mut slices) = (
+        ReadView::now(&env.state.engine).snapshot,
+        SliceLister::new(table.number, SlicesWith::Keys),
+    );
+    let count = move || {
+        let mut rows = 0;
+        while rows < rows_max {
+            let page = slices.count_page(&snapshot, rows_max)?;
+            if page.is_empty() {
+                break;
+            }
+            rows += page.iter().map(|slice| slice.count).sum::<u64>();
+        }
+        Ok(rows)
+    };
+    env.blocking(count).await
+}
+
+/// Converts a row of `old` to a row of `target`, and checks it against the constraints of the staging table.
+fn new_row(
+    env: &StatementEnv<'_>,
+    (old, mut row): (&TableDef, Row),
+    target: &Table,
+    staging: &Table,
+    converted: Option<&(usize, Expr)>,
+) -> Result<Row, Error> {
+    let new = &target.def;
+    if let Some((at, expr)) = converted {
+        let value = expr.write(
+            &RowValues::new(&row.0, SeqId::ZERO),
+            &env.eval(),
+            &new.columns[*at],
+        );
+        row.0[*at] = value.map_err(|error| match old.kind {
+            // The error could quote a user's private value (I8).
+            TableKind::User => Error::definition(
+                &new.columns[*at].name,
+                "a user's row has a value that cannot be converted",
+            ),
+            _ => error.into(),
+        })?;
+    }
+    if old.has_hidden_key() != new.has_hidden_key() {
+        row.0.resize_with(new.columns.len(), || {
+            Value::BigInt(env.ids.snowflake(Timestamp::now()))
+        });
+    }
+    if let Some((column, _)) = new
+        .columns
+        .iter()
+        .zip(&row.0)
+        .find(|(column, value)| !column.nullable && value.is_null())
+    {
+        return Err(Error::NullsPresent {
+            column: column.name.clone(),
+        });
+    }
+    check_row(staging, &row, None)?;
+    Ok(row)
+}

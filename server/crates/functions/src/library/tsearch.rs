@@ -1,0 +1,149 @@
+//! PostgreSQL's text search functions. A `tsvector` and a `tsquery` are TEXT values in PostgreSQL's output format.
+
+mod lexemes;
+mod query;
+mod rank;
+mod vector;
+
+use self::lexemes::Configuration;
+use self::query::Query;
+use self::vector::Vector;
+use super::call::Call;
+use super::signature::Kind::{Integer, Text};
+use super::signature::{BOOLEAN, Returns, TEXT, Type};
+use super::text_search::ANALYSIS_COST;
+use super::{Body, Datum, Function};
+use crate::error::Error;
+
+const FLOAT: Returns = Returns::Fixed(Type::Of(kalam_link_core::DataType::Float));
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    with_configuration("to_tsvector", |call| {
+        analyze(call, |configuration, text| {
+            Ok(Vector::of(configuration, text).to_string())
+        })
+    }),
+    with_configuration("to_tsquery", |call| {
+        analyze(call, |configuration, text| {
+            Ok(Query::with_operators(configuration, text)?.to_string())
+        })
+    }),
+    with_configuration("plainto_tsquery", |call| {
+        analyze(call, |configuration, text| {
+            Ok(Query::all_words(configuration, text)?.to_string())
+        })
+    }),
+    with_configuration("phraseto_tsquery", |call| {
+        analyze(call, |configuration, text| {
+            Ok(Query::phrase(configuration, text)?.to_string())
+        })
+    }),
+    with_configuration("websearch_to_tsquery", |call| {
+        analyze(call, |configuration, text| {
+            Ok(Query::web_search(configuration, text)?.to_string())
+        })
+    }),
+    Function::new("tsqueryin", &[Text], TEXT, |call| {
+        Ok(text(&Query::parse(call.text(0)?)?))
+    })
+    .since_level_17(),
+    Function::new("tsquery_and", &[Text, Text], TEXT, |call| {
+        combine(call, Query::and)
+    })
+    .since_level_17(),
+    Function::new("tsquery_or", &[Text, Text], TEXT, |call| {
+        combine(call, Query::or)
+    })
+    .since_level_17(),
+    Function::new("setweight", &[Text, Text], TEXT, |call| {
+        Ok(text(&vector(call, 0)?.with_weight(call.text(1)?)?))
+    })
+    .since_level_17(),
+    Function::new("tsvector_concat", &[Text, Text], TEXT, |call| {
+        Ok(text(&vector(call, 0)?.followed_by(vector(call, 1)?)))
+    })
+    .since_level_17(),
+    Function::new("ts_match_vq", &[Text, Text], BOOLEAN, |call| {
+        let (vector, query) = operands(call)?;
+        Ok(Datum::Boolean(
+            query.matches(&|term| vector.positions(term)),
+        ))
+    })
+    .since_level_17(),
+    Function::new("ts_rank", &[Text, Text, Integer], FLOAT, |call| {
+        score(call, rank::by_frequency)
+    })
+    .optional(1)
+    .since_level_17(),
+    Function::new("ts_rank_cd", &[Text, Text, Integer], FLOAT, |call| {
+        score(call, rank::by_cover_density)
+    })
+    .optional(1)
+    .since_level_17(),
+];
+
+/// A ranking function. Its last argument charges for work.
+type Ranking = fn(&Vector, &Query, i64, &dyn Fn(usize) -> Result<(), Error>) -> Result<f32, Error>;
+
+pub fn is_function(name: &str) -> bool {
+    FUNCTIONS.iter().any(|function| function.name() == name)
+}
+
+const fn with_configuration(name: &'static str, body: Body) -> Function {
+    Function::new(name, &[Text, Text], TEXT, body)
+        .optional(1)
+        .since_level_17()
+}
+
+/// Reads the arguments `([configuration,] text)`.
+fn analyze<'a>(
+    call: &Call<'a>,
+    convert: fn(Configuration, &str) -> Result<String, Error>,
+) -> Result<Datum<'a>, Error> {
+    let (configuration, input) = match call.optional(1, Call::text)? {
+        Some(input) => (call.text(0)?.parse()?, input),
+        None => (Configuration::English, call.text(0)?),
+    };
+    call.spend(input.len().saturating_mul(ANALYSIS_COST))?;
+    Ok(Datum::Text(convert(configuration, input)?.into()))
+}
+
+fn combine<'a>(call: &Call<'a>, operator: fn(Query, Query) -> Query) -> Result<Datum<'a>, Error> {
+    Ok(text(&operator(
+        Query::parse(call.text(0)?)?,
+        Query::parse(call.text(1)?)?,
+    )))
+}
+
+fn score<'a>(call: &Call<'a>, ranking: Ranking) -> Result<Datum<'a>, Error> {
+    let ((vector, query), normalization) = (
+        operands(call)?,
+        call.optional(2, Call::integer)?.unwrap_or(0),
+    );
+    ranking(&vector, &query, normalization, &|work| call.spend(work)).map(Datum::Float)
+}
+
+fn operands(call: &Call<'_>) -> Result<(Vector, Query), Error> {
+    let (vector, query) = (vector(call, 0)?, Query::parse(call.text(1)?)?);
+    // A prefix can match every position of the vector.
+    call.spend(
+        query
+            .terms()
+            .iter()
+            .filter(|term| term.is_prefix)
+            .count()
+            .saturating_mul(vector.length()),
+    )?;
+    Ok((vector, query))
+}
+
+fn vector(call: &Call<'_>, index: usize) -> Result<Vector, Error> {
+    call.spend(call.text(index)?.len())?;
+    let invalid =
+        || Error::argument("the value is not a tsvector: convert a string with to_tsvector()");
+    Vector::parse(call.text(index)?).ok_or_else(invalid)
+}
+
+fn text(value: &impl ToString) -> Datum<'static> {
+    Datum::Text(value.to_string().into())
+}

@@ -1,0 +1,216 @@
+//! A `tsquery`: its tree, its output format, and its test of a document.
+
+mod parse;
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::vector::{WEIGHTS, quoted};
+
+/// A lexeme in a query.
+#[derive(Clone, Default)]
+pub(super) struct Term {
+    pub lexeme: String,
+    pub is_prefix: bool,
+    /// One bit for each allowed weight, or 0 for all.
+    pub weights: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operator {
+    Or,
+    And,
+    /// The right operand follows at this distance.
+    Phrase(i32),
+}
+
+#[derive(Default)]
+pub(super) enum Query {
+    /// A query without lexemes, which matches nothing. While a query is parsed, this also stands for a stop word.
+    #[default]
+    Empty,
+    Term(Term),
+    Not(Box<Self>),
+    Binary(Operator, Box<[Self; 2]>),
+}
+
+/// The positions at which a part of a phrase ends.
+struct Ends {
+    positions: BTreeSet<i32>,
+    /// Whether the part ends at all other positions instead.
+    is_negated: bool,
+    width: i32,
+}
+
+impl Operator {
+    const fn precedence(self) -> u8 {
+        match self {
+            Self::Or => 1,
+            Self::And => 2,
+            Self::Phrase(_) => 3,
+        }
+    }
+}
+
+impl Query {
+    pub fn and(self, other: Self) -> Self {
+        self.join(Operator::And, other)
+    }
+
+    pub fn or(self, other: Self) -> Self {
+        self.join(Operator::Or, other)
+    }
+
+    fn join(self, operator: Operator, other: Self) -> Self {
+        match (self, other) {
+            (Self::Empty, only) | (only, Self::Empty) => only,
+            (left, right) => Self::Binary(operator, Box::new([left, right])),
+        }
+    }
+
+    pub fn terms(&self) -> Vec<&Term> {
+        let (mut terms, mut pending) = (Vec::new(), vec![self]);
+        while let Some(query) = pending.pop() {
+            match query {
+                Self::Empty => {}
+                Self::Term(term) => terms.push(term),
+                Self::Not(operand) => pending.push(operand),
+                Self::Binary(_, operands) => pending.extend(operands.iter()),
+            }
+        }
+        terms
+    }
+
+    /// Returns whether a document matches. `positions` returns where it has a term.
+    pub fn matches(&self, positions: &dyn Fn(&Term) -> Vec<u16>) -> bool {
+        match self {
+            Self::Not(operand) => !operand.matches(positions),
+            Self::Binary(Operator::And, operands) => {
+                operands.iter().all(|operand| operand.matches(positions))
+            }
+            Self::Binary(Operator::Or, operands) => {
+                operands.iter().any(|operand| operand.matches(positions))
+            }
+            _ => self.ends(positions).is_some(),
+        }
+    }
+
+    fn ends(&self, positions: &dyn Fn(&Term) -> Vec<u16>) -> Ends {
+        let plain = |found: Vec<u16>| Ends {
+            positions: found.into_iter().map(i32::from).collect(),
+            is_negated: false,
+            width: 0,
+        };
+        let (operator, [left, right]) = match self {
+            Self::Empty => return plain(Vec::new()),
+            Self::Term(term) => return plain(positions(term)),
+            Self::Not(operand) => return operand.ends(positions).negated(),
+            Self::Binary(operator, operands) => (
+                *operator,
+                operands.each_ref().map(|operand| operand.ends(positions)),
+            ),
+        };
+        let widest = left.width.max(right.width);
+        let ends = match operator {
+            Operator::Phrase(distance) => {
+                let width = left.width + distance + right.width;
+                left.widened(width).intersect(Ends { width, ..right })
+            }
+            Operator::And => left.widened(widest).intersect(right.widened(widest)),
+            Operator::Or => left
+                .widened(widest)
+                .negated()
+                .intersect(right.widened(widest).negated())
+                .negated(),
+        };
+        if ends.is_some() {
+            ends
+        } else {
+            plain(Vec::new())
+        }
+    }
+
+    /// Writes the query in parentheses if its operator binds less tightly than `precedence`.
+    fn write(&self, f: &mut fmt::Formatter<'_>, precedence: u8) -> fmt::Result {
+        match self {
+            Self::Empty => Ok(()),
+            Self::Term(term) => {
+                let weights = (0..WEIGHTS.len())
+                    .rev()
+                    .filter(|weight| term.weights & 1 << weight != 0)
+                    .map(|weight| WEIGHTS[weight]);
+                let flags =
+                    String::from_iter(term.is_prefix.then_some('*').into_iter().chain(weights));
+                write!(
+                    f,
+                    "{}{}{flags}",
+                    quoted(&term.lexeme),
+                    if flags.is_empty() { "" } else { ":" }
+                )
+            }
+            Self::Not(operand) => f.write_str("!").and_then(|()| operand.write(f, u8::MAX)),
+            Self::Binary(operator, _) if operator.precedence() < precedence => {
+                write!(f, "( {self} )")
+            }
+            Self::Binary(operator, operands) => {
+                operands[0].write(f, operator.precedence())?;
+                match operator {
+                    Operator::Or => f.write_str(" | "),
+                    Operator::And => f.write_str(" & "),
+                    Operator::Phrase(1) => f.write_str(" <-> "),
+                    Operator::Phrase(distance) => write!(f, " <{distance}> "),
+                }?;
+                operands[1].write(
+                    f,
+                    operator.precedence() + u8::from(matches!(operator, Operator::Phrase(_))),
+                )
+            }
+        }
+    }
+}
+
+impl fmt::Display for Query {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, 0)
+    }
+}
+
+impl Ends {
+    fn is_some(&self) -> bool {
+        self.is_negated || !self.positions.is_empty()
+    }
+
+    fn negated(self) -> Self {
+        Self {
+            is_negated: !self.is_negated,
+            ..self
+        }
+    }
+
+    /// Moves the ends, so that the part keeps its start.
+    fn widened(self, width: i32) -> Self {
+        Self {
+            positions: self
+                .positions
+                .iter()
+                .map(|end| end + width - self.width)
+                .collect(),
+            width,
+            ..self
+        }
+    }
+
+    fn intersect(self, other: Self) -> Self {
+        let positions = match (self.is_negated, other.is_negated) {
+            (false, false) => &self.positions & &other.positions,
+            (false, true) => &self.positions - &other.positions,
+            (true, false) => &other.positions - &self.positions,
+            (true, true) => &self.positions | &other.positions,
+        };
+        Self {
+            positions,
+            is_negated: self.is_negated && other.is_negated,
+            width: self.width,
+        }
+    }
+}

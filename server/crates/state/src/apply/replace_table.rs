@@ -1,0 +1,75 @@
+//! Applies the end of a table rewrite in the meta group: the staging table gets the name and the references of the old table,
+//! which is dropped.
+
+use kalam_model::connector::ConnectorKind;
+use kalam_model::{ApplyResult, Rejection, TableDef, TableNumber, TableReplacement};
+use kalam_store::connectors::CONNECTORS;
+use kalam_store::{Batch, Reader, system_records};
+
+use super::ddl::{delete_numbered_records, store_table};
+use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
+use crate::catalog::Catalog;
+
+impl Catalog {
+    /// Returns whether a topic or a connector refers to the table. Their positions would not survive a rewrite.
+    pub fn has_streams(
+        &self,
+        reader: &impl Reader,
+        table: TableNumber,
+    ) -> Result<bool, kalam_store::Error> {
+        let source = ConnectorKind::KafkaSource { table };
+        Ok(self.topics().has_source(table)
+            || CONNECTORS.all(reader)?.iter().any(|def| def.kind == source))
+    }
+
+    /// Rejects `new` as the next definition of `old` if a policy reads a column that it drops or retypes.
+    pub fn check_policy_columns(&self, old: &TableDef, new: &TableDef) -> Result<(), Rejection> {
+        policy_dependencies::check_alter(self, old, new)
+    }
+}
+
+impl Applier {
+    pub(super) fn replace_table(
+        &mut self,
+        batch: &mut Batch,
+        change: &TableReplacement,
+    ) -> Result<ApplyResult, ApplyError> {
+        let stored = |number| self.catalog.table_by_number(number).ok_or(Rejection::Stale);
+        let (old, staging) = (stored(change.old)?, stored(change.table.number)?);
+        let versions = || change.dependents.iter().chain([&change.table]);
+        let is_next = |def: &TableDef| {
+            stored(def.number).is_ok_and(|table| table.def.schema_version + 1 == def.schema_version)
+        };
+        if old.def.schema_version != change.old_version
+            || !old
+                .indexes
+                .iter()
+                .map(|index| &index.number)
+                .eq(&change.old_indexes)
+            || staging.def.options.replaces != Some(change.old)
+            || !versions().all(is_next)
+            || self.catalog.has_streams(batch, change.old)?
+        {
+            return Err(Rejection::Stale.into());
+        }
+        let mut next = Catalog::clone(&self.catalog);
+        next.remove_table(&old.def.id);
+        versions().for_each(|def| next.put_table_version(def.clone()));
+        if policy_dependencies::check_drop_table(&next, &old.def).is_err()
+            || constraint_dependencies::check_drop_table(&next, &old.def).is_err()
+            || !next.has_enums_of(&change.table)
+        {
+            return Err(Rejection::Stale.into());
+        }
+        batch.use_format(21)?;
+        system_records::TABLES.delete(batch, &staging.def.id);
+        delete_numbered_records(batch, change.old)?;
+        for def in versions() {
+            let indexes = constraint_dependencies::dependable_indexes(batch, stored(def.number)?)?;
+            constraint_dependencies::check_definition(&next, def, &Vec::from_iter(&indexes))?;
+            store_table(batch, def)?;
+        }
+        *self.change_catalog() = next;
+        Ok(ApplyResult::Done)
+    }
+}

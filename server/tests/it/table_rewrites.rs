@@ -1,0 +1,262 @@
+//! The statements that replace all rows of a table through a staging table.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::harness::{
+    PgClient, ServerProcess, TestCluster, TestNode, assert_no_violations, eventually,
+};
+use crate::ws::test_client::Client;
+
+const SMALL_WRITES: (&str, &str) = ("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "200000");
+const TREE: &str = "CREATE SHARED TABLE tree (id INT PRIMARY KEY, parent INT REFERENCES tree, name TEXT UNIQUE, n SERIAL);
+    CREATE SHARED TABLE leaves (id INT PRIMARY KEY, tree INT REFERENCES tree)";
+const COPY: &str = "COPY tree (id, parent, name) FROM STDIN";
+const ROWS: u32 = 6_000;
+
+async fn rows(node: &TestNode, user: &str, sql: &str) -> Value {
+    node.sql_ok(user, sql).await["results"][0]["rows"].take()
+}
+
+/// Returns rows whose parent is the last one.
+fn tree_rows() -> String {
+    String::from_iter(
+        (1..=ROWS).map(|id| format!("{id}\t{ROWS}\tthe name of the row with the number {id}\n")),
+    )
+}
+
+/// Starts a COPY that exceeds one write, and does not finish it.
+async fn start_copy(address: std::net::SocketAddr, token: &str) -> impl Sized + use<> {
+    use futures::SinkExt;
+    let (client, connection) = tokio_postgres::connect(
+        &format!("postgres://root:{token}@{address}/kalamdb"),
+        tokio_postgres::NoTls,
+    )
+    .await
+    .unwrap();
+    tokio::spawn(connection);
+    let mut sink = Box::pin(client.copy_in::<_, bytes::Bytes>(COPY).await.unwrap());
+    sink.send(tree_rows().into()).await.unwrap();
+    (client, sink)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_copy_into_an_empty_table_is_atomic() {
+    let node = TestNode::start_with(&[SMALL_WRITES]).await;
+    let mut client = PgClient::open(&node, "root").await;
+    client.ok(TREE).await;
+    for (last_line, code) in [
+        ("1\t1\tother\n", "23505"),
+        ("0\t-1\tother\n", "23503"),
+        ("x\t1\tother\n", "22P02"),
+    ] {
+        let response = client
+            .copy_in(COPY, &(tree_rows() + last_line), 8_192)
+            .await;
+        assert_eq!(response["error"]["sqlstate"], code, "{response}");
+        assert_eq!(
+            rows(&node, "root", "SELECT count(*) FROM tree").await,
+            json!([["0"]])
+        );
+        assert_eq!(
+            rows(&node, "root", "SHOW TABLES IN default")
+                .await
+                .as_array()
+                .unwrap()
+                .len(),
+            2
+        );
+    }
+    let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
+    assert_eq!(response["results"][0]["tag"], "COPY 6000", "{response}");
+    client
+        .ok("INSERT INTO leaves VALUES (1, 1); INSERT INTO tree (id) VALUES (0)")
+        .await;
+    assert_eq!(
+        client.ok("SELECT count(DISTINCT n)::int FROM tree").await,
+        json!([[ROWS + 1]])
+    );
+    assert_eq!(client.code("DELETE FROM tree WHERE id = 1").await, "23503");
+    let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
+    assert_eq!(response["error"]["sqlstate"], "54000", "{response}");
+    assert_no_violations(&node.sql("root", "CHECK DATABASE").await);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
+    let address = crate::harness::unused_address();
+    let mut server = ServerProcess::start(&[
+        SMALL_WRITES,
+        ("KALAMDB_POSTGRES_LISTEN", &address.to_string()),
+    ])
+    .await;
+    server.sql_ok(TREE).await;
+    let _copy = start_copy(address.to_string().parse().unwrap(), server.token()).await;
+    let table_count = async |server: &ServerProcess| {
+        server.sql_ok("SHOW TABLES IN default").await["results"][0]["row_count"].take()
+    };
+    eventually("the staging table", async || {
+        (table_count(&server).await == 3).then_some(())
+    })
+    .await;
+    assert_eq!(
+        server.sql("INSERT INTO tree (id) VALUES (0)").await["error"]["code"],
+        "CONFLICT"
+    );
+    server.kill();
+    let server = server.start_again().await;
+    assert_eq!(table_count(&server).await, 2);
+    server.sql_ok("INSERT INTO tree (id) VALUES (1)").await;
+    assert_no_violations(&server.sql("CHECK DATABASE").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
+    let mut cluster = TestCluster::start(3, &[SMALL_WRITES]).await;
+    let (dead, address) = (cluster.follower().await, crate::harness::unused_address());
+    let loader = &mut cluster.nodes[dead];
+    loader.kill();
+    loader
+        .settings
+        .insert("KALAMDB_POSTGRES_LISTEN".to_owned(), address.to_string());
+    loader.start().await;
+    loader.sql_ok(TREE).await;
+    let token = crate::harness::login(
+        &crate::harness::client(),
+        &loader.url(),
+        "root",
+        crate::harness::ROOT_PASSWORD,
+    )
+    .await;
+    let _copy = start_copy(address.to_string().parse().unwrap(), &token).await;
+    eventually("the staging table", async || {
+        (loader
+            .rows("SHOW TABLES IN default")
+            .await
+            .as_array()
+            .unwrap()
+            .len()
+            == 3)
+            .then_some(())
+    })
+    .await;
+    loader.kill();
+    let other = &cluster.nodes[(dead + 1) % 3];
+    eventually("a write", async || {
+        (other.sql("INSERT INTO tree (id) VALUES (1)").await["status"] == "success").then_some(())
+    })
+    .await;
+    assert_eq!(other.rows("SELECT id FROM tree").await, json!([[1]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_type_covers_every_user_and_loses_no_write_in_a_split_cluster() {
+    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
+    nodes[0]
+        .sql_ok(
+            "root",
+            "CREATE USER TABLE t (id INT PRIMARY KEY, n TEXT UNIQUE)",
+        )
+        .await;
+    let users = ["ann", "bob", "cat", "dan"];
+    for user in users {
+        nodes[0].create_user(user, "user").await;
+        nodes[1]
+            .sql_ok(user, "INSERT INTO t VALUES (0, '000')")
+            .await;
+    }
+    nodes[0].sql_ok("root", "STORAGE FLUSH TABLE t").await;
+    let is_done = AtomicBool::new(false);
+    let writers = users.map(async |user| {
+        let mut count = 1;
+        while !is_done.load(Ordering::Relaxed) {
+            let response = nodes[1]
+                .sql(user, &format!("INSERT INTO t VALUES ({count}, '{count}')"))
+                .await;
+            assert!(
+                response["status"] == "success" || response["error"]["code"] == "CONFLICT",
+                "{response}"
+            );
+            count += u32::from(response["status"] == "success");
+        }
+        count
+    });
+    let altering = async {
+        for change in [
+            "n TYPE INT USING n::int",
+            "id TYPE BIGINT",
+            "n TYPE SMALLINT",
+        ] {
+            nodes[2]
+                .sql_ok("root", &format!("ALTER TABLE t ALTER COLUMN {change}"))
+                .await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let (counts, ()) = tokio::join!(futures::future::join_all(writers), altering);
+    for (user, count) in users.into_iter().zip(counts) {
+        assert_eq!(
+            rows(&nodes[0], user, "SELECT count(*)::int FROM t WHERE id = n").await,
+            json!([[count]]),
+            "{user}"
+        );
+    }
+    assert_no_violations(&nodes[0].sql("root", "CHECK DATABASE").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriptions_policies_and_backups_follow_a_rewrite() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    node.sql_ok(
+        "root",
+        "CREATE SHARED TABLE members (name TEXT, room INT, since TEXT, PRIMARY KEY (name, room));
+         CREATE SHARED TABLE notes (room INT PRIMARY KEY, stars TEXT) WITH (FLUSH_POLICY = 'rows:1000');
+         CREATE POLICY read ON notes USING (room IN (SELECT room FROM members WHERE name = CURRENT_USER()));
+         INSERT INTO members VALUES ('ann', 1, '2020'); INSERT INTO notes VALUES (1, '5'), (2, '6');
+         STORAGE FLUSH TABLE members; STORAGE FLUSH TABLE notes",
+    )
+    .await;
+    let mut ann = Client::open(&node, "ann").await;
+    ann.subscribe("notes", "SELECT * FROM default.notes").await;
+    node.sql_ok(
+        "root",
+        "ALTER TABLE notes ALTER stars TYPE INT USING stars::int",
+    )
+    .await;
+    // The subscription can also reload the original table when its writes are stopped.
+    loop {
+        assert_eq!(
+            ann.next_typed("notes", "resync").await["reason"],
+            "schema_changed"
+        );
+        if ann.load("notes").await.column("stars") == [5] {
+            break;
+        }
+    }
+    node.sql_ok(
+        "root",
+        "ALTER TABLE members ALTER since TYPE INT USING since::int",
+    )
+    .await;
+    assert_eq!(
+        rows(&node, "ann", "SELECT stars FROM notes").await,
+        json!([[5]])
+    );
+    node.sql_ok("root", "UPDATE members SET since = since + 1; INSERT INTO members VALUES ('ann', 2, 0); STORAGE FLUSH TABLE notes").await;
+    let directory = tempfile::tempdir().unwrap();
+    node.sql_ok(
+        "root",
+        &format!("BACKUP DATABASE TO '{}'", directory.path().display()),
+    )
+    .await;
+    let node = node.restart().await;
+    assert_eq!(
+        rows(&node, "ann", "SELECT stars FROM notes ORDER BY room").await,
+        json!([[5], [6]])
+    );
+    assert_no_violations(&node.sql("root", "CHECK DATABASE").await);
+    node.stop().await;
+}
