@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::connection::ConnectionArgs;
+use crate::postgres_import;
 use crate::run_sql::{Source, SqlArgs};
 use crate::{
     codegen, doctor, dump, file, import_export, login, man_and_completions, migrate, project,
@@ -38,6 +39,8 @@ pub enum Command {
     Init(project::init::Args),
     Dev(project::dev::Args),
     Import(Box<import_export::import::Args>),
+    #[command(name = postgres_import::COMMAND, hide = true)]
+    ImportPostgres(postgres_import::Args),
     Export(import_export::export::Args),
     File(file::Args),
     Migrate(migrate::Args),
@@ -60,7 +63,14 @@ impl Args {
     /// Parses the command line. Exits with code 2 after a usage error, or with 0 after `--help`.
     #[must_use]
     pub fn read() -> (Self, Vec<Source>) {
-        let matches = Self::command().get_matches();
+        let mut words = Vec::from_iter(std::env::args_os());
+        // An import from a database has other options than that of a file, so it is a command of its own.
+        if let Some(at) = words.iter().position(|word| word == "import")
+            && words[at..].iter().any(|word| postgres_import::is_url(word))
+        {
+            words[at] = postgres_import::COMMAND.into();
+        }
+        let matches = Self::command().get_matches_from(words);
         Self::from_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
@@ -106,6 +116,7 @@ impl Command {
     fn connects(&self) -> bool {
         match self {
             Self::Import(_)
+            | Self::ImportPostgres(_)
             | Self::Export(_)
             | Self::File(_)
             | Self::Migrate(_)

@@ -25,6 +25,8 @@ pub enum Error {
     #[error(transparent)]
     Transfer(#[from] crate::import_export::Error),
     #[error(transparent)]
+    Import(#[from] crate::postgres_import::ImportError),
+    #[error(transparent)]
     Generate(#[from] crate::codegen::Error),
     #[error(transparent)]
     Migrate(#[from] crate::migrate::MigrateError),
@@ -154,6 +156,7 @@ impl Error {
             Self::Transfer(error) => error.hint()?,
             Self::Migrate(error) => error.hint()?.to_owned(),
             Self::Project(error) => error.hint()?,
+            Self::Import(error) => error.hint()?,
             Self::FileExists { .. } => {
                 "choose another name with `-o FILE`, or replace the file with `-o FILE --force`"
                     .to_owned()

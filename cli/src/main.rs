@@ -18,6 +18,7 @@ mod man_and_completions;
 mod migrate;
 mod output;
 mod panic_hook;
+mod postgres_import;
 mod project;
 mod repl;
 mod run_sql;
@@ -72,6 +73,7 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         Some(Command::Import(import)) => {
             import_export::import::run(import, &connect(connection).await?).await?
         }
+        Some(Command::ImportPostgres(import)) => postgres_import::run(&import, connection).await?,
         Some(Command::Export(export)) => {
             import_export::export::run(export, &connect(connection).await?).await?
         }

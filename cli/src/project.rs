@@ -3,7 +3,7 @@
 pub mod dev;
 pub mod init;
 mod mailbox;
-mod process_group;
+pub mod process_group;
 mod worker;
 
 use std::io::{self, Write as _};

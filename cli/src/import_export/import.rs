@@ -43,6 +43,8 @@ Examples:
   kalam import messages.csv --into chat.messages --rejects rejected.ndjson
   kalam import messages.csv --into chat.messages --resume
 
+To import a PostgreSQL or Supabase database, see `kalam import postgres:// --help`.
+
 Exit codes: 0 all rows were imported, 1 rows were rejected or the import failed, 3 connection or
 sign-in failed, 130 interrupted.";
 

@@ -12,8 +12,6 @@ use kalam_cli_common::find_binary::find_binary;
 use kalam_cli_common::stop_signal::stop_signal;
 use kalam_link::Client;
 use serde::Deserialize;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::ChildStdout;
 
 use super::process_group::ProcessGroup;
 use super::worker::{Worker, install_python_packages};
@@ -185,17 +183,8 @@ async fn start_server(args: &Args, app_url: &str) -> Result<(ProcessGroup, Strin
         .env_remove("KALAMDB_ROOT_PASSWORD")
         .stdout(Stdio::piped());
     let mut server = ProcessGroup::spawn("kalamdb-server", &mut command)?;
-    let output = ChildStdout::from_std(server.take_stdout().expect("the output is piped"));
-    let mut lines = BufReader::new(output.map_err(Error::Terminal)?).lines();
-    while let Some(line) = lines.next_line().await.map_err(Error::Terminal)? {
-        match line.split_once(" is ready at ") {
-            Some((_, url)) => return Ok((server, url.to_owned())),
-            None => print(&line),
-        }
-    }
-    server.wait().await?;
-    // Only a signal makes a starting server exit successfully.
-    Err(Error::Interrupted)
+    let url = server.wait_until_ready(print).await?;
+    Ok((server, url))
 }
 
 /// Ignores `KALAM_URL` and the other connection variables, which could select a production server.

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::ProjectError;
 use crate::error::Error;
@@ -24,8 +25,21 @@ impl ProcessGroup {
         Ok(Self { program, leader })
     }
 
-    pub fn take_stdout(&mut self) -> Option<ChildStdout> {
-        self.leader.stdout.take()
+    /// Returns the URL of a starting server, whose standard output must be piped. `print` gets the lines before that.
+    pub async fn wait_until_ready(&mut self, print: fn(&str)) -> Result<String, Error> {
+        let output = tokio::process::ChildStdout::from_std(
+            self.leader.stdout.take().expect("the output is piped"),
+        );
+        let mut lines = BufReader::new(output.map_err(Error::Terminal)?).lines();
+        while let Some(line) = lines.next_line().await.map_err(Error::Terminal)? {
+            match line.split_once(" is ready at ") {
+                Some((_, url)) => return Ok(url.to_owned()),
+                None => print(&line),
+            }
+        }
+        self.wait().await?;
+        // Only a signal makes a starting server exit successfully.
+        Err(Error::Interrupted)
     }
 
     /// Waits until the process exits, and fails unless it was successful.

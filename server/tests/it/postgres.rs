@@ -10,6 +10,7 @@ mod default_table_type;
 mod direct_rows;
 mod error_fields;
 mod formats;
+mod import;
 mod interruptions;
 mod malformed_input;
 mod migration_forms;

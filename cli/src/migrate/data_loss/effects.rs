@@ -173,7 +173,7 @@ fn alter_table(words: &[&str], namespace: &str) -> Option<Effect> {
         _ => {
             let changes = words[length..].split(|word| *word == ",");
             let dropped = changes.filter_map(|change| match change {
-                ["drop", column] => identifier(column),
+                ["drop", column] | ["drop", column, "cascade" | "restrict"] => identifier(column),
                 _ => None,
             });
             Effect::DropColumns {

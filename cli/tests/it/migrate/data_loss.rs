@@ -46,6 +46,10 @@ fn only_a_drop_of_partly_copied_data_needs_the_flag() {
         ),
         (
             true,
+            "CREATE TABLE w AS SELECT * FROM u; ALTER TABLE u DROP a CASCADE",
+        ),
+        (
+            true,
             "CREATE TABLE w AS SELECT * FROM u; ALTER TABLE ONLY u ADD z DECIMAL(4, 2), DROP COLUMN a",
         ),
         (

@@ -1,7 +1,8 @@
-//! Runs a private PostgreSQL server, which listens only on a Unix socket in a temporary directory.
+//! Runs a private PostgreSQL server, which listens on a Unix socket in a temporary directory.
 
-use std::fs::{self, File};
-use std::os::unix::fs::chown;
+use std::fs::{self, File, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,7 +18,7 @@ pub const ROOT: &str = "root";
 /// The user id and group id of `nobody`. PostgreSQL does not run as the operating system's root.
 const NOBODY: u32 = 65_534;
 
-/// The port is only a part of the socket's file name.
+/// Without TLS, the port is only a part of the socket's file name.
 const PORT: u16 = 5432;
 
 const LOG: &str = "log";
@@ -26,11 +27,37 @@ const LOG: &str = "log";
 pub struct PostgresServer {
     child: Child,
     dir: TempDir,
+    port: u16,
 }
 
 impl PostgresServer {
     /// Starts a server on an empty database, and returns before it accepts connections.
     pub fn spawn() -> Self {
+        Self::spawn_with(PORT, |_| vec!["listen_addresses=".to_owned()])
+    }
+
+    /// Also listens on a loopback address, where it requires TLS and a password. `pem` has the certificate and its key.
+    pub fn spawn_with_tls(address: SocketAddr, pem: &str) -> Self {
+        Self::spawn_with(address.port(), |data| {
+            let rules = "local all all trust\nhostssl all all all scram-sha-256\n";
+            fs::write(data.join("pg_hba.conf"), rules).unwrap();
+            let path = data.join("server.crt");
+            fs::write(&path, pem).unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+            if is_root() {
+                chown(&path, Some(NOBODY), Some(NOBODY)).unwrap();
+            }
+            let listen = format!("listen_addresses={}", address.ip());
+            vec![
+                listen,
+                "ssl=on".to_owned(),
+                "ssl_key_file=server.crt".to_owned(),
+            ]
+        })
+    }
+
+    /// `configure` gets the data directory, and returns settings.
+    fn spawn_with(port: u16, configure: impl FnOnce(&Path) -> Vec<String>) -> Self {
         // TMPDIR may be inaccessible to `nobody`, or too long for the path of a socket.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         if is_root() {
@@ -43,26 +70,28 @@ impl PostgresServer {
             .expect("PostgreSQL is installed by `make setup`");
         let errors = String::from_utf8_lossy(&initdb.stderr);
         assert!(initdb.status.success(), "initdb failed: {errors}");
+        let settings = configure(&dir.path().join("data"));
         let child = command("postgres", dir.path())
-            .args(["-c", "listen_addresses=", "-c", "fsync=off"])
+            .args(settings.iter().flat_map(|setting| ["-c", setting]))
+            .args(["-c", "fsync=off"])
             // Nested subqueries have high cost estimates, and compiling them takes longer than running them.
-            .args(["-c", "jit=off", "-p", &PORT.to_string(), "-k"])
+            .args(["-c", "jit=off", "-p", &port.to_string(), "-k"])
             .arg(dir.path())
             .stdout(Stdio::null())
             .stderr(File::create(dir.path().join(LOG)).unwrap())
             .spawn()
             .unwrap();
-        Self { child, dir }
+        Self { child, dir, port }
     }
 
     pub fn socket_path(&self) -> PathBuf {
-        self.dir.path().join(format!(".s.PGSQL.{PORT}"))
+        self.dir.path().join(format!(".s.PGSQL.{}", self.port))
     }
 
     /// Waits until the server accepts a connection of `user`.
     pub async fn connect(&mut self, user: &str) -> Client {
         let mut config = Config::new();
-        config.host_path(self.dir.path()).port(PORT);
+        config.host_path(self.dir.path()).port(self.port);
         config.dbname("postgres").user(user);
         let (client, connection) = eventually("PostgreSQL to accept a connection", async || {
             if let Some(status) = self.child.try_wait().unwrap() {

@@ -102,12 +102,6 @@ async fn a_certificate_makes_tls_mandatory() {
         tempfile::tempdir().unwrap(),
         rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap(),
     );
-    let pem = |label: &str, der: &[u8]| {
-        format!(
-            "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
-            base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der)
-        )
-    };
     let path = dir.path().join("server.pem");
     std::fs::write(
         &path,
@@ -160,4 +154,11 @@ async fn a_network_address_needs_a_certificate() {
         error.to_string().contains("postgres.allow_plaintext"),
         "{error}"
     );
+}
+
+pub(super) fn pem(label: &str, der: &[u8]) -> String {
+    format!(
+        "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
+        base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der)
+    )
 }

@@ -1,0 +1,168 @@
+//! `kalam import postgres://…`: copies the schema, the rows and Supabase's users from one snapshot of a PostgreSQL database.
+//!
+//! `source` reads the `plan`, whose statements `target` runs. `rows` copies and verifies each table. The tables stay closed to
+//! users until `access` finds that their rules are complete. `progress` records what a repeated command can skip.
+
+mod access;
+mod checksum;
+mod error;
+mod plan;
+mod progress;
+mod rehearsal;
+mod report;
+mod rows;
+mod source;
+mod target;
+mod tls;
+
+use std::ffi::OsStr;
+use std::process::ExitCode;
+
+use futures::TryStreamExt;
+use kalam_cli_common::stop_signal::stop_signal;
+use kalam_link::Client;
+
+pub use self::error::ImportError;
+use self::plan::{Plan, Stage};
+use self::progress::Progress;
+use self::report::Report;
+use self::source::Source;
+use crate::connection::{ConnectionArgs, connect};
+use crate::error::Error;
+
+/// The name of the hidden subcommand that `import` stands for if its argument is a URL.
+pub const COMMAND: &str = "postgres-import";
+/// The number of accounts that are created concurrently, so that they share fsyncs.
+const CONCURRENT_ACCOUNTS: usize = 32;
+
+const EXAMPLES: &str = "\
+Examples:
+  kalam import postgres://postgres@db.example.com/shop --check
+  PGPASSWORD=secret kalam import 'postgres://postgres@db.example.com/shop?sslmode=verify-full'
+
+Repeat an interrupted command to resume it.
+
+Exit codes: 0 everything was imported, 1 something was not, 3 connection or sign-in to KalamDB failed, 130 interrupted.";
+
+/// Import a PostgreSQL or Supabase database
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = EXAMPLES, override_usage = "kalam import <URL> [OPTIONS]")]
+pub struct Args {
+    /// Database to read, as postgres://user@host:port/database
+    #[arg(value_name = "URL")]
+    source: String,
+    /// Change nothing: import into a temporary server, and report the result
+    #[arg(long)]
+    check: bool,
+    /// Skip the rows and the accounts
+    #[arg(long)]
+    schema_only: bool,
+    /// Schemas to import [default: all except those of PostgreSQL and Supabase]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    schemas: Vec<String>,
+    /// Tables and views to skip
+    #[arg(long, value_name = "SCHEMA.NAME", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Role whose privileges and policies your users get [default: authenticated, if it exists]
+    #[arg(long, value_name = "ROLE")]
+    role: Option<String>,
+}
+
+#[must_use]
+pub fn is_url(argument: &OsStr) -> bool {
+    argument
+        .to_str()
+        .is_some_and(|text| text.starts_with("postgres://") || text.starts_with("postgresql://"))
+}
+
+pub async fn run(args: &Args, connection: &ConnectionArgs) -> Result<ExitCode, Error> {
+    let stop = stop_signal().map_err(Error::Terminal)?;
+    let importing = async {
+        let source = Source::connect(&args.source).await?;
+        let mut report = Report::default();
+        let plan = source.plan(args, &mut report).await?;
+        let result = if args.check {
+            let server = rehearsal::Server::start().await?;
+            import(args, &source, &plan, &server.client, &mut report).await
+        } else {
+            import(
+                args,
+                &source,
+                &plan,
+                &connect(connection).await?,
+                &mut report,
+            )
+            .await
+        };
+        report.print_findings().map_err(Error::Output)?;
+        result?;
+        report.print_summary(args.check).map_err(Error::Output)
+    };
+    tokio::select! {
+        outcome = Box::pin(importing) => outcome,
+        () = stop => Err(Error::Interrupted),
+    }
+}
+
+async fn import(
+    args: &Args,
+    source: &Source,
+    plan: &Plan,
+    client: &Client,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let progress = Progress::open(client, &source.identity, plan).await?;
+    let target = target::Target {
+        client,
+        is_resumed: progress.is_resumed(),
+    };
+    target.run_stage(plan, Stage::Types, report).await?;
+    if !progress.has_rows() {
+        for table in &plan.tables {
+            let loading = async {
+                target.create(&table.definition()).await?;
+                match args.schema_only {
+                    true => Ok(0),
+                    false => rows::copy(source, client, table).await,
+                }
+            };
+            match loading.await {
+                Ok(rows) => report.add_table(rows),
+                Err(error) => report.lose_for(&format!("table {}", table.name), error)?,
+            }
+        }
+        // Once foreign keys and triggers exist, a table can no longer be loaded again.
+        if report.tables() < plan.tables.len() && !args.check {
+            return Err(ImportError::IncompleteRows.into());
+        }
+        progress.finish_rows().await?;
+    }
+    if plan.has_accounts && !args.schema_only {
+        import_accounts(source, client, report).await?;
+    }
+    for stage in [Stage::Constraints, Stage::Validation, Stage::Code] {
+        target.run_stage(plan, stage, report).await?;
+    }
+    access::grant(&target, plan, report).await?;
+    target.run_stage(plan, Stage::Review, report).await?;
+    progress.remove().await
+}
+
+async fn import_accounts(
+    source: &Source,
+    client: &Client,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let accounts = source.accounts().await?;
+    let creating = accounts.map_ok(|account| async move {
+        Ok((target::execute(client, &account.sql).await, account))
+    });
+    let mut results = std::pin::pin!(creating.try_buffer_unordered(CONCURRENT_ACCOUNTS));
+    while let Some((result, account)) = results.try_next().await? {
+        match result {
+            Ok(_) => report.add_account(account.has_password),
+            Err(error) => report.lose_for(&format!("account {}", account.id), error)?,
+        }
+    }
+    Ok(())
+}

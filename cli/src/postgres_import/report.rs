@@ -1,0 +1,140 @@
+//! Collects what an import has copied, what it has left out, and what behaves differently.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use super::ImportError;
+use crate::error::{Error, FAILED};
+use crate::output::pluralize;
+
+/// The number of losses that are listed. Each account can be one.
+const LOSSES_MAX: usize = 10_000;
+
+#[derive(Default)]
+pub(super) struct Report {
+    tables: usize,
+    rows: u64,
+    accounts: u64,
+    accounts_without_password: u64,
+    /// The reason and the workaround for each object.
+    losses: BTreeMap<String, String>,
+    loss_count: u64,
+    differences: Vec<(String, String)>,
+}
+
+impl Report {
+    pub const fn add_table(&mut self, rows: u64) {
+        self.tables += 1;
+        self.rows += rows;
+    }
+
+    pub const fn tables(&self) -> usize {
+        self.tables
+    }
+
+    pub fn add_account(&mut self, has_password: bool) {
+        self.accounts += 1;
+        self.accounts_without_password += u64::from(!has_password);
+    }
+
+    pub fn differ(&mut self, object: &str, difference: &str) {
+        self.differences
+            .push((object.to_owned(), difference.to_owned()));
+    }
+
+    pub fn lose(&mut self, object: &str, reason: String) {
+        self.loss_count += u64::from(!self.is_lost(object));
+        if self.losses.len() < LOSSES_MAX {
+            self.losses.entry(object.to_owned()).or_insert(reason);
+        }
+    }
+
+    /// Records a [rejection](is_rejection), and returns any other error.
+    pub fn lose_for(&mut self, object: &str, error: Error) -> Result<(), Error> {
+        if !is_rejection(&error) {
+            return Err(error);
+        }
+        let hint = if let Error::Link(error) = &error {
+            error.hint()
+        } else {
+            None
+        };
+        self.lose(
+            object,
+            hint.map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}")),
+        );
+        Ok(())
+    }
+
+    pub fn is_lost(&self, object: &str) -> bool {
+        self.losses.contains_key(object)
+    }
+
+    pub fn print_findings(&self) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        let differences = self
+            .differences
+            .iter()
+            .map(|(object, text)| ("differs", object, text));
+        for (kind, object, text) in differences.chain(
+            self.losses
+                .iter()
+                .map(|(object, text)| ("not imported", object, text)),
+        ) {
+            // Names come from the source, and must not control the terminal.
+            writeln!(
+                out,
+                "{}",
+                format!("{kind}: {object}: {text}").replace(char::is_control, " ")
+            )?;
+        }
+        Ok(())
+    }
+
+    pub fn print_summary(&self, is_check: bool) -> io::Result<ExitCode> {
+        let (mut out, verb) = (
+            io::stdout().lock(),
+            if is_check { "would import" } else { "imported" },
+        );
+        let (tables, rows, accounts) = (
+            pluralize(self.tables as u64, "table"),
+            pluralize(self.rows, "row"),
+            pluralize(self.accounts, "account"),
+        );
+        writeln!(
+            out,
+            "{verb} {tables}, {rows} with equal checksums, and {accounts}"
+        )?;
+        if self.accounts_without_password > 0 {
+            let accounts = pluralize(self.accounts_without_password, "account");
+            writeln!(
+                out,
+                "{accounts} cannot sign in with a password: unconfirmed, banned, deleted or without a bcrypt hash"
+            )?;
+        }
+        if self.loss_count == 0 {
+            writeln!(out, "no view, policy or routine was rejected")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        writeln!(out, "{} not imported", pluralize(self.loss_count, "object"))?;
+        Ok(ExitCode::from(FAILED))
+    }
+}
+
+/// Returns whether an error concerns one object. Any other error stops the import, because a repeated command may succeed.
+pub(super) fn is_rejection(error: &Error) -> bool {
+    match error {
+        Error::Link(kalam_link::Error::Server { error, .. }) => {
+            matches!(error.code.http_status(), 400 | 404 | 409 | 413 | 422 | 501)
+                && error.code != kalam_link::ErrorCode::Conflict
+        }
+        Error::Import(error) => matches!(
+            error,
+            ImportError::Infinite { .. }
+                | ImportError::RowCount { .. }
+                | ImportError::Checksum { .. }
+        ),
+        _ => false,
+    }
+}
