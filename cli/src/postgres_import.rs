@@ -131,7 +131,7 @@ async fn import(
                 Err(error) => report.lose_for(&format!("table {}", table.name), error)?,
             }
         }
-        // Once foreign keys and triggers exist, a table can no longer be loaded again.
+        // A table cannot be reloaded after its foreign keys and triggers are created.
         if report.tables() < plan.tables.len() && !args.check {
             return Err(ImportError::IncompleteRows.into());
         }
