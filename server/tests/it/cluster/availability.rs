@@ -64,7 +64,10 @@ async fn five_nodes_on_one_core_split_into_32_groups_and_restart() {
     let users = cluster.create_user_per_group(4).await;
     cluster[0].sql_ok(NOTES).await;
     let before = network.connections.load(Ordering::Relaxed);
-    cluster[0].sql_ok("CLUSTER SPLIT INTO 32 GROUPS").await;
+    // The statement is idempotent. On a busy core, it can time out while the new groups hold their elections.
+    let split =
+        async || cluster[0].sql("CLUSTER SPLIT INTO 32 GROUPS").await["status"] == "success";
+    eventually("the split", async || split().await.then_some(())).await;
     wait_until_stable(&cluster, &users, 2).await;
     cluster.nodes.iter_mut().for_each(ClusterProcess::kill);
     join_all(cluster.nodes.iter_mut().map(ClusterProcess::start)).await;

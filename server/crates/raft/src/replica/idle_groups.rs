@@ -22,11 +22,25 @@ const REFRESH_AGE: Duration = Duration::from_secs(1);
 /// The age of its read index at which a replica stops serving, so that only its own users are affected.
 const SERVING_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// The number of pings within which a group normally elects a leader.
+const ELECTION_ROUNDS: u32 = 15;
+
 /// The state of a replica at the previous ping.
 #[derive(Default)]
 pub(super) struct PreviousRound {
     applied: Option<u64>,
-    had_leader: bool,
+    is_idle: bool,
+    /// Whether no election could succeed, because of an outage.
+    had_outage: bool,
+    rounds_without_leader: u32,
+}
+
+impl PreviousRound {
+    /// Returns whether the group's elections keep failing. A node's overdue replicas start their elections in turn, because too many
+    /// concurrent elections delay each other's votes beyond the time limit.
+    pub const fn is_overdue(&self) -> bool {
+        self.rounds_without_leader > ELECTION_ROUNDS
+    }
 }
 
 impl<E: Environment> ReplicaState<E> {
@@ -35,6 +49,7 @@ impl<E: Environment> ReplicaState<E> {
         self: &Arc<Self>,
         main: &Self,
         previous: &mut PreviousRound,
+        has_turn: bool,
     ) -> ReplicaReport {
         let (has_leader, is_leader) = (self.has_active_leader(), self.is_leader());
         let report = ReplicaReport {
@@ -45,16 +60,23 @@ impl<E: Environment> ReplicaState<E> {
             last_index: self.log.last_index(),
             applied: self.applied.get().map(|applied| applied.index),
         };
-        if has_leader != previous.had_leader {
-            self.raft.runtime_config().tick(!has_leader);
+        let is_idle = has_leader || (previous.is_overdue() && !has_turn && !is_leader);
+        if is_idle != previous.is_idle {
+            self.raft.runtime_config().tick(!is_idle);
         }
         if is_leader && report.applied == previous.applied && self.has_disagreeing_follower(&report)
         {
             self.spawn(|replica| async move { drop(replica.raft.trigger().heartbeat().await) });
         }
+        let has_outage = main.is_lost(self.group) || main.user_groups.is_cut_off.get();
         *previous = PreviousRound {
             applied: report.applied,
-            had_leader: has_leader,
+            is_idle,
+            had_outage: has_outage,
+            rounds_without_leader: match has_leader || (previous.had_outage && !has_outage) {
+                true => 0,
+                false => previous.rounds_without_leader.saturating_add(1),
+            },
         };
         // A node that is cut off from the main group too keeps its replicas, for reads that accept stale rows.
         let is_outdated = || {

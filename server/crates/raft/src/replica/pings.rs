@@ -21,12 +21,16 @@ use crate::watched::Watched;
 /// The number of heartbeat intervals without an echo after which a connection is replaced. TCP can take much longer to recover.
 const UNANSWERED_MAX: u32 = 10;
 
+/// The number of groups between the turns of two nodes with consecutive ids.
+const TURN_SPACING: usize = 7;
+
 impl<E: Environment> ReplicaState<E> {
     pub(super) async fn exchange_pings(self: Arc<Self>) {
         let (latest, mut known) = (Arc::<Watched<Arc<Ping>>>::default(), BTreeSet::new());
         let mut rounds = BTreeMap::<_, PreviousRound>::new();
         let mut rounds_without_majority = Vec::new();
-        loop {
+        // Each node starts at another group, so that their candidates do not split the votes.
+        for round in self.member.0 as usize * TURN_SPACING.. {
             self.review_availability(&mut rounds_without_majority);
             for peer in self
                 .other_peers()
@@ -36,11 +40,18 @@ impl<E: Environment> ReplicaState<E> {
                 self.spawn(|main| main.ping_until_removed(peer, Arc::clone(&latest)));
             }
             let (stamp, echoes, mut replicas) = (self.stamp(), self.contacts.echoes(), Vec::new());
-            for replica in self.user_replicas() {
-                replicas.push(replica.review_pings(
-                    &self,
-                    rounds.entry((replica.group, replica.id)).or_default(),
-                ));
+            let running = self.user_replicas();
+            let overdue = Vec::from_iter(running.iter().filter(|replica| {
+                rounds
+                    .get(&(replica.group, replica.id))
+                    .is_some_and(PreviousRound::is_overdue)
+            }));
+            let turn = round
+                .checked_rem(overdue.len())
+                .map(|index| overdue[index].group);
+            for replica in running {
+                let previous = rounds.entry((replica.group, replica.id)).or_default();
+                replicas.push(replica.review_pings(&self, previous, turn == Some(replica.group)));
             }
             latest.set(Arc::new(Ping {
                 stamp,
