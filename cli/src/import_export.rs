@@ -30,7 +30,7 @@ mod row_source;
 mod schema_inference;
 mod state_file;
 mod target_columns;
-mod target_table;
+pub(crate) mod target_table;
 mod value_encoding;
 
 pub use convert::is_number;

@@ -120,7 +120,7 @@ async fn import(
     if !progress.has_rows() {
         for table in &plan.tables {
             let loading = async {
-                target.create(&table.definition()).await?;
+                let table = &target.create_table(table, report).await?;
                 match args.schema_only {
                     true => Ok(0),
                     false => rows::copy(source, client, table).await,

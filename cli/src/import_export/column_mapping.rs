@@ -43,6 +43,18 @@ impl ColumnMapping {
         }
     }
 
+    /// Makes the mapping ignore the input's values for these columns.
+    pub fn without(self, names: Vec<String>) -> Self {
+        let mut fields = self.fields;
+        fields.retain(|field| !names.contains(&field.name));
+        let filled = (0..fields.len().min(self.filled.len())).collect();
+        Self {
+            filled,
+            excluded: [self.excluded, names].concat(),
+            ..Self::new(&fields, Vec::new())
+        }
+    }
+
     /// Creates a fixed mapping for a table that is created from the input.
     pub fn fixed(fields: Vec<Field>, targets: Vec<Option<usize>>) -> Self {
         Self {

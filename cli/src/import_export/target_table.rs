@@ -213,6 +213,28 @@ impl TargetTable {
     }
 }
 
+/// Returns the names of a table's generated columns, which accept no values.
+pub async fn generated_columns(
+    client: &Client,
+    (namespace, name): (String, String),
+) -> Result<Vec<String>, Error> {
+    let sql = "SELECT column_name FROM information_schema.columns
+        WHERE table_schema = $1 AND table_name = $2 AND column_default LIKE 'GENERATED ALWAYS AS (%'";
+    let rows = query_rows(
+        client,
+        sql,
+        &[
+            json!(real_namespace(client, &namespace).await?),
+            json!(name),
+        ],
+    )
+    .await?;
+    Ok(rows
+        .iter()
+        .filter_map(|row| Some(row.first()?.as_str()?.to_owned()))
+        .collect())
+}
+
 pub async fn query_rows(
     client: &Client,
     sql: &str,

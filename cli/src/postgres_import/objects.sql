@@ -8,7 +8,7 @@
       WHEN prosecdef AND NOT (rolsuper OR rolbypassrls) AND EXISTS (
         SELECT FROM tables WHERE NOT pg_has_role(proowner, relowner, 'USAGE') OR relrowsecurity AND relforcerowsecurity)
         THEN 'its owner has limited access, but a definer would have full access; review the body, and create it yourself'
-      WHEN prosrc ~* '\m(current_user|session_user|current_role)\M|request\.jwt'
+      WHEN prosrc ~* '\m(current_user|session_user|current_role)\M'
         THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()'
       ELSE (
         SELECT format('it uses %s.%s, which is not imported; move that data to your own schema', used[1], used[2])
@@ -36,8 +36,8 @@
   FROM schemas WHERE nspname <> 'public'
 UNION ALL
   SELECT 'types', 1, format('extension %I', extname), NULL, false,
-    CASE WHEN extname IN ('vector', 'pgcrypto', 'uuid-ossp') THEN format('CREATE EXTENSION IF NOT EXISTS %I', extname) END,
-    CASE WHEN extname NOT IN ('vector', 'pgcrypto', 'uuid-ossp') THEN 'its functions are not available' END, NULL
+    CASE WHEN extname IN ('vector', 'citext', 'unaccent', 'pgcrypto', 'uuid-ossp') THEN format('CREATE EXTENSION IF NOT EXISTS %I', extname) END,
+    CASE WHEN extname NOT IN ('vector', 'citext', 'unaccent', 'pgcrypto', 'uuid-ossp') THEN 'its functions are not available' END, NULL
   FROM pg_extension WHERE extname <> 'plpgsql'
 UNION ALL
   SELECT 'types', 2, format('type %s', t.oid::regtype), NULL, false, format('CREATE TYPE %I.%I AS ENUM (%s)', nspname, typname,
@@ -48,13 +48,12 @@ UNION ALL
       CASE WHEN supported_type IS NULL THEN format('the type %s is stored as text, and compares as text', format_type(base, modifier)) END,
       CASE WHEN attcollation <> 0 AND attcollation <> (SELECT oid FROM pg_collation WHERE collname = 'default') THEN 'its collation is ignored' END),
     CASE
-      WHEN attgenerated <> '' THEN 'it keeps its values, but is no longer generated; compute it in a BEFORE trigger'
       WHEN has_domain THEN 'it has the base type of its domain; add the constraints and the default of the domain to the table'
       WHEN attidentity <> '' AND counter IS NULL THEN 'only a counter that counts up by one is supported; give the column a default'
     END
   FROM columns
 UNION ALL
-  SELECT 'constraints', 0, 'default of ' || object, NULL, false, concat_ws('; ',
+  SELECT CASE WHEN calls_routine THEN 'code' ELSE 'constraints' END, 0, 'default of ' || object, NULL, false, concat_ws('; ',
     CASE WHEN counter IS NOT NULL AND attidentity = '' THEN format('ALTER SEQUENCE %s OWNED BY %s.%I', counter::regclass, table_name, attname) END,
     format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT ', table_name, attname) || default_sql,
     format('ALTER TABLE %s ALTER COLUMN %I RESTART WITH ', table_name, attname) || CASE WHEN counter IS NOT NULL THEN coalesce(
@@ -156,6 +155,8 @@ UNION ALL
 ), reviews AS (
   SELECT 'review', rank, object, "table", false, 'ALTER ' || object || ' WITH (security_invoker = auto)', NULL, NULL
   FROM checked_steps WHERE object ^@ 'policy' AND sql IS NOT NULL
+UNION ALL
+  SELECT 'review', 0, lower(kind) || ' ' || name, NULL, false, format('ALTER %s %s VALIDATE', kind, name), NULL, NULL FROM routines WHERE loss IS NULL
 )
 SELECT json_build_object('stage', stage, 'object', object, 'table', "table", 'is_guard', is_guard, 'difference', nullif(difference, ''), 'loss', loss,
   -- In Supabase, auth.uid() is a UUID, and NULL for a service. A policy applies only to users, and needs no cast.

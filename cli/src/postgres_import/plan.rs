@@ -13,7 +13,7 @@ pub(super) struct Plan {
     pub has_accounts: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Table {
     pub namespace: String,
     pub table: String,
@@ -31,12 +31,14 @@ pub(super) struct Table {
     pub negates: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Column {
     pub name: String,
     #[serde(rename = "type")]
     pub data_type: String,
     clauses: String,
+    /// The GENERATED clause of a generated column.
+    pub generation: Option<String>,
     pub transfer: Transfer,
 }
 
@@ -84,7 +86,7 @@ pub(super) enum Stage {
     Code,
     /// Triggers, privileges and policies.
     Access,
-    /// Statements that only repeat the notices of policies, once all tables have their rules.
+    /// Statements that only bind the bodies of routines, or repeat the notices of policies once all tables have their rules.
     Review,
 }
 
@@ -93,10 +95,11 @@ impl Table {
     pub fn definition(&self) -> String {
         let columns = self.columns.iter().map(|column| {
             format!(
-                "{} {}{}",
+                "{} {}{}{}",
                 quote::identifier(&column.name),
                 column.data_type,
-                column.clauses
+                column.clauses,
+                column.generation.as_deref().unwrap_or_default()
             )
         });
         let elements = Vec::from_iter(columns.chain(self.key.clone())).join(", ");

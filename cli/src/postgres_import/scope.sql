@@ -16,6 +16,8 @@ WITH schemas AS (
   SELECT a.*, r.name AS table_name, format('column %s.%I', r.name, attname) AS object, t.typtype = 'd' AS has_domain,
     information_schema._pg_truetypid(a, t) AS base, information_schema._pg_truetypmod(a, t) AS modifier,
     pg_get_expr(adbin, adrelid) AS default_sql,
+    EXISTS (SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid WHERE classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
+      AND refclassid = 'pg_proc'::regclass AND pronamespace IN (SELECT oid FROM schemas)) AS calls_routine,
     -- A sequence becomes the column's counter if the column owns it and it counts up by one.
     (SELECT seqrelid FROM pg_sequence JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid
      WHERE refobjid = attrelid AND refobjsubid = attnum AND seqincrement = 1 AND seqmin > 0 AND attnotnull
@@ -28,6 +30,9 @@ WITH schemas AS (
   SELECT c.*, e.typname AS element, b.oid <> e.oid AS is_array,
     CASE
       WHEN e.typtype = 'e' AND e.typnamespace IN (SELECT oid FROM schemas) THEN format_type(base, modifier)
+      WHEN b.typname = 'tsvector' OR b.typname = 'citext' AND NOT EXISTS (
+        SELECT FROM pg_constraint WHERE conrelid = attrelid AND attnum = ANY(conkey) AND contype IN ('p', 'f')
+          OR confrelid = attrelid AND attnum = ANY(confkey)) THEN b.typname::text
       WHEN b.typname = 'vector' THEN 'vector' || CASE WHEN modifier > 0 THEN format('(%s)', modifier) ELSE '' END
       WHEN e.typnamespace = 'pg_catalog'::regnamespace AND e.typname IN (
         'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'uuid', 'json', 'jsonb',

@@ -30,6 +30,7 @@ SELECT json_build_object(
         WHEN counter IS NOT NULL AND attidentity <> '' THEN format(' GENERATED %s AS IDENTITY (SEQUENCE NAME %s START WITH %s)',
           CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, counter::regclass, (SELECT seqstart FROM pg_sequence WHERE seqrelid = counter))
         WHEN attnotnull THEN ' NOT NULL' ELSE '' END,
+      'generation', CASE WHEN attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) STORED', default_sql) END,
       'transfer', CASE
         WHEN supported_type IS NULL THEN 'text'
         WHEN element = 'numeric' THEN 'decimals'

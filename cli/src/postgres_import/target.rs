@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use kalam_link::{Client, Diagnostics, ErrorCode, SqlRequest, SqlResponse, Transport};
 
+use super::plan::Table;
 use super::plan::{Plan, Stage, Step};
 use super::report::Report;
 use crate::error::Error;
+use crate::import_export::target_table::generated_columns;
 
 /// The pause after the server has rejected a request because of its rate limit.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(200);
@@ -80,6 +82,39 @@ impl Target<'_> {
             }
         }
         Ok(missing)
+    }
+
+    /// Creates a table, and returns it with the columns whose values are copied. If KalamDB rejects the expression of a generated column,
+    /// the table gets ordinary columns instead.
+    pub async fn create_table(&self, table: &Table, report: &mut Report) -> Result<Table, Error> {
+        let (mut copied, created) = (table.clone(), self.create(&table.definition()).await);
+        if table
+            .columns
+            .iter()
+            .all(|column| column.generation.is_none())
+        {
+            return created.map(|_| copied);
+        }
+        copied
+            .columns
+            .iter_mut()
+            .for_each(|column| column.generation = None);
+        if created.as_ref().is_err_and(super::report::is_rejection) {
+            self.create(&copied.definition()).await?;
+        }
+        let generated =
+            generated_columns(self.client, (table.namespace.clone(), table.table.clone())).await?;
+        copied
+            .columns
+            .retain(|column| !generated.contains(&column.name));
+        if generated.is_empty() {
+            let reason = created
+                .err()
+                .map(|error| format!(" ({error})"))
+                .unwrap_or_default();
+            report.lose(&format!("generated columns of {}", table.name), format!("they keep their values, but are no longer generated{reason}; compute them in a BEFORE trigger"));
+        }
+        Ok(copied)
     }
 
     /// Runs a statement that creates an object, and returns its notices. The build of an index continues after a timeout, so the

@@ -1,5 +1,6 @@
 //! The PostgreSQL listener. The SQL files and the isolation tests run through it too.
 
+mod application_forms;
 mod authentication;
 mod calendar_range;
 mod catalog;

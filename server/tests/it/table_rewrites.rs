@@ -113,6 +113,43 @@ async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crash_during_a_schema_change_keeps_every_row() {
+    const TABLE: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, code TEXT UNIQUE);
+        INSERT INTO t SELECT n, n::text FROM generate_series(1, 10000) AS s (n)";
+    let mut server = ServerProcess::start(&[]).await;
+    server.sql_ok(TABLE).await;
+    for change in [
+        "ALTER code TYPE INT USING code::int",
+        "ADD COLUMN twice INT GENERATED ALWAYS AS (code * 2) STORED",
+        "DROP CONSTRAINT t_pkey",
+        "ADD PRIMARY KEY (id)",
+    ] {
+        let sql = format!("ALTER TABLE t {change}");
+        let staging = eventually("the staging table", async || {
+            (server.sql_ok("SHOW TABLES IN default").await["results"][0]["row_count"] == 2)
+                .then_some(())
+        });
+        tokio::select! {
+            _ = server.sql_ok(&sql) => {}
+            () = staging => {}
+        }
+        server.kill();
+        server = server.start_again().await;
+        assert_no_violations(&server.sql("CHECK DATABASE").await);
+        // This fails if the change was complete before the crash.
+        server.sql(&sql).await;
+    }
+    let response = server
+        .sql_ok("SELECT count(*) FROM t WHERE twice = id * 2")
+        .await;
+    assert_eq!(response["results"][0]["rows"], json!([["10000"]]));
+    assert_eq!(
+        server.sql("INSERT INTO t (id) VALUES (1)").await["error"]["code"],
+        "CONSTRAINT_VIOLATION"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
     let mut cluster = TestCluster::start(3, &[SMALL_WRITES]).await;
     let (dead, address) = (cluster.follower().await, crate::harness::unused_address());

@@ -19,6 +19,7 @@ use crate::import_export::reader::{ExpectedColumns, Input};
 use crate::import_export::row_source::RowSource;
 use crate::import_export::schema_inference;
 use crate::import_export::state_file::{self, ImportPlan, ImportState, now_ms};
+use crate::import_export::target_table::generated_columns;
 use crate::import_export::target_table::{OnConflict, TargetTable, table_name};
 
 const SPINNER_STEP: Duration = Duration::from_millis(200);
@@ -140,7 +141,8 @@ async fn into_table(
         .map_err(with_hint_to_create)?;
     // Check `--on-conflict` before the potentially long inference pass.
     table.conflict_clause(&[], args.sending.on_conflict)?;
-    let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?);
+    let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?)
+        .without(generated_columns(client, table.names()).await?);
     let step_rows = Some(args.sending.batch_rows as usize);
     let source = run_detached(spinner(&input, &notices), move || {
         let reader = input.open(ExpectedColumns::Columns(&mapping.fields), &mut notices)?;

@@ -24,6 +24,7 @@
 
 use kalam_link_core::cell::{parse_uuid, value_from_cell};
 use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::TypeSynonym;
 use kalam_model::{ColumnDef, DeclaredType};
 
 use crate::array;
@@ -31,6 +32,7 @@ use crate::cast::{decimal_of_float, invalid};
 use crate::error::{EPOCH_HINT, Error};
 use crate::library::enums::find_label;
 use crate::library::normalize_jsonb;
+use crate::library::tsearch;
 
 pub mod assignment_cast;
 pub mod time;
@@ -84,6 +86,10 @@ fn to_declared(value: Value, declared: &DeclaredType, column: &ColumnDef) -> Res
             other => other,
         }),
         DeclaredType::Vector => to_unsized_vector(value),
+        DeclaredType::Synonym(TypeSynonym::Tsvector) => match &value {
+            Value::Text(text) => tsearch::normalize_vector(text).map(Value::Text),
+            other => Err(type_mismatch(other, DataType::Text)),
+        },
         DeclaredType::Array(element) => Ok(array::encode(&array::parse(
             &value,
             &element.column(&column.name),

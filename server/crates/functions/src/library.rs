@@ -29,6 +29,7 @@ pub mod text_search;
 pub mod time_zones;
 pub mod to_char;
 pub mod tsearch;
+mod unaccent;
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -76,7 +77,7 @@ pub struct Function {
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 16] = [
+    let tables: [&'static [Function]; 17] = [
         casts::FUNCTIONS,
         strings::FUNCTIONS,
         format::FUNCTIONS,
@@ -84,6 +85,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         regexp::FUNCTIONS,
         text_search::FUNCTIONS,
         tsearch::FUNCTIONS,
+        unaccent::FUNCTIONS,
         math::FUNCTIONS,
         rounding::FUNCTIONS,
         date_time::FUNCTIONS,

@@ -2,6 +2,8 @@
 
 use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::routine::{RoutineDef, Security};
 use crate::slice_scope::Scope;
@@ -23,6 +25,9 @@ pub struct Caller {
     /// Whether the server is running a procedure that a setting names, such as `accounts.on_sign_in`. It needs no grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
+    /// The application's own settings of a PostgreSQL connection, by lower-case name. They grant nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Arc<BTreeMap<String, String>>>,
 }
 
 /// A class of operations that a role may be allowed to perform.
@@ -57,7 +62,17 @@ impl Caller {
             actor: None,
             routine: None,
             is_hook: false,
+            settings: None,
         }
+    }
+
+    /// Returns whether a lower-case name can be that of an application's setting.
+    #[must_use]
+    pub fn is_setting(name: &str) -> bool {
+        const RESERVED: [&str; 4] = ["kalam", "request", "hnsw", "ivfflat"];
+        name.split_once('.').is_some_and(|(prefix, rest)| {
+            !RESERVED.contains(&prefix) && !prefix.is_empty() && !rest.is_empty()
+        })
     }
 
     /// Returns the caller of a body's statements. A routine that a definer calls is a definer too. The role is at most `dba`,
@@ -189,6 +204,7 @@ impl Caller {
             user,
             role,
             actor: Some(self.actor.clone().unwrap_or_else(|| self.user.clone())),
+            settings: self.settings.clone(),
             routine: None,
             is_hook: false,
         }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::index::{IndexDef, IndexState};
 use crate::object_name::IDENTIFIER_BYTES_MAX;
+use crate::table::ColumnDef;
 use crate::table::{ColumnId, TableDef, TableKind, TableNumber};
 
 /// The maximum number of CHECK, UNIQUE and FOREIGN KEY constraints per table. Each adds to the cost of every write.
@@ -46,20 +47,23 @@ pub enum ConstraintState {
     NotValid,
 }
 
-/// A reference from the rows of a child table to the primary key of a parent table, within one scope.
+/// A reference from the rows of a child table to the primary key or to unique columns of a parent table, within one scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
-    /// The child's columns, in the order of the parent's primary key.
+    /// The child's columns, in the order of the referenced columns.
     pub columns: Vec<ColumnId>,
     /// In a command that creates a table, the table's placeholder number stands for the table itself.
     pub parent: TableNumber,
     pub on_delete: OnDelete,
-    /// The ON UPDATE action, unless it is NO ACTION. It never runs, because keys are immutable, but migration tools compare it.
+    /// The ON UPDATE action, unless it is NO ACTION. It runs only for unique columns, because primary keys are immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_update: Option<OnDelete>,
     /// Set if the foreign key is DEFERRABLE. A transaction then checks it only at COMMIT.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferral: Option<Deferral>,
+    /// The parent's columns, unless they are its primary key. A unique index must have exactly these columns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unique_columns: Vec<ColumnId>,
 }
 
 /// The INITIALLY clause of a DEFERRABLE foreign key, which migration tools compare.
@@ -100,6 +104,8 @@ pub enum ForeignKeyViolation {
     StillReferenced,
     /// The parent table was truncated, but the child table has rows.
     Truncated,
+    /// An update has changed unique values that children still reference.
+    ValuesChanged,
 }
 
 /// The type of a constraint, as errors and system tables report it.
@@ -170,13 +176,13 @@ impl OnDelete {
 }
 
 impl ForeignKey {
-    /// Returns whether a column of type `child` can reference a key column of type `parent`.
+    /// Returns whether the types allow a column to reference a column of a parent.
     #[must_use]
-    pub fn are_comparable(child: DataType, parent: DataType) -> bool {
+    pub fn can_reference(child: &ColumnDef, parent: &ColumnDef) -> bool {
         use DataType::{BigInt, Decimal, Int, SmallInt};
-        child == parent
+        child.data_type == parent.data_type && !child.is_citext() && !parent.is_citext()
             || matches!(
-                (child, parent),
+                (child.data_type, parent.data_type),
                 (SmallInt | Int | BigInt, SmallInt | Int | BigInt)
                     | (Decimal { .. }, Decimal { .. })
             )
@@ -185,16 +191,45 @@ impl ForeignKey {
     /// Returns whether the foreign key is well-formed for these versions of its tables.
     #[must_use]
     pub fn fits(&self, child: &TableDef, parent: &TableDef) -> bool {
-        let column_fits = |(id, key): (&ColumnId, usize)| {
-            child.column(*id).is_some_and(|column| {
-                Self::are_comparable(column.data_type, parent.columns[key].data_type)
-            })
+        let referenced = self.referenced(parent);
+        let column_fits = |(id, key): (&ColumnId, &ColumnId)| {
+            child
+                .column(*id)
+                .zip(parent.column(*key))
+                .is_some_and(|(column, key)| Self::can_reference(column, key))
         };
         child.kind == parent.kind
             && child.kind != TableKind::Stream
             && parent.options.retention_seconds.is_none()
-            && self.columns.len() == parent.primary_key.len()
-            && (self.columns.iter().zip(parent.key_indexes())).all(column_fits)
+            && self.columns.len() == referenced.len()
+            && (self.columns.iter().zip(referenced)).all(column_fits)
+    }
+
+    /// Returns the referenced columns of the parent.
+    #[must_use]
+    pub fn referenced<'a>(&'a self, parent: &'a TableDef) -> &'a [ColumnId] {
+        match self.unique_columns.is_empty() {
+            true => &parent.primary_key,
+            false => &self.unique_columns,
+        }
+    }
+
+    /// Returns whether an index of the parent keeps the referenced columns unique, and finds the row that has given values.
+    #[must_use]
+    pub fn relies_on(&self, index: &IndexDef) -> bool {
+        index.is_unique
+            && index.method.is_btree()
+            && index.state != IndexState::Building
+            && index.columns.len() == self.unique_columns.len()
+            && index
+                .columns
+                .iter()
+                .all(|column| self.unique_columns.contains(&column.id))
+    }
+
+    /// Returns whether the parent's primary key or one of its `indexes` keeps the referenced columns unique.
+    pub fn has_unique_parent<'a>(&self, mut indexes: impl Iterator<Item = &'a IndexDef>) -> bool {
+        self.unique_columns.is_empty() || indexes.any(|index| self.relies_on(index))
     }
 
     /// Returns whether a key with these columns begins with the columns of the foreign key, in any order. Such a key

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use kalam_link_core::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::index::{IndexColumn, IndexDef, IndexMethod};
 use crate::table::ColumnId;
+use crate::table::{ColumnDef, TableDef};
 
 /// The written definition of an index, which catalogs and dumps show. It names columns as they were named at its creation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,47 @@ pub struct IndexCondition {
     pub column: ColumnId,
     pub values: Vec<Value>,
     pub is_negated: bool,
+}
+
+impl IndexDef {
+    /// Makes a unique index compare exactly its `lower()` keys and the table's citext columns in lower case.
+    #[must_use]
+    pub fn with_case_rules(mut self, table: &TableDef) -> Self {
+        let columns = Vec::from_iter(self.columns_of(table));
+        if !self.is_unique
+            || self.declared.is_none() && !columns.iter().any(|column| column.is_citext())
+        {
+            return self;
+        }
+        let key = |(column, indexed): (&&ColumnDef, &IndexColumn)| DeclaredKey {
+            name: column.name.clone(),
+            expression: None,
+            operator_class: None,
+            is_descending: indexed.is_descending,
+            nulls_first: indexed.is_descending,
+        };
+        let declared = self.declared.get_or_insert_with(|| {
+            Box::new(DeclaredIndex {
+                method: IndexMethod::BTree.name().to_owned(),
+                keys: columns.iter().zip(&self.columns).map(key).collect(),
+                columns: columns
+                    .iter()
+                    .map(|column| (column.name.clone(), column.id))
+                    .collect(),
+                ..DeclaredIndex::default()
+            })
+        });
+        let lowered = columns
+            .iter()
+            .zip(&declared.keys)
+            .filter(|(column, key)| column.is_citext() || key.expression.is_some());
+        declared.lowered = lowered.map(|(column, _)| column.id).collect();
+        self.method = match declared.lowered.is_empty() && declared.conditions.is_empty() {
+            true => IndexMethod::BTree,
+            false => IndexMethod::Uniqueness,
+        };
+        self
+    }
 }
 
 impl DeclaredIndex {

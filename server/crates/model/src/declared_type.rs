@@ -41,6 +41,8 @@ pub enum TypeSynonym {
     Varchar,
     Char,
     Numeric,
+    /// TEXT in the output format of `tsvector`. It needs storage format 21.
+    Tsvector,
 }
 
 /// The complete type of a column, or of the elements of an array.
@@ -127,7 +129,16 @@ impl ColumnType {
                 old.labels.iter().all(|label| new.labels.contains(label))
             }
             (Some(D::Precision(new)), Some(D::Precision(old))) => old <= new,
-            (Some(D::Array(_) | D::Enum(_) | D::Precision(..6) | D::Vector), _)
+            (
+                Some(
+                    D::Array(_)
+                    | D::Enum(_)
+                    | D::Precision(..6)
+                    | D::Vector
+                    | D::Synonym(TypeSynonym::Tsvector),
+                ),
+                _,
+            )
             | (_, Some(D::Array(_))) => self.declared == old.declared,
             _ => true,
         };
@@ -172,6 +183,7 @@ impl fmt::Display for ColumnType {
                 fmt::Display::fmt(element, f).and_then(|()| f.write_str("[]"))
             }
             (Some(DeclaredType::Jsonb), _) => f.write_str("JSONB"),
+            (Some(DeclaredType::Enum(own)), _) if own.is_citext() => f.write_str("CITEXT"),
             (Some(DeclaredType::Enum(own)), _) => f.write_str(&own.id.to_sql()),
             (Some(DeclaredType::WideDecimal { precision, scale }), _) => {
                 write!(f, "DECIMAL({precision},{scale})")
@@ -183,6 +195,7 @@ impl fmt::Display for ColumnType {
                 TypeSynonym::Varchar => f.write_str("VARCHAR"),
                 TypeSynonym::Char => write!(f, "CHAR({})", chars.unwrap_or(1)),
                 TypeSynonym::Numeric => f.write_str("NUMERIC"),
+                TypeSynonym::Tsvector => f.write_str("TSVECTOR"),
             },
             (Some(DeclaredType::Char), Some(chars)) if f.alternate() => write!(f, "CHAR({chars})"),
             (None | Some(DeclaredType::Synonym(_) | DeclaredType::Char), chars) => match chars {
@@ -201,6 +214,11 @@ impl ColumnDef {
             max_chars: self.max_chars,
             declared: self.declared.clone(),
         }
+    }
+
+    #[must_use]
+    pub fn is_tsvector(&self) -> bool {
+        self.declared == Some(DeclaredType::Synonym(TypeSynonym::Tsvector))
     }
 
     /// Returns the element type of an array column.

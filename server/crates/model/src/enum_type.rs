@@ -1,5 +1,7 @@
 //! Enum types. A namespace's record has the definitions, and each column of such a type has a copy, so that a table's
 //! expressions compile without the catalog.
+//!
+//! `citext` is also a string with its own order. It is therefore represented as a built-in enum type that accepts any label.
 
 use std::sync::Arc;
 
@@ -9,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::declared_type::{DeclaredType, Field};
 use crate::object_name::{Namespace, TableId};
 use crate::table::{ColumnDef, NamespaceDef};
+
+/// A namespace in which no other type can be created.
+const CITEXT_NAMESPACE: &str = "_builtin";
 
 /// An enum type, with its labels in sort order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -21,6 +26,24 @@ impl EnumType {
     pub const LABELS_MAX: usize = 1_000;
     /// The separator of the [encoded](Self::encode) form, which no name or label contains.
     pub const SEPARATOR: char = '\u{1f}';
+
+    /// The name of the case-insensitive string type.
+    pub const CITEXT: &str = "citext";
+
+    #[must_use]
+    pub fn citext() -> Arc<Self> {
+        Self::decode(&format!(
+            "{CITEXT_NAMESPACE}{}{}",
+            Self::SEPARATOR,
+            Self::CITEXT
+        ))
+        .expect("the names are valid")
+    }
+
+    #[must_use]
+    pub fn is_citext(&self) -> bool {
+        self.id.namespace.as_str() == CITEXT_NAMESPACE
+    }
 
     /// Returns the namespace, the name and the labels as one string, which an expression can hold as a constant.
     #[must_use]
@@ -63,6 +86,11 @@ impl DeclaredType {
 }
 
 impl ColumnDef {
+    #[must_use]
+    pub fn is_citext(&self) -> bool {
+        self.enum_type().is_some_and(|own| own.is_citext())
+    }
+
     /// Returns the enum type of the column, or of its elements.
     #[must_use]
     pub fn enum_type(&self) -> Option<&Arc<EnumType>> {

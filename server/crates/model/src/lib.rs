@@ -15,6 +15,7 @@ pub mod declared_index;
 mod declared_type;
 mod definition_change;
 mod enum_type;
+mod generated_column;
 pub mod hidden_key;
 pub mod index;
 pub mod member;

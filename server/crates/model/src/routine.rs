@@ -204,6 +204,7 @@ impl fmt::Display for ValueType {
         match self {
             Self::Fixed(data_type) => write!(f, "{data_type}"),
             Self::Numeric => f.write_str("NUMERIC"),
+            Self::Enum(id) if *id == crate::EnumType::citext().id => f.write_str("CITEXT"),
             Self::Enum(id) => f.write_str(&id.to_sql()),
             Self::Interval => f.write_str("INTERVAL"),
             Self::Vector => f.write_str("VECTOR"),

@@ -403,7 +403,12 @@ impl TableDef {
         self.options.replaces.is_some()
             || !self.options.owner_check.is_caller()
             || owner.is_some_and(|column| column.data_type == DataType::Uuid)
-            || self.foreign_keys().any(|(_, key)| key.deferral.is_some())
+            || self
+                .foreign_keys()
+                .any(|(_, key)| key.deferral.is_some() || !key.unique_columns.is_empty())
+            || self.columns.iter().any(|column| {
+                column.is_citext() || column.is_tsvector() || column.generation().is_some()
+            })
             || self.has_email_policy()
     }
 
@@ -442,7 +447,7 @@ pub struct NamespaceDef {
     /// The enum types, ordered by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub enums: Vec<Arc<EnumType>>,
-    /// The extensions that were created here. Their features are built in, so only the catalogs depend on them.
+    /// The extensions that were created here. Their features are built in, so only the catalogs and casts to citext depend on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extensions: Vec<String>,
 }

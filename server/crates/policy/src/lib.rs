@@ -8,5 +8,5 @@ mod terms;
 
 pub use condition::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 pub use row_filter::not_allowed;
-pub use single_row::selected_value;
+pub use single_row::{is_row_count, selected_value};
 pub use subquery::is_scan;

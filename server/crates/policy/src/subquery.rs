@@ -327,6 +327,11 @@ fn listed_columns(parts: &Conjunction) -> Vec<ColumnId> {
 /// Checks that an outer column can be compared with a column of a subquery, and returns their ids.
 fn pair(column: &ColumnDef, selected: &ColumnDef) -> Result<(ColumnId, ColumnId), Error> {
     let types = [column.data_type, selected.data_type];
+    if column.is_citext() && selected.is_citext() {
+        return Err(not_allowed(
+            "a comparison of two citext columns across a subquery".to_owned(),
+        ));
+    }
     if column.data_type == selected.data_type || types.into_iter().all(is_integer) {
         return Ok((column.id, selected.id));
     }

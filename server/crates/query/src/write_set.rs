@@ -239,11 +239,33 @@ impl WriteSet {
         entry.is_some_and(|entry| entry.row.is_none())
     }
 
-    /// Returns the keys of the rows that the write set deletes.
-    pub fn deleted_keys(&self, id: SliceId) -> Vec<RowKey> {
-        let entries = self.slices[id.0].entries.iter();
-        let deletes = entries.filter(|entry| entry.row.is_none());
-        deletes.filter_map(|entry| entry.key.clone()).collect()
+    /// Returns the keys of the rows that the write set deletes, and of the stored rows that it updates.
+    pub fn replaced_keys(&self, id: SliceId) -> [Vec<RowKey>; 2] {
+        let mut keys = [Vec::new(), Vec::new()];
+        for entry in self.slices[id.0]
+            .entries
+            .iter()
+            .filter(|entry| entry.row.is_none() || entry.base.is_some())
+        {
+            keys[usize::from(entry.row.is_some())].extend(entry.key.clone());
+        }
+        keys
+    }
+
+    /// Returns whether a foreign key references unique columns of a written table.
+    pub fn has_unique_references(&self) -> bool {
+        self.slices
+            .iter()
+            .any(|writes| writes.authors.has_unique_references)
+    }
+
+    /// Returns the row that has the first of these keys in the read view. The others are looked up next.
+    pub async fn stored_row(&mut self, id: SliceId, keys: &[RowKey]) -> Result<Option<Row>, Error> {
+        Ok(self.slices[id.0]
+            .stored()?
+            .by_key(&keys[0], &keys[1..])
+            .await?
+            .map(|(_, row)| row))
     }
 
     pub fn pending_row(&self, id: SliceId, key: &RowKey) -> Option<&Row> {

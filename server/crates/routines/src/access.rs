@@ -1,5 +1,5 @@
-//! Derives the tables that a program or a write can use, through calls, views, triggers and cascades. A body has no dynamic
-//! SQL, so the result is complete.
+//! Derives the tables that a program or a write can use, through calls, views, triggers and cascades. EXECUTE
+//! counts as using every table, so the result is complete.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use kalam_model::routine::Security;
 use kalam_model::{OnDelete, RoutineDef, TableDef, TableId, TriggerEvent};
 use kalam_planner::names::visibility;
 
+use crate::program::DynamicSql;
 use crate::program::Uses;
 
 /// Everything that a statement can reach.
@@ -43,7 +44,24 @@ impl Access {
     ) -> Self {
         let (mut access, mut pending) = (Self::default(), vec![(uses, Path::Invoker)]);
         let (mut seen_calls, mut seen_writes) = (BTreeSet::new(), BTreeSet::new());
-        while let Some((uses, path)) = pending.pop() {
+        while let Some((mut uses, path)) = pending.pop() {
+            for id in catalog
+                .tables()
+                .map(|table| &table.def.id)
+                .take_while(|_| uses.dynamic_sql.is_some())
+            {
+                uses.reads.insert(id.clone());
+                if uses.dynamic_sql == Some(DynamicSql::Writes) {
+                    uses.writes.extend(
+                        [
+                            TriggerEvent::Insert,
+                            TriggerEvent::Update,
+                            TriggerEvent::Delete,
+                        ]
+                        .map(|event| (id.clone(), event)),
+                    );
+                }
+            }
             access.has_writing_definer |= path == Path::Definer && !uses.writes.is_empty();
             access.is_volatile |= uses.is_volatile;
             for id in uses.reads {
@@ -118,6 +136,9 @@ fn effects(catalog: &Catalog, table: &TableDef, event: TriggerEvent) -> Uses {
             match (event, &link.on_delete) {
                 (TriggerEvent::Delete, OnDelete::Cascade) => Some((child, TriggerEvent::Delete)),
                 (TriggerEvent::Delete, OnDelete::SetNull(_)) => Some((child, TriggerEvent::Update)),
+                (TriggerEvent::Update, _) if link.on_update.changes_children() => {
+                    Some((child, TriggerEvent::Update))
+                }
                 _ => None,
             }
         });

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use kalam_engine::Catalog;
+use kalam_model::ColumnDef;
 use kalam_model::{
     Namespace, RoutineDef, TableDef, TableId, TableNumber, TriggerDef, TriggerEvent,
 };
@@ -56,6 +57,7 @@ pub struct Trigger {
 pub struct RoutineCache {
     routines: Cache<(u64, TableId), Arc<Routine>>,
     triggers: Cache<(u64, TableNumber, u32, TriggerEvent), Arc<TableTriggers>>,
+    defaults: Cache<(u64, Namespace, String), Arc<CompiledCall>>,
 }
 
 impl Default for RoutineCache {
@@ -63,6 +65,7 @@ impl Default for RoutineCache {
         Self {
             routines: Cache::new(ENTRIES_MAX),
             triggers: Cache::new(ENTRIES_MAX),
+            defaults: Cache::new(ENTRIES_MAX),
         }
     }
 }
@@ -132,6 +135,23 @@ impl RoutineCache {
         )
     }
 
+    /// Returns a default that calls routines, as a program with one statement.
+    pub fn column_default(
+        &self,
+        catalog: &Catalog,
+        table: &TableDef,
+        column: &ColumnDef,
+    ) -> Result<Arc<CompiledCall>, Error> {
+        let key = (
+            catalog.version(),
+            table.id.namespace.clone(),
+            column.default.clone().unwrap_or_default(),
+        );
+        self.defaults.get_or_insert_with(&key, || {
+            Ok(self.with_access(catalog, compile::column_default(catalog, &key.1, &key.2)?))
+        })
+    }
+
     /// Compiles a client's statement, which the statement cache keeps.
     pub fn compile_call(
         &self,
@@ -139,13 +159,16 @@ impl RoutineCache {
         namespace: &Namespace,
         call: &Call,
     ) -> Result<Arc<CompiledCall>, Error> {
-        let program = compile::statement(catalog, namespace, call)?;
+        Ok(self.with_access(catalog, compile::statement(catalog, namespace, call)?))
+    }
+
+    fn with_access(&self, catalog: &Catalog, program: Program) -> Arc<CompiledCall> {
         let access = self.access(catalog, program.uses.clone());
-        Ok(Arc::new(CompiledCall {
+        Arc::new(CompiledCall {
             program,
             access,
             catalog_version: catalog.version(),
-        }))
+        })
     }
 
     pub fn access_of<'r>(&self, catalog: &Catalog, routine: &'r Routine) -> &'r Access {

@@ -2,10 +2,12 @@
 
 mod array_reads;
 mod blocks;
+mod caller_properties;
 mod column_scopes;
 mod control_flow;
 mod cursor;
 mod holes;
+mod inline_body;
 mod raise;
 mod row_calls;
 mod statements;
@@ -18,17 +20,18 @@ use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::routine::{ArgumentMode, Language, ResultRow, ReturnType, ValueType};
 use kalam_model::{ColumnType, DeclaredType, Namespace, RoutineDef, TableDef, TableId, TriggerDef};
 use kalam_planner::Error;
-use kalam_sql::parse::call::{Call, CallForm, parse_unchecked};
-use kalam_sql::{PUBLIC_SCHEMA, PublicSchema, ast};
+use kalam_sql::parse::call::{Call, CallForm};
+use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 
 use crate::conditions::Failure;
-use crate::fragment::{SELECT, Slot};
+use crate::fragment::Slot;
 use crate::program::{
     Address, Destination, Instruction, Program, ResultShape, TRIGGER_VARIABLES, Uses, Variable,
     VariableKind,
 };
 use crate::values::{Column, Columns};
 use cursor::Cursor;
+pub(crate) use inline_body::InlineBody;
 pub use row_calls::{bind_view_calls, row_call, volatile_query};
 
 /// The maximum nesting depth of blocks, loops, conditions and the arguments of calls.
@@ -98,32 +101,49 @@ pub fn trigger_condition(
     trigger.condition.as_ref().map(compile).transpose()
 }
 
-/// Returns the body as an expression, if it is one SELECT or one RETURN. Its names are not resolved.
-pub fn single_expression(def: &RoutineDef) -> Option<ast::Expr> {
-    let mut cursor = Cursor::new(&def.body);
-    let is_block = def.language == Language::PlPgSql;
-    let prefix = match is_block {
-        false => "",
-        true if cursor.eat("BEGIN RETURN QUERY") => "",
-        true => cursor.eat("BEGIN RETURN").then_some(SELECT)?,
-    };
-    let sql = format!("{prefix}{}", cursor.until(&[]).ok()?);
-    let has_end = !is_block || cursor.eat("; END");
-    cursor.eat(";");
-    let ast::Statement::Query(query) = parse_unchecked(&sql)
-        .ok()
-        .filter(|_| has_end && cursor.is_at_end())?
-    else {
-        return None;
-    };
-    if let Some([item]) = query.body.as_select().map(|select| &select.projection[..])
-        && let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } =
-            item
-        && query.to_string() == format!("{SELECT}{item}")
-    {
-        return Some(expr.clone());
+/// Compiles a column default that calls routines.
+pub fn column_default(
+    catalog: &Catalog,
+    namespace: &Namespace,
+    sql: &str,
+) -> Result<Program, Error> {
+    let mut compiler = Compiler::new(catalog, Origin::Routine, namespace, "");
+    compiler.scopes.clear();
+    let value = compiler.expression(sql)?;
+    compiler.emit(Instruction::Run(value, Destination::Result));
+    Ok(compiler.program)
+}
+
+/// Compiles the string of an EXECUTE in `outer`. The parameters are variables, from [`FIRST_ARGUMENT`](crate::program::FIRST_ARGUMENT) on.
+pub fn dynamic_statement(
+    catalog: &Catalog,
+    outer: &Program,
+    sql: &str,
+    parameters: Vec<Column>,
+) -> Result<Program, Error> {
+    kalam_sql::Error::check_count(
+        sql.len(),
+        RoutineDef::BODY_BYTES_MAX,
+        "bytes in the string of EXECUTE",
+    )?;
+    let mut compiler = Compiler::new(catalog, Origin::Routine, &outer.namespace, sql);
+    compiler.program.public = outer.public;
+    compiler.scope().names.clear();
+    for parameter in parameters {
+        compiler.declare_scalar(parameter);
     }
-    Some(ast::Expr::Subquery(query))
+    compiler.expect_sql()?;
+    let text = compiler.cursor.until(&[])?;
+    compiler.cursor.eat(";");
+    if !compiler.cursor.is_at_end() {
+        return Err(Error::unsupported(
+            "several statements in the string of EXECUTE",
+        ));
+    }
+    let (mut statement, _) = compiler.sql(text.to_owned())?;
+    statements::keep_column_names(&mut statement);
+    compiler.emit(Instruction::Run(statement, Destination::Result));
+    Ok(compiler.program)
 }
 
 /// The source of the text that is compiled.

@@ -101,6 +101,11 @@ pub enum Source {
     /// The name of a variable, which a column could also have.
     Undecided(String),
     Claim(Claim),
+    /// `current_setting` for a setting of the application.
+    Setting {
+        name: String,
+        is_missing_ok: bool,
+    },
     Call(Box<RoutineCall>),
 }
 
@@ -112,6 +117,23 @@ pub enum Claim {
     Role,
     /// The user's name.
     Subject,
+}
+
+impl Claim {
+    /// The settings in which PostgREST passes all claims, and each one.
+    pub const ALL_SETTING: &str = "request.jwt.claims";
+    pub const SETTING_PREFIX: &str = "request.jwt.claim.";
+
+    /// Other claims do not exist, and a guard must not mistake them for NULL.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        match name {
+            "email" => Some(Self::Email),
+            "role" => Some(Self::Role),
+            "sub" => Some(Self::Subject),
+            _ => None,
+        }
+    }
 }
 
 /// A call of a routine, which is looked up when the call runs.

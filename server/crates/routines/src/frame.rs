@@ -114,7 +114,7 @@ impl<'a> Frame<'a> {
                 );
                 return Err(error("ambiguous_column", message));
             }
-            Source::Call(_) | Source::Claim(_) => {
+            Source::Call(_) | Source::Claim(_) | Source::Setting { .. } => {
                 return Err(Error::internal("a call was read as a variable"));
             }
         }

@@ -5,6 +5,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `policy_expansion` | Replaces the calls in a policy by the functions' bodies, and adds the policies of the tables that it reads. |
 //! | `cache` | Keeps the compiled routines and triggers of the current catalog. |
 //! | `access` | Derives the tables that a program can use, through calls, triggers and cascades. |
 //! | `compile` | Parses PL/pgSQL and SQL bodies, and finds the variables and calls in their SQL. |
@@ -13,6 +14,8 @@
 //! | `fragment` | Binds one expression or statement to the values of its variables. |
 //! | `values` | Converts values and records. |
 //! | `conditions` | Names, catches and redacts errors. |
+//! | `generated_query` | Builds the syntax trees of queries. |
+//! | `sql_text` | Writes names and strings as SQL. |
 
 pub mod access;
 pub mod cache;
@@ -20,7 +23,8 @@ pub mod compile;
 pub mod conditions;
 pub mod fragment;
 pub mod frame;
+pub mod generated_query;
+pub mod policy_expansion;
 pub mod program;
+pub mod sql_text;
 pub mod values;
-
-pub use compile::single_expression;

@@ -94,6 +94,16 @@ pub struct Uses {
     pub is_volatile: bool,
     /// Whether the body makes its routine [extended](kalam_model::routine::RoutineDef::is_extended).
     pub is_extended: bool,
+    /// The effect of its EXECUTE statements, which can name any table.
+    pub dynamic_sql: Option<DynamicSql>,
+}
+
+/// What the strings of EXECUTE may do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DynamicSql {
+    Reads,
+    /// The body has a string with the keyword of a write.
+    Writes,
 }
 
 /// A variable, or a field of a record, that is assigned.
@@ -111,7 +121,7 @@ pub enum Instruction {
     Run(Fragment, Destination),
     /// Runs DDL in a DO block.
     Define(String),
-    /// Runs the statement in a string, in a DO block. The other fragments are its parameters.
+    /// Runs the statement in a string. The other fragments are its parameters.
     Execute(Fragment, Vec<Fragment>, Destination),
     Jump(Address),
     JumpUnless(Fragment, Address),
@@ -196,6 +206,12 @@ pub enum Level {
 }
 
 impl Program {
+    /// Returns the statement of a column default or of an EXECUTE.
+    pub fn only_statement(&self) -> &Fragment {
+        self.client_statement()
+            .expect("the program has one statement and no name")
+    }
+
     /// Returns the statement of a client's CALL or SELECT.
     pub fn client_statement(&self) -> Option<&Fragment> {
         match (&self.name, &self.instructions[..]) {

@@ -9,6 +9,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::lexemes::{self, Configuration};
 use crate::tokenizer::{Accents, Tokens, normalize};
 
 /// The last character of a term that is a word as it was written. No stem has it, so only prefix queries find such a term.
@@ -58,6 +59,10 @@ pub enum Analyzer {
     Swedish,
     Tamil,
     Turkish,
+    /// The lexemes of PostgreSQL's `to_tsvector`, and those of a stored `tsvector`. Only a GIN index has them.
+    SimpleLexemes,
+    EnglishLexemes,
+    Tsvector,
 }
 
 /// The name and the stemmer of each analyzer, in the order of the variants.
@@ -100,13 +105,48 @@ impl Analyzer {
     /// Returns the name of the language in SQL.
     #[must_use]
     pub const fn language(self) -> &'static str {
-        LANGUAGES[self as usize].1
+        match self {
+            Self::SimpleLexemes => "pg_catalog.simple",
+            Self::EnglishLexemes => "pg_catalog.english",
+            Self::Tsvector => "tsvector",
+            language => LANGUAGES[language as usize].1,
+        }
+    }
+
+    #[must_use]
+    pub const fn is_lexemes(self) -> bool {
+        self as usize >= LANGUAGES.len()
+    }
+
+    /// Returns `None` for a language.
+    fn lexemes(self, text: &str) -> Option<Vec<String>> {
+        let configuration = match self {
+            Self::SimpleLexemes => Configuration::Simple,
+            Self::EnglishLexemes => Configuration::English,
+            _ => return self.is_lexemes().then(|| lexemes::of_vector(text)),
+        };
+        Some(
+            configuration
+                .lexemes(text)
+                .into_iter()
+                .map(|(lexeme, _)| lexeme)
+                .collect(),
+        )
     }
 
     /// Returns the stems of a text's words. A word that differs from its stem is also a term, so that `meeti*` finds
     /// "meeting".
     #[must_use]
     pub fn analyze(self, text: &str, version: AnalyzerVersion) -> AnalyzedText {
+        if let Some(lexemes) = self.lexemes(text) {
+            return AnalyzedText {
+                length: lexemes.len(),
+                frequencies: lexemes
+                    .into_iter()
+                    .map(|lexeme| (lexemes::to_term(lexeme), 1))
+                    .collect(),
+            };
+        }
         let mut words = BTreeMap::<_, usize>::new();
         for token in Tokens::new(text, version) {
             *words.entry((token.text, token.original)).or_default() += 1;

@@ -8,6 +8,7 @@ mod analyzer;
 mod bm25;
 mod distance;
 mod error;
+pub mod lexemes;
 pub mod quantization;
 mod simd;
 mod text_query;

@@ -9,6 +9,7 @@ use std::cell::LazyCell;
 use std::ops::Range;
 
 use crate::analyzer::{Analyzer, AnalyzerVersion, initial};
+use crate::lexemes;
 use crate::tokenizer::{Token, Tokens};
 
 /// A set of a query's terms, with one bit for each position.
@@ -54,9 +55,43 @@ impl TextQuery {
         self.analyzer
     }
 
+    /// Returns a query that requires one lexeme of each clause, or `None` if it would require nothing. Clauses that exceed the limit on
+    /// terms are left out, so the query can only preselect texts.
+    #[must_use]
+    pub fn of_lexemes(analyzer: Analyzer, clauses: Vec<Vec<Term>>) -> Option<Self> {
+        let mut query = Self {
+            analyzer,
+            ..Self::default()
+        };
+        for clause in clauses
+            .into_iter()
+            .take(TERMS_MAX)
+            .filter(|clause| clause.len() <= TERMS_MAX)
+        {
+            let mut terms = Vec::from_iter(clause.into_iter().map(|term| Term {
+                text: lexemes::to_term(term.text),
+                ..term
+            }));
+            terms.sort_by(|a, b| a.text.cmp(&b.text).then(b.is_prefix.cmp(&a.is_prefix)));
+            terms.dedup_by(|later, earlier| earlier.matches(&later.text));
+            let phrase = query.terms.len()..query.terms.len() + 1;
+            query.clauses.push(vec![phrase]);
+            query.terms.push(terms);
+        }
+        (!query.terms.is_empty()).then_some(query)
+    }
+
     /// Returns whether the text matches. A query that requires no word matches nothing.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
+        if self.analyzer.is_lexemes() {
+            let stored = self.analyzer.analyze(text, self.version).frequencies;
+            return self.terms.iter().all(|terms| {
+                terms
+                    .iter()
+                    .any(|term| stored.keys().any(|own| term.matches(own)))
+            });
+        }
         let found = self
             .scan(text)
             .fold(0, |found, (reached, _)| found | reached);

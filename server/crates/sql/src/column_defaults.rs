@@ -1,22 +1,107 @@
-//! Compiles column defaults, which the catalog stores as SQL text.
+//! Compiles column defaults and the expressions of generated columns, which the catalog stores as SQL text.
 
 use kalam_model::ColumnDef;
+use kalam_model::TableDef;
+use sqlparser::ast;
+use std::ops::ControlFlow;
 
+use crate::check_constraint::rewrite_columns;
 use crate::error::Error;
+use crate::expr::Node;
 use crate::expr::{ColumnScope, Expr, compile_constraint};
+use crate::parse::call::{is_plain, routine_name};
+use crate::scalar_functions::Function;
+use crate::statement::TableRef;
+use crate::walk;
 
 /// Compiles the default of `column`, if it has one. Evaluate it with [`Expr::assign`] and `RowValues::NONE`.
 ///
-/// Returns `None` for a serial column, whose numbers are not computed by an expression.
+/// Returns `None` for a serial or a generated column, and for a default that [calls routines](default_calls).
 pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
-    let Some(text) = column.default.as_ref().filter(|_| !column.is_serial()) else {
+    let Some(text) = column
+        .default
+        .as_ref()
+        .filter(|_| !column.is_serial() && column.generation().is_none())
+    else {
         return Ok(None);
     };
+    let default = crate::parse_expr(text)?;
+    if !calls_in(&default).is_empty() {
+        return Ok(None);
+    }
     compile_constraint(
-        &crate::parse_expr(text)?,
+        &default,
         &ColumnScope::TypesOf(std::slice::from_ref(column)),
     )
     .map(Some)
+}
+
+/// Returns the names in a column's default that are not built-in functions. Such a default is evaluated as a routine's body is.
+#[must_use]
+pub fn default_calls(column: &ColumnDef) -> Vec<TableRef> {
+    let text = column
+        .default
+        .as_ref()
+        .filter(|text| text.contains('(') && !column.is_serial());
+    text.and_then(|text| crate::parse_expr(text).ok())
+        .map_or_else(Vec::new, |default| calls_in(&default))
+}
+
+fn calls_in(default: &ast::Expr) -> Vec<TableRef> {
+    let mut names = Vec::new();
+    let _ = walk::expressions(default, |expr| {
+        if let ast::Expr::Function(call) = expr
+            && is_plain(call)
+        {
+            names.extend(routine_name(&call.name));
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    names
+}
+
+/// Returns the stored text of a generated column's expression. Without qualifiers, it stays valid when the table is renamed.
+pub fn generation_text(expr: &ast::Expr) -> String {
+    rewrite_columns(expr.clone(), |_| None)
+}
+
+/// Compiles the expression of each generated column, and returns it with the column's position.
+pub fn compile_generated(table: &TableDef) -> Result<Vec<(usize, Expr)>, Error> {
+    const HINT: &str = "compute the value from the row's ordinary columns, without subqueries, stored functions, the time or the user";
+    let is_variable = |node: &Node| match node {
+        Node::Column(at) => table.columns[*at].generation().is_some(),
+        Node::Call { function, .. } => {
+            function.is_volatile()
+                || matches!(
+                    function,
+                    Function::Now | Function::CurrentDate | Function::CurrentUser
+                )
+        }
+        other => matches!(
+            other,
+            Node::Seq | Node::Parameter { .. } | Node::NumberParameter(_)
+        ),
+    };
+    let mut generated = Vec::new();
+    for (position, column) in table.columns.iter().enumerate() {
+        let Some(sql) = column.generation() else {
+            continue;
+        };
+        match crate::compile(
+            &crate::parse_expr(sql)?,
+            &ColumnScope::Table { table, alias: None },
+        ) {
+            Ok(expr) if !expr.root.contains(&is_variable) => generated.push((position, expr)),
+            Ok(_) | Err(Error::NeedsPlanner(_)) => {
+                return Err(Error::unsupported_with_hint(
+                    format!("`{sql}` as a generated column"),
+                    HINT,
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(generated)
 }
 
 #[cfg(test)]

@@ -6,10 +6,13 @@ use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllowedValues, Restriction, TableDef};
+use kalam_search::Analyzer;
 
 use crate::eval::Context;
+use crate::expr::Ty;
 use crate::expr::{CaseSensitivity, Comparison, Node, RowValues, TypedNode};
 use crate::functions::text_search::TEXT_MATCH;
+use crate::functions::tsearch;
 use crate::primary_key_filter::{KeyPart, equal_key};
 
 /// Returns the restrictions that `filter` places on the columns of `table`, which must be the leading columns of the
@@ -77,6 +80,15 @@ impl RestrictionExtractor<'_> {
                     AllowedValues::text_match(&constants.filter(|_| data_type == DataType::Text)?)
                 })
             }
+            Node::Shared(call) if call.function.name() == tsearch::MATCH => match (
+                lexemes_source(&call.arguments[0]),
+                self.constant(&call.arguments[1]),
+            ) {
+                (Some((input, analyzer)), Some(Value::Text(query))) => {
+                    self.restrict(input, |_| tsearch::matching_documents(&query, analyzer))
+                }
+                _ => Vec::new(),
+            },
             Node::Like {
                 operands,
                 escape,
@@ -158,6 +170,35 @@ impl RestrictionExtractor<'_> {
                 .into_owned(),
         )
     }
+}
+
+/// Returns the operand that a `tsvector` is computed from, and the analyzer that finds the same lexemes in it.
+pub(crate) fn lexemes_source(vector: &TypedNode) -> Option<(&TypedNode, Analyzer)> {
+    let Node::Shared(call) = &vector.node else {
+        return Some((vector, Analyzer::Tsvector));
+    };
+    let (mut text, configuration) = call
+        .arguments
+        .split_last()
+        .filter(|_| call.function.name() == tsearch::TO_VECTOR)?;
+    let analyzer = match configuration {
+        [] => tsearch::analyzer(None),
+        [
+            TypedNode {
+                node: Node::Constant(Value::Text(name)),
+                ..
+            },
+        ] => tsearch::analyzer(Some(name)),
+        _ => None,
+    };
+    // PostgreSQL prints a VARCHAR column with this cast.
+    if let Node::Cast { input, .. } = &text.node {
+        text = input;
+    }
+    Some((
+        text,
+        analyzer.filter(|_| text.ty == Ty::Known(DataType::Text))?,
+    ))
 }
 
 /// Returns the values of `data_type` that equal an item of a list, or `None` if an item or its equal is unknown.

@@ -135,10 +135,14 @@ pub fn table_needs_level_17(table: &TableDef) -> bool {
 /// Returns whether a default or a CHECK constraint calls a function that needs cluster level 18 and storage format 21.
 #[must_use]
 pub fn table_needs_level_18(table: &TableDef) -> bool {
-    let is_new = |expr: &ast::Expr| matches!(expr, ast::Expr::Function(call) if simple_call(call).is_some_and(|(name, _)| tsearch::is_function(&name)));
-    defaults_and_checks(table)
-        .flat_map(|sql| parse_expr(sql))
-        .any(|expr| walk::any_expression(&expr, is_new))
+    let is_new = |expr: &ast::Expr| matches!(expr, ast::Expr::Function(call) if simple_call(call).is_some_and(|(name, _)| tsearch::is_function(&name) || ["clock_timestamp", "unaccent"].contains(&&*name)));
+    table
+        .columns
+        .iter()
+        .any(|column| !crate::default_calls(column).is_empty())
+        || defaults_and_checks(table)
+            .flat_map(|sql| parse_expr(sql))
+            .any(|expr| walk::any_expression(&expr, is_new))
 }
 
 /// Rejects a form of level 17 or 18 in the condition of a policy or of a topic's source, which every release must evaluate alike.

@@ -8,7 +8,8 @@ use std::sync::LazyLock;
 pub use kalam_functions::library::*;
 
 /// The functions that return a new value for each call.
-pub const VOLATILE_FUNCTIONS: [&str; 8] = [
+pub const VOLATILE_FUNCTIONS: [&str; 9] = [
+    "clock_timestamp",
     "gen_random_uuid",
     "rand",
     "random",

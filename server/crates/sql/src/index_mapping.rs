@@ -8,15 +8,18 @@ use std::ops::ControlFlow;
 
 use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
+use kalam_model::DeclaredKey;
 use kalam_model::topic::ExpressionRules;
 use kalam_model::{
     ColumnDef, ColumnId, DataType, DeclaredIndex, IndexCondition, IndexDef, IndexMethod, TableDef,
     Value,
 };
+use kalam_search::Analyzer;
 use sqlparser::ast;
 
 use crate::check_constraint::{identifier, rewrite_columns};
 use crate::column_restrictions::RestrictionExtractor;
+use crate::column_restrictions::lexemes_source;
 use crate::error::Error;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile_stored};
 use crate::parse::index::{CreateIndex, IndexedName, is_plain};
@@ -101,7 +104,11 @@ impl ConflictTarget {
             Err(Error::NeedsPlanner(_)) => Ok(None),
             other => other.map(|expr| Some(expr.root)),
         };
-        let column = |name: &String| Some((table.columns[table.column_index(name)?].id, false));
+        let column = |name: &String| {
+            table
+                .column_index(name)
+                .map(|at| (table.columns[at].id, table.columns[at].is_citext()))
+        };
         let mut keys = Vec::from_iter(conflict.target.iter().map(column));
         for key in &conflict.expressions {
             let column = compiled(key)?.and_then(|call| lowered_column(&call, table));
@@ -214,6 +221,18 @@ fn resolve_columns(declared: &mut DeclaredIndex, table: &TableDef) -> Result<(),
 /// Chooses an index on all rows, over the leading keys that can be stored.
 fn closest(declared: &DeclaredIndex, table: &TableDef) -> (IndexMethod, Vec<IndexedName>) {
     let (method, accepts): (_, fn(&ColumnDef) -> bool) = match declared.method.as_str() {
+        "gin" | "gist"
+            if let [key] = &declared.keys[..]
+                && let Some((column, analyzer)) = lexemes_key(key, table) =>
+        {
+            return (
+                IndexMethod::FullText(analyzer),
+                vec![IndexedName {
+                    name: table.columns[column].name.clone(),
+                    is_descending: false,
+                }],
+            );
+        }
         "hnsw" | "ivfflat" => (IndexMethod::Vector, |_| true),
         "btree" => (IndexMethod::BTree, |column| !is_unordered(column)),
         // A B-tree would reject the long values that a hash index allows.
@@ -237,6 +256,32 @@ fn closest(declared: &DeclaredIndex, table: &TableDef) -> (IndexMethod, Vec<Inde
         },
         columns,
     )
+}
+
+/// Returns the column and the analyzer for a key that is a `tsvector`.
+fn lexemes_key(key: &DeclaredKey, table: &TableDef) -> Option<(usize, Analyzer)> {
+    let Some(sql) = &key.expression else {
+        return table
+            .column_index(&key.name)
+            .filter(|at| table.columns[*at].is_tsvector())
+            .map(|at| (at, Analyzer::Tsvector));
+    };
+    let vector = crate::compile(
+        &parse_expr(sql).ok()?,
+        &ColumnScope::Table { table, alias: None },
+    )
+    .ok()?
+    .root;
+    match lexemes_source(&vector)? {
+        (
+            TypedNode {
+                node: Node::Column(at),
+                ..
+            },
+            analyzer,
+        ) if analyzer != Analyzer::Tsvector => Some((*at, analyzer)),
+        _ => None,
+    }
 }
 
 /// Returns whether only PostgreSQL has a B-tree for the column's type, as for JSONB and arrays.

@@ -44,7 +44,7 @@ pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
-pub use column_defaults::compile_default;
+pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};

@@ -26,6 +26,8 @@ use crate::expr::{RowValues, Ty, TypedNode, arrays};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Function {
     Now,
+    /// `clock_timestamp()`, which advances during a statement.
+    Clock,
     CurrentDate,
     CurrentUser,
     SnowflakeId,
@@ -132,6 +134,7 @@ impl Function {
     pub(crate) fn accepts_argument_count(self, count: usize) -> bool {
         match self {
             Self::Now
+            | Self::Clock
             | Self::CurrentDate
             | Self::CurrentUser
             | Self::SnowflakeId
@@ -154,7 +157,12 @@ impl Function {
     pub(crate) const fn is_volatile(self) -> bool {
         matches!(
             self,
-            Self::SnowflakeId | Self::UuidV7 | Self::RandomUuid | Self::Ulid | Self::Random
+            Self::Clock
+                | Self::SnowflakeId
+                | Self::UuidV7
+                | Self::RandomUuid
+                | Self::Ulid
+                | Self::Random
         )
     }
 
@@ -175,7 +183,7 @@ impl Function {
         let known = |data_type| Some(Ty::Known(data_type));
         match self {
             // DataFusion's NOW() has no time zone either.
-            Self::Now => known(DataType::Timestamp),
+            Self::Now | Self::Clock => known(DataType::Timestamp),
             Self::CurrentDate => known(DataType::Date),
             Self::SnowflakeId => known(DataType::BigInt),
             Self::UuidV7 | Self::RandomUuid => known(DataType::Uuid),
@@ -206,6 +214,7 @@ impl Function {
         };
         let value = match self {
             Self::Now => Value::Timestamp(context.statement()?.now.0),
+            Self::Clock => Value::Timestamp(Timestamp::now().max(context.statement()?.now).0),
             Self::CurrentDate => date_of(context.statement()?.now)?,
             Self::CurrentUser => Value::Text(context.statement()?.user.as_str().to_owned()),
             Self::SnowflakeId => {

@@ -384,6 +384,8 @@ pub struct NewColumn {
     pub nullable: bool,
     /// A constant expression. SERIAL, AUTO_INCREMENT and IDENTITY become `nextval()` or `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
+    /// The expression of a generated column.
+    pub generation: Option<Box<ast::Expr>>,
     /// Whether IDENTITY has become `SNOWFLAKE_ID()`, although it counts from 1 in other databases.
     pub is_snowflake_identity: bool,
     /// An IDENTITY clause with options.

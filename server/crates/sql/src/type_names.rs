@@ -18,6 +18,12 @@ pub fn defined_type(written: &Written) -> Result<ColumnType, Error> {
     if is_unsized_vector(written) {
         return Ok(ColumnType::declared(DataType::Json, DeclaredType::Vector));
     }
+    if is_tsvector(written) {
+        return Ok(ColumnType::declared(
+            DataType::Text,
+            DeclaredType::Synonym(TypeSynonym::Tsvector),
+        ));
+    }
     if is_custom(written, "jsonpath") {
         return Err(unsupported_type(written, "store the path as TEXT"));
     }
@@ -82,9 +88,14 @@ fn declared_scalar(written: &Written) -> Option<ColumnType> {
 /// Returns the type of a column whose values are arrays of `element`.
 pub(crate) fn array_type(element: ColumnType) -> Result<ColumnType, Error> {
     if matches!(element.data_type, DataType::File | DataType::Embedding(_))
+        || matches!(&element.declared, Some(DeclaredType::Enum(own)) if *own.id.name == *EnumType::CITEXT)
         || matches!(
             element.declared,
-            Some(DeclaredType::Array(_) | DeclaredType::Vector)
+            Some(
+                DeclaredType::Array(_)
+                    | DeclaredType::Vector
+                    | DeclaredType::Synonym(TypeSynonym::Tsvector)
+            )
         )
     {
         return Err(Error::unsupported_with_hint(
@@ -184,6 +195,10 @@ pub const fn is_unconstrained_decimal(written: &Written) -> bool {
 pub fn is_unsized_vector(written: &Written) -> bool {
     matches!(written, Written::Custom(_, arguments) if arguments.is_empty())
         && is_custom(written, "vector")
+}
+
+pub(crate) fn is_tsvector(written: &Written) -> bool {
+    *written == Written::TsVector || is_custom(written, "tsvector")
 }
 
 fn decimal(info: ExactNumberInfo) -> Result<DataType, Error> {

@@ -11,12 +11,16 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
+use kalam_link_core::SeqId;
+use kalam_model::Analyzer;
+use kalam_model::Row;
 use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef,
     RoutineDef, TableDef, TableId, TableNumber, ViewDef,
 };
 use kalam_model::{DataType, MemberQuery, Policy};
 use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
+use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::{Layouts, Reader, system_records};
 
 pub use foreign_keys::{ForeignKeyLink, ForeignKeys};
@@ -37,6 +41,8 @@ pub struct Table {
     pub indexes: Vec<Arc<IndexDef>>,
     /// The CHECK constraints of `def`, compiled by the first write.
     checks: OnceLock<Result<Vec<CompiledCheck>, kalam_sql::Error>>,
+    generated: OnceLock<Result<Vec<(usize, Expr)>, kalam_sql::Error>>,
+    routine_defaults: OnceLock<Vec<usize>>,
 }
 
 /// The name and the condition of a CHECK constraint.
@@ -58,6 +64,8 @@ impl Table {
             history,
             indexes: Vec::new(),
             checks: OnceLock::new(),
+            generated: OnceLock::new(),
+            routine_defaults: OnceLock::new(),
         }
     }
 
@@ -81,6 +89,40 @@ impl Table {
         checks.as_deref().map_err(Clone::clone)
     }
 
+    /// Returns the position and the expression of each generated column.
+    #[inline]
+    pub fn generated(&self) -> Result<&[(usize, Expr)], kalam_sql::Error> {
+        self.generated
+            .get_or_init(|| kalam_sql::compile_generated(&self.def))
+            .as_deref()
+            .map_err(Clone::clone)
+    }
+
+    /// Computes the generated columns of a row.
+    pub fn generate(
+        &self,
+        row: &mut Row,
+        context: &EvalContext<'_>,
+    ) -> Result<(), kalam_sql::Error> {
+        for (position, expr) in self.generated()? {
+            row.0[*position] = expr.write(
+                &RowValues::new(&row.0, SeqId::ZERO),
+                context,
+                &self.def.columns[*position],
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Returns the positions of the columns whose defaults call routines.
+    #[inline]
+    pub fn routine_defaults(&self) -> &[usize] {
+        let calls =
+            |position: &usize| !kalam_sql::default_calls(&self.def.columns[*position]).is_empty();
+        self.routine_defaults
+            .get_or_init(|| (0..self.def.columns.len()).filter(calls).collect())
+    }
+
     /// Returns whether the column is the first column of the primary key or of a ready B-tree index.
     #[must_use]
     pub fn is_indexed_by(&self, column: ColumnId) -> bool {
@@ -95,6 +137,7 @@ impl Table {
         self.indexes.iter().find(|index| {
             index.state != IndexState::Building
                 && index.method.is_search()
+                && !index.method.analyzer().is_some_and(Analyzer::is_lexemes)
                 && index.positions(&self.def).eq([column])
         })
     }
@@ -113,6 +156,8 @@ impl Table {
             history,
             indexes,
             checks: OnceLock::new(),
+            generated: OnceLock::new(),
+            routine_defaults: OnceLock::new(),
         }
     }
 }
@@ -131,8 +176,9 @@ pub struct Catalog {
     topics: Arc<TopicCatalog>,
     /// For each staging table, the table that it will replace.
     rewrites: BTreeMap<TableNumber, TableNumber>,
-    /// Resolved on first use, and reset whenever a table changes.
+    /// These two are resolved on first use, and reset whenever a table changes.
     foreign_keys: OnceLock<Arc<ForeignKeys>>,
+    has_citext_column: OnceLock<bool>,
 }
 
 impl Catalog {
@@ -152,7 +198,7 @@ impl Catalog {
                 let links = self.foreign_keys().referencing(table).iter();
                 unvisited.extend(
                     links
-                        .filter(|link| link.on_delete.changes_children())
+                        .filter(|link| link.changes_children())
                         .map(|link| link.child_number()),
                 );
             }
@@ -422,7 +468,7 @@ impl Catalog {
     }
 
     fn put_table(&mut self, table: Table) {
-        self.foreign_keys.take();
+        (self.foreign_keys, self.has_citext_column) = Default::default();
         match table.def.options.replaces {
             Some(replaced) => self.rewrites.insert(table.def.number, replaced),
             None => self.rewrites.remove(&table.def.number),
@@ -433,7 +479,7 @@ impl Catalog {
     }
 
     pub(crate) fn remove_table(&mut self, id: &TableId) {
-        self.foreign_keys.take();
+        (self.foreign_keys, self.has_citext_column) = Default::default();
         if let Some(table) = self.tables.remove(id) {
             self.numbers.remove(&table.def.number);
             self.rewrites.remove(&table.def.number);

@@ -4,6 +4,7 @@
 use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::{DataType, SeqId, Value};
+use kalam_model::IndexValues;
 use kalam_model::{
     ColumnId, ForeignKey, IndexColumn, IndexDef, IndexNumber, IndexState, Row, RowKey, TableDef,
 };
@@ -15,14 +16,18 @@ use crate::index;
 use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
 
-/// The mapping from a child row to the primary key of its parent.
+/// The mapping from a child row to its parent. A *parent key* is the referenced values, encoded as a primary key is.
 #[derive(Clone, Debug)]
 pub struct ParentLookup {
     /// For each column of the parent's key, the position of the child's column and the type of the parent's column.
     columns: Vec<(usize, DataType)>,
+    /// The positions of the referenced columns in the parent.
+    referenced: Vec<usize>,
+    /// The parent's unique index, with the position of each of its columns in a parent key. `None` stands for the primary key.
+    index: Option<(IndexNumber, Vec<(usize, IndexColumn)>)>,
 }
 
-/// The access path from a parent's primary key to its children.
+/// The access path from a parent key to its children.
 #[derive(Clone, Debug)]
 pub struct ChildLookup {
     parent_types: Vec<DataType>,
@@ -53,23 +58,109 @@ pub struct ChildScan<'a> {
 }
 
 impl ParentLookup {
-    /// Returns `None` if the child lacks a column of the foreign key.
+    /// Returns `None` if a table lacks a column of the foreign key, or if none of the parent's `indexes` has its unique columns.
     #[must_use]
-    pub fn new(key: &ForeignKey, child: &TableDef, parent: &TableDef) -> Option<Self> {
-        let columns = (key.columns.iter().zip(key_types(parent)))
-            .map(|(id, data_type)| Some((child.position_of(*id)?, data_type)))
+    pub fn new(
+        key: &ForeignKey,
+        child: &TableDef,
+        parent: &TableDef,
+        indexes: &[&IndexDef],
+    ) -> Option<Self> {
+        let referenced: Vec<usize> = key
+            .referenced(parent)
+            .iter()
+            .map(|id| parent.position_of(*id))
             .collect::<Option<_>>()?;
-        Some(Self { columns })
+        let columns = (key.columns.iter().zip(&referenced))
+            .map(|(id, at)| Some((child.position_of(*id)?, parent.columns[*at].data_type)))
+            .collect::<Option<_>>()?;
+        let mut index = None;
+        if !key.unique_columns.is_empty() {
+            let unique = indexes.iter().find(|index| key.relies_on(index))?;
+            let source = |column: &IndexColumn| {
+                Some((
+                    key.unique_columns.iter().position(|id| *id == column.id)?,
+                    *column,
+                ))
+            };
+            index = Some((
+                unique.number,
+                unique.columns.iter().map(source).collect::<Option<_>>()?,
+            ));
+        }
+        Some(Self {
+            columns,
+            referenced,
+            index,
+        })
+    }
+
+    /// Returns whether the referenced columns are not the primary key, so that an update can change them.
+    #[must_use]
+    pub const fn is_by_index(&self) -> bool {
+        self.index.is_some()
+    }
+
+    /// Returns the positions of the referenced columns in the parent.
+    #[must_use]
+    pub fn referenced(&self) -> &[usize] {
+        &self.referenced
     }
 
     /// Returns the key that a row references, or `None` if a column is NULL. For a number that is too large for the
     /// parent's column, the result is the empty key, which no row has.
     #[must_use]
     pub fn key_of(&self, row: &Row) -> Option<RowKey> {
+        self.encode(
+            self.columns
+                .iter()
+                .map(|(position, _)| row.0.get(*position)),
+        )
+    }
+
+    /// Returns the key by which children reference a row of the parent, or `None` if a column is NULL.
+    #[must_use]
+    pub fn key_of_parent(&self, row: &Row) -> Option<RowKey> {
+        self.encode(self.referenced.iter().map(|position| row.0.get(*position)))
+    }
+
+    /// Returns the position of each of the child's columns, with the value that it needs to reference a row of the parent.
+    pub fn values_of_parent(&self, row: &Row) -> impl Iterator<Item = (usize, Value)> {
+        (self.columns.iter().zip(&self.referenced))
+            .map(|((position, _), at)| (*position, row.0[*at].clone()))
+    }
+
+    /// Returns whether a live row of the parent's `slice` has a parent key.
+    pub fn exists(&self, reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<bool, Error> {
+        let Some((number, columns)) = self.index.as_ref().filter(|_| !key.0.is_empty()) else {
+            return Ok(hot_tier::live_seq(reader, slice, key)?.is_some());
+        };
+        let types = Vec::from_iter(self.columns.iter().map(|(_, data_type)| *data_type));
+        let (values, mut indexed) = (
+            key_encoding::decode_key(key, &types)?,
+            IndexValues {
+                is_exclusive: true,
+                ..IndexValues::default()
+            },
+        );
+        for (source, column) in columns {
+            key_encoding::push_indexed(&mut indexed.bytes, &values[*source], *column);
+        }
+        Ok(index::IndexEntries::new(slice, *number)
+            .find(reader, &indexed, |_| true)?
+            .is_some())
+    }
+
+    #[inline]
+    fn encode<'a>(&self, values: impl Iterator<Item = Option<&'a Value>>) -> Option<RowKey> {
         let (mut bytes, mut fits) = (Vec::with_capacity(self.columns.len() * 10), true);
-        for &(position, data_type) in &self.columns {
-            let value = row.0.get(position).filter(|value| !value.is_null())?;
-            fits &= push_as(&mut bytes, value, data_type).is_some();
+        for (value, (_, data_type)) in values.zip(&self.columns) {
+            fits &= push_as(
+                &mut bytes,
+                value.filter(|value| !value.is_null())?,
+                *data_type,
+            )
+            .is_some();
         }
         Some(RowKey(if fits { bytes } else { Vec::new() }))
     }
@@ -104,7 +195,11 @@ impl ChildLookup {
         };
         let leading = columns.into_iter().take(key.columns.len());
         Some(Self {
-            parent_types: key_types(parent).collect(),
+            parent_types: key
+                .referenced(parent)
+                .iter()
+                .map(|id| Some(parent.column(*id)?.data_type))
+                .collect::<Option<_>>()?,
             index,
             prefix: leading.map(prefix_column).collect::<Option<_>>()?,
         })

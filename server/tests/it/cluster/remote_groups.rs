@@ -217,6 +217,12 @@ async fn a_group_without_a_majority_affects_only_its_own_rows() {
         status.to_string().contains("group 1 has no leader"),
         "{status}"
     );
+    eventually("the rejection of a rewrite", async || {
+        let rewrite = cluster[2].sql("ALTER TABLE notes ALTER id TYPE TEXT").await;
+        assert_eq!(rewrite["status"], "error", "{rewrite}");
+        (rewrite["error"]["code"] == "LEADER_NOT_AVAILABLE").then_some(())
+    })
+    .await;
     cluster[0].start().await;
     wait_for_rows(&cluster[2], "SELECT * FROM notes", 1).await;
 }

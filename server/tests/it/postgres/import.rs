@@ -42,7 +42,7 @@ const STATEMENTS: [&str; 34] = [
     "INSERT INTO invitations (team_id, email) VALUES ({team}, {email})",
     "INSERT INTO invitations VALUES ({team}, {email}, {user})",
     "DELETE FROM invitations WHERE team_id = {team} RETURNING team_id",
-    "INSERT INTO tasks (id, team_id, title) VALUES ({task}, {team}, 'New') RETURNING *",
+    "INSERT INTO tasks (id, team_id) VALUES ({task}, {team}) RETURNING *",
     "INSERT INTO tasks (id, team_id, author, title) VALUES ({task}, {team}, {user}, 'Forged')",
     "UPDATE tasks SET title = 'Title {team}' WHERE id = {task} RETURNING *",
     "UPDATE tasks SET is_locked = {flag} WHERE id = {task}",
@@ -284,7 +284,8 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
     assert_eq!(checked.replace("would import", "imported"), output);
     for line in [
         "differs: column public.\"Every Type\".span: the type interval is stored as text",
-        "not imported: column public.\"Every Type\".twice: ",
+        "not imported: generated columns of public.plain: they keep their values",
+        "not imported: function public.broken: ",
         "not imported: relation public.totals: materialized views",
         "not imported: SELECT privilege on public.secrets: ",
         "not imported: access to public.guarded: the table is closed to users, because the trigger guard",
@@ -310,7 +311,7 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
     }
     let target = super::connect(&node, ROOT).await;
     for sql in [
-        r#"SELECT "Id", flag, small, big, single, exact, words, raw, day, clock, stamp, id, doc, feeling, numbers, feelings, span FROM "Every Type" ORDER BY 1"#,
+        r#"SELECT "Id", flag, small, big, single, exact, words, raw, day, clock, stamp, id, doc, feeling, numbers, feelings, span, twice FROM "Every Type" ORDER BY 1"#,
         r#"INSERT INTO "Every Type" DEFAULT VALUES RETURNING "Id""#,
         "SELECT * FROM events ORDER BY at",
     ] {

@@ -61,14 +61,10 @@ async fn run(client: &Client, statements: &str) -> bool {
     has_succeeded
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_schema_changes_match_postgres() {
-    let (mut server, node) = (PostgresServer::spawn(), TestNode::start().await);
-    let (postgres, kalam) = (
-        server.connect(ROOT).await,
-        super::connect(&node, ROOT).await,
-    );
-    for seed in 0..by_form(8, 200, 2_000) {
+async fn compare(node: &TestNode, seeds: u64) {
+    let mut server = PostgresServer::spawn();
+    let (postgres, kalam) = (server.connect(ROOT).await, super::connect(node, ROOT).await);
+    for seed in 0..seeds {
         let (mut rng, mut history) = (SeededRng::seeded(seed), Vec::new());
         assert!(
             run(
@@ -94,6 +90,9 @@ async fn random_schema_changes_match_postgres() {
             if rng.one_in(8) {
                 node.sql_ok(ROOT, "STORAGE FLUSH ALL IN default").await;
             }
+            if sql.starts_with("ALTER") {
+                assert_no_violations(&node.sql(ROOT, "CHECK DATABASE").await);
+            }
             for query in STATE {
                 assert_eq!(
                     outcome(&kalam, query).await,
@@ -104,5 +103,15 @@ async fn random_schema_changes_match_postgres() {
         }
         assert_no_violations(&node.sql(ROOT, "CHECK DATABASE").await);
     }
-    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_schema_changes_match_postgres() {
+    compare(&TestNode::start().await, by_form(8, 200, 2_000)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_schema_changes_match_postgres_in_a_split_cluster() {
+    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
+    compare(&nodes[2], by_form(2, 20, 200)).await;
 }

@@ -144,6 +144,21 @@ async fn text_search_matches_postgres() {
         for (found, expected) in found.iter().zip(&expected) {
             assert_eq!(found, expected, "{sql}");
         }
+        let sql = format!("SELECT id FROM docs WHERE {vector} @@ ({query}) ORDER BY id");
+        assert_eq!(
+            outcome(&kalam, &sql).await,
+            outcome(&postgres, &sql).await,
+            "{sql}"
+        );
     }
+    let plan = outcome(
+        &kalam,
+        "EXPLAIN SELECT id FROM docs WHERE to_tsvector('english', body) @@ to_tsquery('cat')",
+    )
+    .await;
+    assert!(
+        format!("{plan:?}").contains("index=docs_to_tsvector_idx"),
+        "{plan:?}"
+    );
     node.stop().await;
 }

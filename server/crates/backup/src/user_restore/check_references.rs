@@ -2,9 +2,11 @@
 //! nothing. Skipped tables and added columns keep their current values, which may reference rows that the restore deletes.
 
 use kalam_engine::{ForeignKeyLink, Job, ReadView};
+use kalam_model::Scope;
 use kalam_model::{ConstraintState, SeqRange, UserId};
 use kalam_segment::block_on;
 use kalam_store::Direction;
+use kalam_store::Slice;
 
 use super::table_pair::{TablePair, reader};
 use crate::user_data_error::UserDataError;
@@ -39,9 +41,11 @@ fn check_link(
     let Some(restored) = child.or(parent) else {
         return Ok(());
     };
-    let parents = match parent {
-        Some(parent) => parent.backup.clone(),
-        None => reader(&view.snapshot, &link.parent, user),
+    let parent = parent.filter(|parent| parent.has_saved_parents(link));
+    let parents = Slice::new(link.parent_number(), &Scope::User(user.clone()));
+    let exists = |key| match parent {
+        Some(parent) => parent.saved_parent(link, &key).map(|found| found.is_some()),
+        None => Ok(link.to_parent.exists(&view.snapshot, &parents, &key)?),
     };
     // The table whose values come from the backup.
     let saved = child.filter(|child| {
@@ -63,7 +67,7 @@ fn check_link(
             (None, _) => {}
         }
         if let Some(key) = link.to_parent.key_of(&row)
-            && parents.seq_of(&key)?.is_none()
+            && !exists(key)?
         {
             return Err(restored.broken_reference(&link.name));
         }

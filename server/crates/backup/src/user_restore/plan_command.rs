@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use kalam_engine::ForeignKeyLink;
 use kalam_engine::{ForeignKeys, ReadView};
 use kalam_model::{
     IndexDef, IndexValues, Mutation, Row, RowKey, Scope, SeqId, TableDef, TableNumber,
@@ -15,7 +16,7 @@ use kalam_model::{
 use kalam_segment::block_on;
 use kalam_sql::EvalContext;
 use kalam_store::index::{IndexEntries, values_of};
-use kalam_store::{Lookup, Slice, Snapshot, hot_tier};
+use kalam_store::{Lookup, Slice, Snapshot};
 
 use super::table_pair::TablePair;
 use crate::user_data_error::UserDataError;
@@ -88,6 +89,19 @@ pub(super) struct RelatedRow {
     pub table: TableNumber,
     pub key: RowKey,
     pub constraint: String,
+    /// Set if `key` is a parent key of this foreign key, instead of a primary key.
+    pub parent_of: Option<Arc<ForeignKeyLink>>,
+}
+
+impl RelatedRow {
+    fn parent(link: &Arc<ForeignKeyLink>, key: RowKey) -> Self {
+        Self {
+            table: link.parent_number(),
+            key,
+            constraint: link.name.clone(),
+            parent_of: link.to_parent.is_by_index().then(|| Arc::clone(link)),
+        }
+    }
 }
 
 /// A row that holds values which a restored row needs in a unique index.
@@ -295,8 +309,9 @@ impl<'a> CommandPlanner<'a> {
             self.pair.check_row(row, |_| true)?;
             self.find_holders(key, row)?;
             self.find_missing_parents(row)?;
-        } else {
-            self.find_children(key)?;
+        }
+        if let Some((_, old)) = &old {
+            self.find_children(old, new.as_ref())?;
         }
         self.mutations.extend(match (old, new) {
             (None, None) => None,
@@ -319,31 +334,42 @@ impl<'a> CommandPlanner<'a> {
         for link in self.foreign_keys.of(self.pair.number()) {
             let table = link.parent_number();
             if let Some(key) = link.to_parent.key_of(row)
-                && hot_tier::live_seq(self.snapshot, &self.slice_of(table), &key)?.is_none()
+                && !link
+                    .to_parent
+                    .exists(self.snapshot, &self.slice_of(table), &key)?
             {
-                let constraint = link.name.clone();
-                self.related.push(RelatedRow {
-                    table,
-                    key,
-                    constraint,
-                });
+                self.related.push(RelatedRow::parent(link, key));
             }
         }
         Ok(())
     }
 
-    fn find_children(&mut self, key: &RowKey) -> Result<(), UserDataError> {
+    /// Finds the rows that must change because a row gives up a parent key: its children, or the parent that takes over the key.
+    fn find_children(&mut self, old: &Row, new: Option<&Row>) -> Result<(), UserDataError> {
         for link in self.foreign_keys.referencing(self.pair.number()) {
+            let kept = new.and_then(|row| link.to_parent.key_of_parent(row));
+            let Some(key) = link
+                .to_parent
+                .key_of_parent(old)
+                .filter(|key| Some(key) != kept.as_ref())
+            else {
+                continue;
+            };
+            if link.to_parent.is_by_index() && self.pair.saved_parent(link, &key)?.is_some() {
+                self.related.push(RelatedRow::parent(link, key));
+                continue;
+            }
             let (table, slice) = (link.child_number(), self.slice_of(link.child_number()));
             // One row beyond the limit is enough for the plan to fail.
             let rows_max = RELATED_ROWS_MAX.saturating_sub(self.related.len()) + 1;
-            let mut children = link.to_children.scan(&slice, key)?;
+            let mut children = link.to_children.scan(&slice, &key)?;
             for (key, _) in children.next_page(self.snapshot, rows_max)? {
                 let constraint = link.name.clone();
                 self.related.push(RelatedRow {
                     table,
                     key,
                     constraint,
+                    parent_of: None,
                 });
             }
         }

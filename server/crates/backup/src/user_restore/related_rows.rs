@@ -48,8 +48,19 @@ pub(super) fn plan(
     loop {
         let mut related = BTreeMap::<(TableNumber, String), Vec<RowKey>>::new();
         for row in planners.values_mut().flat_map(CommandPlanner::take_related) {
-            let keys = related.entry((row.table, row.constraint)).or_default();
-            keys.push(row.key);
+            let key = match (
+                &row.parent_of,
+                pairs.iter().find(|other| other.number() == row.table),
+            ) {
+                (Some(link), Some(parent)) => parent
+                    .saved_parent(link, &row.key)?
+                    .ok_or_else(|| pair.broken_reference(&row.constraint))?,
+                _ => row.key,
+            };
+            related
+                .entry((row.table, row.constraint))
+                .or_default()
+                .push(key);
         }
         if related.is_empty() {
             return Ok(Some(CommandPlan::of(planners.into_values(), settled)));

@@ -1,14 +1,19 @@
 //! Matches the USER tables of the running database with those of a backup, and converts rows to the current columns.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
+use futures::executor::block_on;
+use kalam_engine::ForeignKeyLink;
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
     ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, SeqId, SeqRange, TableDef,
     TableKind, TableNumber, Timestamp, UserId, Value,
 };
 use kalam_sql::{EvalContext, Expr, RowValues};
+use kalam_store::Direction;
 use kalam_store::system_records::{INDEXES, TABLES};
 use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
 
@@ -30,6 +35,8 @@ pub(super) struct TablePair {
     pub new_indexes: Vec<Arc<IndexDef>>,
     /// The source of each current column.
     sources: Vec<ColumnSource>,
+    /// For each foreign key to unique columns of the table, the primary key of the backup's row with each parent key.
+    parents: RefCell<HashMap<(TableNumber, String), HashMap<RowKey, RowKey>>>,
 }
 
 /// The origin of a current column's values.
@@ -72,6 +79,7 @@ pub(super) fn match_tables(
                 files: RestoredFiles::new(engine, backup),
                 new_indexes: new_indexes(table, backup)?,
                 sources,
+                parents: RefCell::default(),
             });
         } else if has_rows(&rows)? || has_rows(&reader(&snapshot, &table.layouts, user))? {
             skipped.push(format!("{} (different key or column types)", def.id));
@@ -117,6 +125,46 @@ impl TablePair {
     pub fn has_saved_row(&self, key: &RowKey) -> Result<bool, UserDataError> {
         let seq = self.backup.seq_of(key)?;
         Ok(seq.is_some_and(|seq| self.unexpired.contains(seq)))
+    }
+
+    /// Returns the primary key of the backup's row that has a parent key of `link`. The backup may lack the unique index, so its rows
+    /// are read once. Blocks.
+    pub fn saved_parent(
+        &self,
+        link: &ForeignKeyLink,
+        key: &RowKey,
+    ) -> Result<Option<RowKey>, UserDataError> {
+        if !link.to_parent.is_by_index() {
+            return Ok(self.backup.seq_of(key)?.map(|_| key.clone()));
+        }
+        let mut parents = self.parents.borrow_mut();
+        let keys = match parents.entry((link.child_number(), link.name.clone())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let (mut keys, mut rows) = (
+                    HashMap::new(),
+                    self.backup.rows(SeqRange::ALL, Direction::Forward)?,
+                );
+                while let Some((_, row)) = block_on(rows.next())? {
+                    let (primary_key, row) = self.convert(row)?;
+                    keys.extend(
+                        link.to_parent
+                            .key_of_parent(&row)
+                            .map(|key| (key, primary_key)),
+                    );
+                }
+                new.insert(keys)
+            }
+        };
+        Ok(keys.get(key).cloned())
+    }
+
+    /// Returns whether the backup has every column that a foreign key references.
+    pub fn has_saved_parents(&self, link: &ForeignKeyLink) -> bool {
+        link.to_parent
+            .referenced()
+            .iter()
+            .all(|position| self.saved_column(*position).is_some())
     }
 
     /// Returns the backup's column that supplies the current column at `position`.
@@ -172,7 +220,7 @@ impl TablePair {
     }
 
     /// Fills the added columns of a converted row. They keep the values of `current`. Without a current row, they get
-    /// their defaults.
+    /// their defaults. Generated columns are computed again.
     pub fn fill_added(
         &self,
         row: &mut Row,
@@ -180,7 +228,9 @@ impl TablePair {
         context: &EvalContext<'_>,
     ) -> Result<(), UserDataError> {
         for (position, column) in self.table.def.columns.iter().enumerate() {
-            let ColumnSource::Added { default } = &self.sources[position] else {
+            let (ColumnSource::Added { default }, None) =
+                (&self.sources[position], column.generation())
+            else {
                 continue;
             };
             let value = match (current, default) {
@@ -190,13 +240,26 @@ impl TablePair {
             };
             row.0[position] = self.require_value(column, value)?;
         }
+        self.table.generate(row, context)?;
+        for (column, value) in self
+            .table
+            .def
+            .columns
+            .iter()
+            .zip(&row.0)
+            .filter(|(_, value)| value.is_null())
+        {
+            self.require_value(column, value.clone())?;
+        }
         Ok(())
     }
 
     /// Fails if a deleted row cannot be inserted again, because an added column needs a value and has no default.
     pub fn check_insertable(&self) -> Result<(), UserDataError> {
         for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
-            if matches!(source, ColumnSource::Added { default: None }) {
+            if matches!(source, ColumnSource::Added { default: None })
+                && column.generation().is_none()
+            {
                 self.require_value(column, column.initial.clone())?;
             }
         }

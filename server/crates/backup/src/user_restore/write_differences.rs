@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kalam_engine::{Engine, IdGenerator, Job, ReadView};
+use kalam_model::Row;
 use kalam_model::topic::Author;
 use kalam_model::{
     ApplyResult, Rejection, RowKey, Scope, SeqRange, TableWrite, Timestamp, WriteCommand,
@@ -114,7 +115,7 @@ impl<'a> DifferenceWriter<'a> {
             if pair.has_saved_row(&key)? {
                 continue;
             }
-            if parents == Parents::Keep && has_children(pair, &view, &key)? {
+            if parents == Parents::Keep && has_children(pair, &view, &row)? {
                 has_kept = true;
             } else {
                 self.push(pair, key, Wanted::Absent)?;
@@ -251,11 +252,16 @@ fn command(pair: &TablePair, view: &ReadView, plan: &mut CommandPlan) -> WriteCo
     }
 }
 
-fn has_children(pair: &TablePair, view: &ReadView, key: &RowKey) -> Result<bool, UserDataError> {
+fn has_children(pair: &TablePair, view: &ReadView, row: &Row) -> Result<bool, UserDataError> {
     for link in view.catalog.foreign_keys().referencing(pair.number()) {
         let slice = Slice::new(link.child_number(), &Scope::User(pair.user.clone()));
-        let mut children = link.to_children.scan(&slice, key)?;
-        if !children.next_page(&view.snapshot, 1)?.is_empty() {
+        if let Some(key) = link.to_parent.key_of_parent(row)
+            && !link
+                .to_children
+                .scan(&slice, &key)?
+                .next_page(&view.snapshot, 1)?
+                .is_empty()
+        {
             return Ok(true);
         }
     }

@@ -48,7 +48,7 @@ fn is_char(field: &Field) -> bool {
 }
 
 /// Returns the operands that an expression compares with each other.
-fn compared(expr: &mut Expr) -> Vec<&mut Expr> {
+pub(super) fn compared(expr: &mut Expr) -> Vec<&mut Expr> {
     match expr {
         Expr::BinaryExpr(both) if is_comparison(both.op) => vec![&mut *both.left, &mut *both.right],
         Expr::InList(test) => test.list.iter_mut().chain([&mut *test.expr]).collect(),

@@ -2,7 +2,9 @@
 //! its position. Equality needs no change, and keeps its indexes.
 //!
 //! Field metadata is lost in CASE and survives some casts, so this pass derives the types from the scans upwards. An array
-//! counts as having the type of its elements.
+//! counts as having the type of its elements. [`citext`] adds the rules of the case-insensitive type.
+
+mod citext;
 
 use std::mem::take;
 use std::sync::Arc;
@@ -221,7 +223,8 @@ impl Scope {
 
     fn rewrite_node(&self, plan: LogicalPlan, types: &[Enum]) -> Result<LogicalPlan> {
         let rewrite = |mut expr| self.rewrite(&mut expr).map(|()| Transformed::yes(expr));
-        let mut plan = rewrite_expressions(plan, |expr| expr.transform_up(rewrite))?.data;
+        let plan = rewrite_expressions(plan, |expr| expr.transform_up(rewrite))?.data;
+        let mut plan = self.fold_keys(plan, types)?;
         match &mut plan {
             LogicalPlan::Sort(sort) => self.order_each(keys(&mut sort.expr))?,
             LogicalPlan::Distinct(Distinct::On(on)) => {
@@ -249,6 +252,9 @@ impl Scope {
     }
 
     fn rewrite(&self, expr: &mut Expr) -> Result<()> {
+        if self.fold_case(expr)? {
+            return Ok(());
+        }
         match expr {
             Expr::BinaryExpr(both) if is_ordering(both.op) => {
                 drop(self.order(vec![&mut both.left, &mut both.right])?)
@@ -325,8 +331,10 @@ impl Scope {
             {
                 return unordered();
             }
-            *operand = scalar_function(&ENUM_POSITION)
-                .call(vec![take(operand).unalias(), lit(of.encode())]);
+            *operand = match take(operand).unalias() {
+                value if of.is_citext() => citext::lower(value),
+                value => scalar_function(&ENUM_POSITION).call(vec![value, lit(of.encode())]),
+            };
         }
         Ok(Some(of))
     }

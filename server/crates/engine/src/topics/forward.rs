@@ -184,6 +184,7 @@ impl Engine {
             self.release_http_leases(&call.topic, &call.consume);
         }
         let caller = Caller {
+            settings: None,
             user: call.user,
             role: call.role,
             routine: None,

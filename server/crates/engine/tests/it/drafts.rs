@@ -25,6 +25,7 @@ fn parent_and_child() -> (Fixture, WriteCommand, Command) {
             on_delete: OnDelete::Cascade,
             on_update: None,
             deferral: None,
+            unique_columns: Vec::new(),
         }),
         state: ConstraintState::Valid,
     });

@@ -1,16 +1,40 @@
-//! The start and the end of a COPY that exceeds one write. In between, the listener inserts into the staging table.
+//! The columns of a COPY, and the start and the end of one that exceeds one write. In between, the listener inserts into the staging table.
 
 use kalam_engine::TableRewrite;
 use kalam_link_core::http::SqlRequest;
+use kalam_link_core::quote;
 use kalam_model::Caller;
 use kalam_planner::Error;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_sql::statement::Statement;
+use kalam_sql::statement::TableRef;
 
 use super::Executor;
 use crate::statements::ddl::{rewrite, tables};
 
 impl Executor {
+    /// Returns the query for the columns that COPY uses by default, unless those are all columns of the table that `select` reads.
+    pub fn without_generated_columns(
+        &self,
+        caller: &Caller,
+        select: &SqlRequest,
+        table: &TableRef,
+    ) -> Option<String> {
+        let (request, _) = self.normalize(select).ok()?;
+        let (_, env) = self.open(caller, &request, RequestMeta::default()).ok()?;
+        let table = tables::target_table(&env, table)
+            .ok()
+            .filter(|table| table.def.has_generated_column())?;
+        let columns = table
+            .def
+            .visible_columns()
+            .iter()
+            .filter(|column| column.generation().is_none());
+        let names =
+            Vec::from_iter(columns.map(|column| quote::identifier(&column.name))).join(", ");
+        Some(select.sql.replacen('*', &names, 1))
+    }
+
     /// Creates a staging table for the target of `insert`. Returns `None` if the caller or the table cannot use one.
     pub async fn begin_load(
         &self,

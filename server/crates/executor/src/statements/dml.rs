@@ -5,11 +5,10 @@ mod cascade;
 mod column_reads;
 mod cte_writes;
 mod file_values;
-pub(super) mod generated_query;
 mod insert;
 mod joined_returning;
+mod late_defaults;
 mod owner_column;
-mod serials;
 mod target_query;
 mod truncate;
 mod update_delete;
@@ -78,8 +77,10 @@ pub(crate) async fn evaluate_step(
         return Box::pin(cte_writes::evaluate(step, write_set)).await;
     }
     let result = evaluate_write(step, write_set).await?;
-    if let Statement::Delete(delete) = step.statement {
-        let (env, (table, scope)) = (&step.env, target(step, &delete.table)?);
+    if let Some(reference) = step.statement.written_table()
+        && (matches!(step.statement, Statement::Delete(_)) || write_set.has_unique_references())
+    {
+        let (env, (table, scope)) = (&step.env, target(step, reference)?);
         if env.routines.deletes_purged_children
             || env.catalog().foreign_keys().has_cascades(table.def.number)
         {

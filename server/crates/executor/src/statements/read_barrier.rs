@@ -49,6 +49,7 @@ pub(crate) async fn pass(
         let (catalog, id) = (env.catalog(), prepared.table_id(&env.namespace, table));
         id.and_then(|id| catalog.table(id)).is_some_and(|table| {
             table.def.policies.is_some()
+                || !table.routine_defaults().is_empty()
                 || (!table.def.triggers.is_empty() && Reach::of(env, prepared).uses_tables())
         })
     };

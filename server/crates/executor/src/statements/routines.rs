@@ -1,8 +1,10 @@
 //! Runs CALL, DO, and a SELECT that calls stored functions. The submodules interpret bodies and fire triggers.
 
 mod calls;
+pub(crate) mod column_defaults;
 mod definition_checks;
 pub(crate) mod describe;
+mod dynamic_sql;
 mod evaluate;
 mod host;
 mod interpreter;

@@ -20,6 +20,7 @@ use kalam_planner::output::result::StatementResult;
 use kalam_planner::{Error, OutputMemory};
 use kalam_query::read;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::OldRows;
 use kalam_query::write_set::{FoldedWrites, WriteBudget, WriteSet};
 use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
@@ -324,6 +325,9 @@ impl Transaction {
         };
         let mut write_set = WriteSet::new(env.read_view.clone(), budget);
         let mut result = dml::evaluate_step(step, &mut write_set).await?;
+        if write_set.has_unique_references() {
+            Box::pin(write_set.fetch_old_rows(OldRows::Cold)).await?;
+        }
         let fired = write_set.triggers.take();
         self.apply(env, write_set, &mut result)?;
         if let Some(fired) = fired {
@@ -457,7 +461,7 @@ fn writes_memberships(catalog: &Catalog, writes: &[TableWrite]) -> bool {
     })
 }
 
-/// Returns whether ON DELETE SET NULL may have changed a column that a policy for reading checks. Another foreign key
+/// Returns whether ON DELETE SET NULL or ON UPDATE may have changed a column that a policy for reading checks. Another foreign key
 /// may forbid the delete, and the next statement must then not read the rows that the cascade has revealed (I16).
 fn may_reveal_by_cascade(catalog: &Catalog, writes: &[TableWrite]) -> bool {
     let mut tables = writes
@@ -465,8 +469,9 @@ fn may_reveal_by_cascade(catalog: &Catalog, writes: &[TableWrite]) -> bool {
         .filter_map(|write| catalog.table_by_number(write.table));
     tables.any(|table| {
         let mut keys = table.def.foreign_keys();
-        keys.any(|(_, key)| matches!(key.on_delete, OnDelete::SetNull(_)))
-            && !table.def.has_key_only_policies()
+        keys.any(|(_, key)| {
+            matches!(key.on_delete, OnDelete::SetNull(_)) || !key.unique_columns.is_empty()
+        }) && !table.def.has_key_only_policies()
     })
 }
 

@@ -23,8 +23,27 @@ pub static ENUM_LABEL: Function = Function::new("enum_label", &[Integer, Text], 
     Ok(label.map_or(Datum::Null, |label| Datum::Text(label.into())))
 });
 
-/// Returns the position of a label, or fails if the type has no such label.
+/// Returns whether a function compares its first two arguments, and ignores their case if the first is citext.
+#[must_use]
+pub fn compares_citext(function: &str) -> bool {
+    function.starts_with("regexp_")
+        || matches!(
+            function,
+            "nullif" | "replace" | "split_part" | "strpos" | "translate"
+        )
+}
+
+/// Returns whether ignoring case cannot change what a string matches.
+#[must_use]
+pub fn is_caseless(text: &str) -> bool {
+    !text.contains(char::is_alphabetic)
+}
+
+/// Returns the position of a label, or fails if the type has no such label. Every string is a label of citext.
 pub fn find_label(of: &EnumType, text: &str) -> Result<usize, Error> {
+    if of.is_citext() {
+        return Ok(0);
+    }
     let found = of.labels.iter().position(|label| label == text);
     found.ok_or_else(|| invalid_label(&of.id.name, text))
 }

@@ -206,7 +206,7 @@ macro_rules! match_operator {
 }
 
 pub static MATCHES: Function = match_operator!("~", "", true);
-static MATCHES_IGNORING_CASE: Function = match_operator!("~*", "i", true);
+pub static MATCHES_IGNORING_CASE: Function = match_operator!("~*", "i", true);
 static DOES_NOT_MATCH: Function = match_operator!("!~", "", false);
 static DOES_NOT_MATCH_IGNORING_CASE: Function = match_operator!("!~*", "i", false);
 

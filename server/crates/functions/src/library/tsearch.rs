@@ -1,11 +1,9 @@
 //! PostgreSQL's text search functions. A `tsvector` and a `tsquery` are TEXT values in PostgreSQL's output format.
 
-mod lexemes;
 mod query;
 mod rank;
 mod vector;
 
-use self::lexemes::Configuration;
 use self::query::Query;
 use self::vector::Vector;
 use super::call::Call;
@@ -14,11 +12,22 @@ use super::signature::{BOOLEAN, Returns, TEXT, Type};
 use super::text_search::ANALYSIS_COST;
 use super::{Body, Datum, Function};
 use crate::error::Error;
+use kalam_model::AllowedValues;
+use kalam_search::lexemes::Configuration;
+use kalam_search::{Analyzer, TextQuery};
+
+pub const TO_VECTOR: &str = "to_tsvector";
+/// The function behind `@@`.
+pub const MATCH: &str = "ts_match_vq";
 
 const FLOAT: Returns = Returns::Fixed(Type::Of(kalam_link_core::DataType::Float));
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    with_configuration("to_tsvector", |call| {
+    Function::new("tsvectorin", &[Text], TEXT, |call| {
+        Ok(text(&vector(call, 0)?))
+    })
+    .since_level_17(),
+    with_configuration(TO_VECTOR, |call| {
         analyze(call, |configuration, text| {
             Ok(Vector::of(configuration, text).to_string())
         })
@@ -63,7 +72,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(text(&vector(call, 0)?.followed_by(vector(call, 1)?)))
     })
     .since_level_17(),
-    Function::new("ts_match_vq", &[Text, Text], BOOLEAN, |call| {
+    Function::new(MATCH, &[Text, Text], BOOLEAN, |call| {
         let (vector, query) = operands(call)?;
         Ok(Datum::Boolean(
             query.matches(&|term| vector.positions(term)),
@@ -87,6 +96,39 @@ type Ranking = fn(&Vector, &Query, i64, &dyn Fn(usize) -> Result<(), Error>) -> 
 
 pub fn is_function(name: &str) -> bool {
     FUNCTIONS.iter().any(|function| function.name() == name)
+}
+
+/// Returns the analyzer that finds the lexemes of `to_tsvector` with a configuration, or with the default one.
+#[must_use]
+pub fn analyzer(configuration: Option<&str>) -> Option<Analyzer> {
+    Some(
+        match configuration
+            .map_or(Ok(Configuration::English), str::parse)
+            .ok()?
+        {
+            Configuration::Simple => Analyzer::SimpleLexemes,
+            Configuration::English => Analyzer::EnglishLexemes,
+        },
+    )
+}
+
+/// Returns a superset of the strings that match a `tsquery`, unless that would be all strings.
+#[must_use]
+pub fn matching_documents(query: &str, analyzer: Analyzer) -> Option<AllowedValues> {
+    Some(AllowedValues::Matches(
+        TextQuery::of_lexemes(analyzer, Query::parse(query).ok()?.required_terms())?.into(),
+    ))
+}
+
+/// Returns the output format of a `tsvector`.
+pub(crate) fn normalize_vector(text: &str) -> Result<String, Error> {
+    Ok(parse_vector(text)?.to_string())
+}
+
+fn parse_vector(text: &str) -> Result<Vector, Error> {
+    Vector::parse(text).ok_or_else(|| {
+        Error::argument("the value is not a tsvector: convert a string with to_tsvector()")
+    })
 }
 
 const fn with_configuration(name: &'static str, body: Body) -> Function {
@@ -139,9 +181,7 @@ fn operands(call: &Call<'_>) -> Result<(Vector, Query), Error> {
 
 fn vector(call: &Call<'_>, index: usize) -> Result<Vector, Error> {
     call.spend(call.text(index)?.len())?;
-    let invalid =
-        || Error::argument("the value is not a tsvector: convert a string with to_tsvector()");
-    Vector::parse(call.text(index)?).ok_or_else(invalid)
+    parse_vector(call.text(index)?)
 }
 
 fn text(value: &impl ToString) -> Datum<'static> {

@@ -17,7 +17,9 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPu
 use kalam_dialect::scalar_of;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllowedValues, Restriction, TableDef};
+use kalam_search::Analyzer;
 use kalam_sql::functions::text_search::TEXT_MATCH;
+use kalam_sql::functions::tsearch;
 
 use crate::output::arrow_conversion;
 
@@ -114,6 +116,24 @@ pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> 
                     .map(|argument| literal(argument, data_type))
                     .collect();
                 AllowedValues::text_match(&literals?)
+            })
+        }
+        Expr::ScalarFunction(call) if call.name() == tsearch::MATCH => {
+            let text = |expr: &Expr| Some(expr.as_literal()?.try_as_str()??.to_owned());
+            let (input, analyzer) = match &call.args[0] {
+                Expr::ScalarFunction(vector) if vector.name() == tsearch::TO_VECTOR => {
+                    match &vector.args[..] {
+                        [configuration, input] => (
+                            input,
+                            text(configuration).and_then(|name| tsearch::analyzer(Some(&name))),
+                        ),
+                        arguments => (&arguments[0], tsearch::analyzer(None)),
+                    }
+                }
+                stored => (stored, Some(Analyzer::Tsvector)),
+            };
+            restrict(input, table, |_| {
+                tsearch::matching_documents(&text(&call.args[1])?, analyzer?)
             })
         }
         Expr::Like(like) if !like.negated && !like.case_insensitive => {

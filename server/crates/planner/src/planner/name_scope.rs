@@ -93,7 +93,7 @@ impl<'a> NameScope<'a> {
         state: &'a SessionState,
     ) -> Self {
         let ReadView { snapshot, catalog } = context.read_view.clone();
-        let has_enums = catalog.enums().next().is_some();
+        let has_enums = catalog.uses_enums();
         let functions = StatementFunctions::new(context, &caller.user);
         Self {
             engine: &shared.engine,

@@ -43,6 +43,8 @@ pub struct ConstraintDescription {
     pub definition: String,
     /// The table that a foreign key references, unless it is hidden from the caller.
     pub parent: Option<Arc<Table>>,
+    /// The referenced columns, and the name of the key or the index that keeps them unique.
+    pub parent_key: Option<(Vec<String>, String)>,
     pub on_delete: Option<&'static str>,
     pub on_update: Option<&'static str>,
     pub deferral: Option<Deferral>,
@@ -110,7 +112,12 @@ fn row(def: &TableDef, constraint: &ConstraintDescription) -> Vec<Value> {
         text(&constraint.definition),
         optional_text(parent.map(|parent| parent.id.namespace.as_str())),
         optional_text(parent.map(|parent| &*parent.id.name)),
-        optional_text(parent.map(|parent| names(parent, &parent.primary_key).join(", "))),
+        optional_text(
+            constraint
+                .parent_key
+                .as_ref()
+                .map(|(columns, _)| columns.join(", ")),
+        ),
         optional_text(constraint.on_delete),
         optional_text(constraint.index.as_deref()),
         Value::Boolean(constraint.is_validated),
@@ -129,6 +136,7 @@ fn of_key(
         columns: names(def, columns),
         definition: format!("{kind} {}", column_list(def, columns)),
         parent: None,
+        parent_key: None,
         on_delete: None,
         on_update: None,
         deferral: None,
@@ -159,7 +167,7 @@ fn of_foreign_key(
             " REFERENCES {}.{} {}",
             quote::if_needed(parent.id.namespace.as_str()),
             quote::if_needed(&parent.id.name),
-            column_list(parent, &parent.primary_key)
+            column_list(parent, key.referenced(parent))
         );
     }
     if let Some(action) = &key.on_update {
@@ -181,6 +189,13 @@ fn of_foreign_key(
     let index = indexes.find(|index| index.origin == IndexOrigin::ForeignKey && key.can_use(index));
     ConstraintDescription {
         parent: parent.cloned(),
+        parent_key: parent.map(|parent| {
+            let unique = parent.indexes.iter().find(|index| key.relies_on(index));
+            (
+                names(&parent.def, key.referenced(&parent.def)),
+                unique.map_or_else(|| parent.def.primary_key_name(), |index| index.name.clone()),
+            )
+        }),
         on_delete: Some(key.on_delete.as_str()),
         on_update: key.on_update.as_ref().map(OnDelete::as_str),
         deferral: key.deferral,

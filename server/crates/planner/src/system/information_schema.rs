@@ -173,6 +173,7 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 fn type_name(of: &ColumnType) -> String {
     match &of.declared {
         Some(DeclaredType::Array(element)) => type_name(element) + "[]",
+        Some(DeclaredType::Enum(own)) if own.is_citext() => DataType::Text.to_string(),
         Some(DeclaredType::Enum(own)) => {
             let labels = own
                 .labels

@@ -112,6 +112,7 @@ fn read(
         role: request.role,
         routine: None,
         is_hook: false,
+        settings: None,
         actor: request.actor,
     };
     match find(SYSTEM, &request.table).map(|table| &table.rows) {

@@ -101,8 +101,12 @@ fn referential_constraints(def: &TableDef, constraint: &ConstraintDescription) -
     if constraint.kind != ConstraintKind::ForeignKey {
         return Vec::new();
     }
-    let referenced = match &constraint.parent {
-        Some(parent) => qualified(&parent.def, &parent.def.primary_key_name()),
+    let referenced = match constraint
+        .parent
+        .as_ref()
+        .zip(constraint.parent_key.as_ref())
+    {
+        Some((parent, (_, name))) => qualified(&parent.def, name),
         None => [Value::Null, Value::Null, Value::Null],
     };
     let rules = [

@@ -116,6 +116,7 @@ enum Rule<'a> {
     ForeignKey {
         key: &'a ForeignKey,
         parent: Oid,
+        index: Oid,
         parent_columns: Vec<i64>,
         /// The columns of ON DELETE SET NULL, unless they are the whole key.
         set_null_columns: Option<Vec<i64>>,

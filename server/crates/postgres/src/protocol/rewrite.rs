@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use kalam_link_core::Decimal;
 use kalam_link_core::statements::parameter_number;
 use kalam_sql::code_pieces;
 use kalam_sql::parse::call::is_definition;
@@ -32,7 +33,7 @@ impl Cursor<'_> {
 
 /// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()` and `pg_catalog.function()`.
 pub(crate) fn postgres_syntax(sql: &str) -> String {
-    replace(&float_in_body(sql), |cursor| {
+    replace(&float_in_body(sql), &|cursor| {
         if let Some(replacement) = float(cursor) {
             return Some(replacement);
         }
@@ -58,7 +59,7 @@ pub(crate) fn postgres_syntax(sql: &str) -> String {
 
 /// Adds SHARED to a CREATE TABLE that states no table type.
 pub(crate) fn shared_by_default(sql: &str) -> String {
-    replace(sql, |cursor| {
+    replace(sql, &|cursor| {
         if cursor.at != 1 || !cursor.is(-1, &["CREATE"]) || !cursor.is(0, &["TABLE"]) {
             return None;
         }
@@ -70,6 +71,15 @@ pub(crate) fn shared_by_default(sql: &str) -> String {
             .take_while(|pair| pair[0] != ")")
             .any(|pair| is_any(pair[0], &["TYPE"]));
         (!has_type).then(|| (1, "SHARED TABLE".to_owned()))
+    })
+}
+
+/// Gives each NUMERIC without a precision this number of decimal places.
+pub(crate) fn with_numeric_scale(sql: &str, scale: &str) -> String {
+    replace(sql, &|cursor| {
+        let is_plain =
+            cursor.is(0, &["NUMERIC", "DECIMAL"]) && !cursor.is(1, &["("]) && is_type(cursor);
+        is_plain.then(|| (1, format!("NUMERIC({}, {scale})", Decimal::PRECISION_MAX)))
     })
 }
 
@@ -187,7 +197,7 @@ fn float_in_body(sql: &str) -> Cow<'_, str> {
         Some(body) => Cow::Owned(
             [
                 &sql[..body.start],
-                &replace(&sql[body.clone()], float),
+                &replace(&sql[body.clone()], &float),
                 &sql[body.end..],
             ]
             .concat(),
@@ -217,10 +227,10 @@ fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
 }
 
 /// A function that returns the number of pieces to replace at a position, and their replacement.
-type Rule = fn(Cursor<'_>) -> Option<(usize, String)>;
+type Rule<'r> = &'r dyn Fn(Cursor<'_>) -> Option<(usize, String)>;
 
 /// Applies `rule` to the DDL in the body of a DO block, so that it creates the same objects as outside the block.
-fn replace_in_definitions(body: &str, rule: Rule) -> String {
+fn replace_in_definitions(body: &str, rule: Rule<'_>) -> String {
     let (starts, code) = code_pieces(body);
     let (mut text, mut copied, mut first) = (String::new(), 0, None);
     for (at, start) in starts.into_iter().enumerate() {
@@ -234,7 +244,7 @@ fn replace_in_definitions(body: &str, rule: Rule) -> String {
 }
 
 /// Calls `rule` at each position.
-fn replace(sql: &str, rule: Rule) -> String {
+fn replace(sql: &str, rule: Rule<'_>) -> String {
     let (starts, code) = code_pieces(sql);
     if code.first().is_some_and(|first| is_any(first, &["DO"]))
         && let Some(at) = code.iter().position(|piece| piece.starts_with('$'))

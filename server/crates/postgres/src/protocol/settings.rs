@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_model::{Caller, sqlstate};
 use kalam_sql::parse::transaction::{AccessMode, IsolationLevel, TransactionModes};
 
 use crate::protocol::Severity;
@@ -29,23 +30,41 @@ const REPORTED: [&str; 11] = [
     "TimeZone",
 ];
 
+/// The maximum total size of the names and values of an application's own settings.
+const CUSTOM_BYTES_MAX: usize = 8 << 10;
+
 /// The values that have been set, by name. Every statement looks up a dozen names that are usually absent, which is quicker
 /// in a short list than in a map.
 #[derive(Clone, Debug, Default)]
-struct Values(Arc<Vec<(&'static str, String)>>);
+struct Values(Arc<StoredValues>);
+
+#[derive(Clone, Debug, Default)]
+struct StoredValues {
+    known: Vec<(&'static str, String)>,
+    custom: Option<Arc<BTreeMap<String, String>>>,
+}
 
 impl Values {
     #[inline]
     fn get(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.0.iter().find(|(known, _)| *known == name)?;
+        let (_, value) = self.0.known.iter().find(|(known, _)| *known == name)?;
         Some(value)
     }
 
     fn set(&mut self, name: &'static str, value: Option<String>) {
-        let values = Arc::make_mut(&mut self.0);
+        let values = &mut Arc::make_mut(&mut self.0).known;
         values.retain(|(known, _)| *known != name);
         values.reserve_exact(value.iter().len());
         values.extend(value.map(|value| (name, value)));
+    }
+
+    fn custom(&self, name: &str) -> Option<&str> {
+        self.0.custom.as_ref()?.get(name).map(String::as_str)
+    }
+
+    fn set_custom(&mut self, name: &str, value: &str) {
+        Arc::make_mut(Arc::make_mut(&mut self.0).custom.get_or_insert_default())
+            .insert(name.to_owned(), value.to_owned());
     }
 
     /// Becomes a clone of `other`. Most commits change nothing, and then cost no atomic operation.
@@ -79,7 +98,7 @@ pub(crate) struct Settings {
 }
 
 pub(crate) fn exists(name: &str) -> bool {
-    find(name).is_ok()
+    find(name).is_ok() || Caller::is_setting(&name.to_ascii_lowercase())
 }
 
 pub(crate) fn has_no_effect(name: &str) -> bool {
@@ -123,7 +142,12 @@ impl Settings {
     }
 
     /// Returns the name of a setting in its usual spelling, and its value.
-    pub(crate) fn get(&self, name: &str) -> Result<(&'static str, &str), Error> {
+    pub(crate) fn get<'a>(&'a self, name: &'a str) -> Result<(&'a str, &'a str), Error> {
+        if self.custom().is_some()
+            && let Some(value) = self.current.custom(&name.to_ascii_lowercase())
+        {
+            return Ok((name, value));
+        }
         let &(name, default, _) = find(name)?;
         Ok((
             name,
@@ -136,7 +160,12 @@ impl Settings {
         ))
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    /// Returns the application's own settings.
+    pub(crate) fn custom(&self) -> Option<&Arc<BTreeMap<String, String>>> {
+        self.current.0.custom.as_ref()
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
         DEFINITIONS
             .iter()
             .chain(TUNING)
@@ -150,7 +179,12 @@ impl Settings {
         value: Option<&str>,
         scope: Scope,
     ) -> Result<(), Error> {
-        let definition @ (name, ..) = find(name)?;
+        let definition @ (name, ..) = match (find(name), name.to_ascii_lowercase()) {
+            (Err(_), lower) if Caller::is_setting(&lower) => {
+                return self.set_custom(&lower, value, scope);
+            }
+            (found, _) => found?,
+        };
         let value = match value {
             Some(value) => Some(normalize(definition, value)?),
             None => self.initial.get(name).map(str::to_owned),
@@ -162,8 +196,47 @@ impl Settings {
         Ok(())
     }
 
+    fn set_custom(&mut self, name: &str, value: Option<&str>, scope: Scope) -> Result<(), Error> {
+        let value = value
+            .or(self.initial.custom(name))
+            .unwrap_or_default()
+            .to_owned();
+        let others = self
+            .custom()
+            .into_iter()
+            .flat_map(|all| all.iter())
+            .filter(|(other, _)| *other != name);
+        if others
+            .map(|(name, value)| name.len() + value.len())
+            .sum::<usize>()
+            + name.len()
+            + value.len()
+            > CUSTOM_BYTES_MAX
+        {
+            return Err(Error::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("custom settings are limited to {CUSTOM_BYTES_MAX} bytes"),
+            ));
+        }
+        // As in PostgreSQL, a setting that has existed is empty after its transaction.
+        for values in [&mut self.committed, &mut self.session]
+            .into_iter()
+            .filter(|values| values.custom(name).is_none())
+        {
+            values.set_custom(name, "");
+        }
+        if scope == Scope::Session {
+            self.session.set_custom(name, &value);
+        }
+        self.current.set_custom(name, &value);
+        Ok(())
+    }
+
     /// Runs RESET ALL, which keeps the role.
     pub(crate) fn reset_all(&mut self) -> Result<(), Error> {
+        for name in self.custom().cloned().unwrap_or_default().keys() {
+            self.set_custom(name, None, Scope::Session)?;
+        }
         let mut names = DEFINITIONS
             .iter()
             .chain(TUNING)
@@ -213,7 +286,7 @@ impl Settings {
     }
 
     /// Returns the reported settings that differ from those that the client knows.
-    pub(crate) fn to_report(&self, known: Option<&Self>) -> Vec<(&'static str, &str)> {
+    pub(crate) fn to_report(&self, known: Option<&Self>) -> Vec<(&str, &str)> {
         let changed = REPORTED
             .into_iter()
             .filter(|name| known.is_none_or(|known| known.value(name) != self.value(name)));
@@ -300,6 +373,11 @@ impl Settings {
     }
 
     /// Returns the default table type, if the client or its account has chosen one.
+    pub(crate) fn numeric_scale(&self) -> Option<&str> {
+        self.value("kalam.numeric_scale")
+            .filter(|scale| *scale != "10")
+    }
+
     pub(crate) fn table_type(&self) -> Option<&str> {
         self.value("kalam.table_type")
     }

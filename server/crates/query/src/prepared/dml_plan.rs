@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::Table;
+use kalam_model::ColumnDef;
 use kalam_model::{TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::error::name_suggestions::nearest;
@@ -118,9 +119,11 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
                         expected: targets.len(),
                     });
                 }
-                row.iter()
-                    .map(|cell| source(cell, &ColumnScope::TypesOf(&def.columns)))
-                    .collect()
+                let compile = |(cell, target): (&Cell, &usize)| {
+                    check_writable(&def.columns[*target], cell)?;
+                    source(cell, &ColumnScope::TypesOf(&def.columns))
+                };
+                row.iter().zip(&targets).map(compile).collect()
             };
             rows.iter()
                 .enumerate()
@@ -201,6 +204,27 @@ fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<ValueSource, Error> {
             Err(kalam_sql::Error::NeedsPlanner(_)) => Ok(ValueSource::Planned),
             Err(error) => Err(error.into()),
         },
+    }
+}
+
+fn check_writable(column: &ColumnDef, cell: &Cell) -> Result<(), Error> {
+    match cell {
+        Cell::Default => Ok(()),
+        Cell::Expr(_) => check_not_generated(column),
+    }
+}
+
+/// Fails if a statement cannot supply the value of a column.
+pub fn check_not_generated(column: &ColumnDef) -> Result<(), Error> {
+    match column.generation() {
+        Some(_) => Err(kalam_routines::conditions::error(
+            "generated_always",
+            format!(
+                "column '{}' is generated, so it accepts only DEFAULT",
+                column.name
+            ),
+        )),
+        None => Ok(()),
     }
 }
 
@@ -309,6 +333,7 @@ fn assignments(
             if !seen.insert(index) {
                 return Err(Error::duplicate_column(&assignment.column));
             }
+            check_writable(&table.def.columns[index], &assignment.value)?;
             Ok((index, compile(&assignment.value)?))
         })
         .collect()

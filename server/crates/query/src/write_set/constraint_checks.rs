@@ -25,6 +25,26 @@ pub fn check_row(table: &Table, row: &Row, number: Option<u64>) -> Result<(), Er
     Ok(())
 }
 
+/// Computes the generated columns of a row, and checks their NOT NULL constraints.
+#[inline]
+pub fn generate_columns(env: &StatementEnv<'_>, table: &Table, row: &mut Row) -> Result<(), Error> {
+    let generated = table.generated()?;
+    if generated.is_empty() {
+        return Ok(());
+    }
+    table.generate(row, &env.eval())?;
+    match generated
+        .iter()
+        .find(|(at, _)| row.0[*at].is_null() && !table.def.accepts_null(&table.def.columns[*at]))
+    {
+        Some((at, _)) => Err(Error::NullColumn {
+            column: table.def.columns[*at].name.clone(),
+            row: None,
+        }),
+        None => env.check_time(),
+    }
+}
+
 /// Returns `Ok` if a retry may succeed after a foreign key of the table `child` has rejected a write, and the client's
 /// error otherwise.
 pub fn foreign_key_rejection(
@@ -44,13 +64,16 @@ pub fn foreign_key_rejection(
     Err(Error::from(match violation {
         // The next attempt finds the children that were added after this one had read them.
         ForeignKeyViolation::StillReferenced if link.on_delete.changes_children() => return Ok(()),
+        ForeignKeyViolation::ValuesChanged if link.on_update.changes_children() => return Ok(()),
         _ if !env.caller.can_see(def) => ConstraintError::HiddenTable,
         ForeignKeyViolation::MissingParent { mutation } => ConstraintError::MissingParent {
             table,
             name,
             row: mutation + 1,
         },
-        ForeignKeyViolation::StillReferenced => ConstraintError::StillReferenced { table, name },
+        ForeignKeyViolation::StillReferenced | ForeignKeyViolation::ValuesChanged => {
+            ConstraintError::StillReferenced { table, name }
+        }
         ForeignKeyViolation::Truncated => ConstraintError::Truncated { table, name },
     }))
 }

@@ -11,8 +11,10 @@ use crate::request::statement_env::StatementEnv;
 #[derive(Default)]
 pub struct Authors {
     is_needed: bool,
-    /// Whether a topic captures updates or deletes on the table.
+    /// Whether a topic captures updates or deletes on the table, or `has_unique_references` is true.
     pub needs_old_rows: bool,
+    /// Whether a foreign key references unique columns of the table.
+    pub has_unique_references: bool,
     /// The user of the statement that is being evaluated.
     current: Option<UserId>,
     /// The user who last wrote each entry.
@@ -28,6 +30,7 @@ impl Authors {
         if catalog.topics().has_source(table.def.number)
             || table.def.options.deletes_on_disconnect
             || catalog.foreign_keys().has_cascades(table.def.number)
+            || catalog.foreign_keys().needs_old_rows(table.def.number)
         {
             self.set(&catalog, table, &env.caller.user);
         }
@@ -36,7 +39,9 @@ impl Authors {
     /// Records `user` as the author of the following writes.
     pub fn set(&mut self, catalog: &Catalog, table: &Table, user: &UserId) {
         self.is_needed = true;
-        self.needs_old_rows = catalog.topics().needs_old_rows(table.def.number);
+        self.has_unique_references = catalog.foreign_keys().needs_old_rows(table.def.number);
+        self.needs_old_rows =
+            self.has_unique_references || catalog.topics().needs_old_rows(table.def.number);
         self.current = Some(user.clone());
     }
 

@@ -10,11 +10,11 @@ use kalam_sql::functions::VOLATILE_FUNCTIONS;
 use kalam_sql::parse::call::{parse_unchecked, parse_unchecked_query};
 use kalam_sql::statement::Statement;
 
+use super::caller_properties;
 use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};
 use super::cursor::Cursor;
 use super::{Compiler, Origin, VariableConflict};
 use crate::conditions::error;
-use crate::fragment::Claim;
 use crate::fragment::{
     CallSite, Fragment, FragmentKind, Hole, Inputs, RoutineCall, SELECT, Source,
 };
@@ -400,9 +400,10 @@ impl Compiler<'_> {
 
     /// Fails if a client's statement calls an unknown function, which no lookup could replace.
     fn check_functions_exist(&self, references: &[Reference]) -> Result<(), Error> {
-        let mut calls = references
-            .iter()
-            .filter(|one| matches!(one.kind, ReferenceKind::Call { .. }) && one.parts[0] != "auth");
+        let mut calls = references.iter().filter(|one| {
+            matches!(one.kind, ReferenceKind::Call { .. })
+                && !["auth", "current_setting"].contains(&&*one.parts[0])
+        });
         match calls.find(|call| {
             self.object_id(&call.parts)
                 .is_none_or(|id| self.catalog.routine(&id).is_none())
@@ -424,9 +425,9 @@ impl Compiler<'_> {
         cursor: &mut Cursor<'_>,
     ) -> Result<Source, Error> {
         if site == CallSite::Expression
-            && let Some(claim) = read_claim(name, cursor)
+            && let Some(source) = caller_properties::read(name, cursor)?
         {
-            return Ok(Source::Claim(claim));
+            return Ok(source);
         }
         let unknown = || kalam_sql::Error::UnknownFunction {
             function: format!("{:.64}", name.join(".")),
@@ -572,26 +573,12 @@ fn catalog_name(cursor: &Cursor<'_>) -> Option<String> {
             .iter()
             .any(|keyword| cursor.has(index.wrapping_sub(1), keyword));
         let is_catalog = match name.as_str() {
-            "pg_catalog" | "information_schema" | "to_regclass" | "to_regtype"
-            | "current_setting" | "set_config" => true,
+            "pg_catalog" | "information_schema" | "to_regclass" | "to_regtype" | "set_config" => {
+                true
+            }
+            "current_setting" => !cursor.piece(index + 2).contains('.'),
             name => name.starts_with("pg_") && (is_relation || cursor.has(index + 1, "(")),
         };
         is_catalog.then_some(name)
     })
-}
-
-/// Reads the rest of `auth.email()`, `auth.role()` or `auth.jwt() ->> 'claim'`. Other claims do not exist, and a guard must not
-/// mistake them for NULL.
-fn read_claim(name: &[String], cursor: &mut Cursor<'_>) -> Option<Claim> {
-    const FORMS: [(&str, &str, Claim); 5] = [
-        ("email", "( )", Claim::Email),
-        ("role", "( )", Claim::Role),
-        ("jwt", "( ) - > > 'email'", Claim::Email),
-        ("jwt", "( ) - > > 'role'", Claim::Role),
-        ("jwt", "( ) - > > 'sub'", Claim::Subject),
-    ];
-    FORMS
-        .into_iter()
-        .find(|(function, rest, _)| name == ["auth", function] && cursor.eat(rest))
-        .map(|(.., claim)| claim)
 }

@@ -1,11 +1,13 @@
 //! Dispatches the statements of PL/pgSQL, and compiles assignments, RETURN and SQL with INTO.
 
 use kalam_planner::Error;
+use kalam_sql::functions::VOLATILE_FUNCTIONS;
 use kalam_sql::parse::call::is_definition;
 
 use super::{Compiler, Origin, Scope};
 use crate::conditions::error;
 use crate::fragment::{Fragment, FragmentKind, SELECT, Slot};
+use crate::program::DynamicSql;
 use crate::program::{Destination, ExpectedRows, Instruction, Target};
 
 const SQL_KEYWORDS: [&str; 9] = [
@@ -51,7 +53,7 @@ impl Compiler<'_> {
             "RAISE" => self.raise(),
             "ASSERT" => self.assert(),
             "GET" => self.get_diagnostics(),
-            "EXECUTE" if self.has_ddl && !self.cursor.is("AS") => self.execute(),
+            "EXECUTE" if !self.cursor.is("AS") => self.execute(Destination::Discard),
             "PERFORM" => {
                 let text = format!("{SELECT}{}", self.cursor.until(&[])?);
                 let (query, _) = self.sql(text)?;
@@ -66,11 +68,30 @@ impl Compiler<'_> {
     }
 
     /// Compiles the rest of `EXECUTE string [INTO [STRICT] targets] [USING values]`.
-    fn execute(&mut self) -> Result<(), Error> {
-        let (text, mut parameters, mut destination) = (
-            self.expression_until(&["INTO", "USING"])?,
+    fn execute(&mut self, mut destination: Destination) -> Result<(), Error> {
+        let strings = self
+            .cursor
+            .pieces
+            .iter()
+            .filter(|piece| piece.ends_with(['\'', '$']));
+        let words = Vec::from_iter(
+            strings.flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && c != '_')),
+        );
+        let mentions = |names: &[&str]| {
+            words
+                .iter()
+                .any(|word| names.iter().any(|name| name.eq_ignore_ascii_case(word)))
+        };
+        let writes = mentions(&["INSERT", "UPDATE", "DELETE", "TRUNCATE"]);
+        self.program.uses.dynamic_sql = Some(if writes {
+            DynamicSql::Writes
+        } else {
+            DynamicSql::Reads
+        });
+        self.program.uses.is_volatile |= mentions(&VOLATILE_FUNCTIONS);
+        let (text, mut parameters) = (
+            self.expression_until(&["INTO", "USING", "LOOP"])?,
             Vec::new(),
-            Destination::Discard,
         );
         loop {
             if matches!(destination, Destination::Discard) && self.cursor.eat("INTO") {
@@ -87,7 +108,7 @@ impl Compiler<'_> {
                 .cursor
                 .eat(if parameters.is_empty() { "USING" } else { "," })
             {
-                parameters.push(self.expression_until(&[",", "INTO"])?);
+                parameters.push(self.expression_until(&[",", "INTO", "LOOP"])?);
             } else {
                 self.emit(Instruction::Execute(text, parameters, destination));
                 return Ok(());
@@ -224,6 +245,9 @@ impl Compiler<'_> {
         destination: Destination,
     ) -> Result<(), Error> {
         self.line = self.cursor.line();
+        if self.cursor.eat("EXECUTE") {
+            return self.execute(destination);
+        }
         self.expect_sql()?;
         let text = self.cursor.until(ends)?;
         let (mut query, facts) = self.sql(text.to_owned())?;
@@ -314,9 +338,7 @@ impl Compiler<'_> {
         let hint = match keyword.as_str() {
             _ if self.cursor.is_any(&SQL_KEYWORDS) => return Ok(()),
             "OPEN" | "FETCH" | "MOVE" | "CLOSE" => return Err(unsupported_cursor()),
-            "EXECUTE" => {
-                "write the statement itself, which runs for the caller and can use variables; only a DO block can run a string"
-            }
+            "EXECUTE" => "write the statement itself, which runs for the caller",
             "COMMIT" | "ROLLBACK" | "SAVEPOINT" => {
                 "a call is atomic: use RAISE EXCEPTION to roll it back"
             }
@@ -334,7 +356,7 @@ impl Compiler<'_> {
 type IntoClause = (Vec<Target>, ExpectedRows);
 
 /// Makes a SELECT run as a query, because the result of an expression has no name.
-fn keep_column_names(select: &mut Fragment) {
+pub(super) fn keep_column_names(select: &mut Fragment) {
     if select.kind == FragmentKind::Expression {
         select.kind = FragmentKind::Statement;
     }

@@ -13,6 +13,8 @@ use super::origin::Origin;
 use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
+use crate::functions::enums::{compares_citext, is_caseless};
+use crate::functions::syntax::string_literal;
 use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call};
 use crate::functions::{self, Compatibility, Kind, named};
 use crate::scalar_functions::{Function, simple_call};
@@ -34,6 +36,13 @@ impl Compiler<'_> {
         }
         if matches!(&*name, "greatest" | "least")
             && self.first_enum(arguments.iter().copied()).is_some()
+        {
+            return Err(needs_planner(ast));
+        }
+        if let [text, other, ..] = arguments[..]
+            && compares_citext(&name)
+            && self.is_citext(text)
+            && !string_literal(other).is_some_and(is_caseless)
         {
             return Err(needs_planner(ast));
         }
@@ -80,6 +89,7 @@ impl Compiler<'_> {
             ("current_time", []) => {
                 (self.call(Function::Now, &[], ast)).and_then(|now| cast(now, DataType::Time))
             }
+            ("clock_timestamp", []) => self.call(Function::Clock, &[], ast),
             ("random", []) => self.call(Function::Random, &[], ast),
             (routine_results::LOOKUP, [_, _]) if !self.is_stored() => {
                 self.call(Function::RoutineResult, arguments, ast)
@@ -123,7 +133,7 @@ impl Compiler<'_> {
         }
         self.uses.volatile |= function.is_volatile();
         self.uses.user |= function == Function::CurrentUser;
-        if function == Function::Now {
+        if matches!(function, Function::Now | Function::Clock) {
             self.origin = Origin::Instant;
         }
         let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();

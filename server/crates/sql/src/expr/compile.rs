@@ -253,6 +253,11 @@ impl<'a> Compiler<'a> {
             self.use_level_17(ast)?;
             return self.expr(&row_comparison::expanded(ast)?);
         }
+        if let E::AnyOp { left, .. } | E::AllOp { left, .. } = ast
+            && self.is_citext(left)
+        {
+            return self.keyword_condition(ast);
+        }
         if let Some(compiled) = self.array_expr(ast) {
             return compiled;
         }

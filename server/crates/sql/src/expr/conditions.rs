@@ -8,6 +8,7 @@ use super::operand_types::{Purpose, comparable_pair, unify_compared};
 use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode, literal};
 use crate::error::Error;
 use crate::functions::named;
+use crate::functions::operators::MATCHES_IGNORING_CASE;
 use crate::functions::operators::{INTERVAL_LENGTH, MATCHES};
 use crate::functions::syntax::array_comparison_as_list;
 
@@ -218,6 +219,7 @@ impl Compiler<'_> {
             escape,
             sensitivity: match ast {
                 ast::Expr::ILike { .. } => CaseSensitivity::Insensitive,
+                _ if self.is_citext(input) => CaseSensitivity::Insensitive,
                 _ => CaseSensitivity::Sensitive,
             },
         }))
@@ -234,13 +236,18 @@ impl Compiler<'_> {
             Some(escape) => literal::other(&escape.value)?,
             None => Value::Text("\\".to_owned()),
         };
+        let matches = if self.is_citext(input) {
+            &MATCHES_IGNORING_CASE
+        } else {
+            &MATCHES
+        };
         let (input, pattern) = (self.expr(input)?, self.expr(pattern)?);
         let regex = self.shared(
             named("similar_to_escape"),
             vec![pattern, constant(escape)],
             ast,
         )?;
-        self.shared(&MATCHES, vec![input, regex], ast)
+        self.shared(matches, vec![input, regex], ast)
     }
 }
 

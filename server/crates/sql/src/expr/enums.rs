@@ -15,6 +15,8 @@ use crate::enum_names::{inline_type, qualify, stored_type, written_name};
 use crate::error::Error;
 use crate::functions::Function;
 use crate::functions::enums::{ENUM_POSITION, TO_ENUM, find_label};
+use crate::functions::syntax::without_parentheses;
+use crate::scalar_functions;
 use crate::scalar_functions::simple_call;
 use crate::type_names::element_type;
 
@@ -24,7 +26,20 @@ pub(super) fn enum_position(
     of: &EnumType,
     ast: &ast::Expr,
 ) -> Result<TypedNode, Error> {
+    if of.is_citext() {
+        return Ok(fold_case(value));
+    }
     call(&ENUM_POSITION, value, of, ast)
+}
+
+fn fold_case(value: TypedNode) -> TypedNode {
+    TypedNode {
+        node: Node::Call {
+            function: scalar_functions::Function::Lower,
+            arguments: vec![value],
+        },
+        ty: Ty::Known(DataType::Text),
+    }
 }
 
 impl Compiler<'_> {
@@ -67,6 +82,10 @@ impl Compiler<'_> {
         }
     }
 
+    pub(super) fn is_citext(&self, ast: &ast::Expr) -> bool {
+        self.enum_of(ast).is_some_and(|of| of.is_citext())
+    }
+
     /// Returns the enum type of the elements of an array, which may be computed.
     pub(super) fn element_enum(&self, array: &ast::Expr) -> Option<Arc<EnumType>> {
         let parts = match array {
@@ -90,6 +109,14 @@ impl Compiler<'_> {
         let Some(name) = written_name(element_type(written).unwrap_or(written)) else {
             return inline_type(written);
         };
+        if *name.name == *EnumType::CITEXT
+            && self.typed_columns().iter().all(|own| {
+                own.enum_type()
+                    .is_none_or(|of| *of.id.name != *EnumType::CITEXT || of.is_citext())
+            })
+        {
+            return Some(EnumType::citext());
+        }
         let resolved = match self.scope {
             ColumnScope::Resolved(operands) => *operands,
             _ => &[],
@@ -112,7 +139,11 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         let text = self.cast(&ast::CastKind::Cast, inner, &stored_type(written), ast)?;
-        call(&TO_ENUM, text, of, ast)
+        if of.is_citext() {
+            Ok(text)
+        } else {
+            call(&TO_ENUM, text, of, ast)
+        }
     }
 
     /// Replaces the operands of `<` or BETWEEN with their positions, if one of them is an enum.
@@ -121,7 +152,10 @@ impl Compiler<'_> {
         operands: &mut [TypedNode],
         written: &[&ast::Expr],
     ) -> Result<(), Error> {
-        if let Some(of) = self.first_enum(written.iter().copied()) {
+        if let Some(of) = self
+            .first_enum(written.iter().copied())
+            .filter(|of| !of.is_citext())
+        {
             for (operand, ast) in operands.iter_mut().zip(written) {
                 *operand = enum_position(operand.clone(), &of, ast)?;
             }
@@ -130,12 +164,24 @@ impl Compiler<'_> {
     }
 
     /// Checks the constants and parameters that are compared with an enum. Columns stay bare, so that indexes apply.
+    /// Converts citext operands to lower case.
     pub(super) fn check_labels(
         &self,
         operands: &mut [TypedNode],
         written: &[&ast::Expr],
     ) -> Result<(), Error> {
-        if let Some(of) = self.first_enum(written.iter().copied())
+        if written.iter().any(|ast| self.is_citext(ast)) {
+            // As in PostgreSQL, a comparison with a value of the type TEXT respects case.
+            if operands.iter().all(may_be_label)
+                && written.iter().all(|ast| {
+                    self.is_citext(ast) || matches!(without_parentheses(ast), ast::Expr::Value(_))
+                })
+            {
+                operands
+                    .iter_mut()
+                    .for_each(|operand| *operand = fold_case(operand.clone()));
+            }
+        } else if let Some(of) = self.first_enum(written.iter().copied())
             && operands.iter().all(may_be_label)
         {
             for (operand, ast) in operands.iter_mut().zip(written) {

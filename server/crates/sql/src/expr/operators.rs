@@ -89,6 +89,15 @@ impl Compiler<'_> {
                 return self.compare(Comparison::GreaterOrEqual, left, right, ast);
             }
             _ => {
+                let op = match op {
+                    BinaryOperator::PGRegexMatch if self.is_citext(left) => {
+                        &BinaryOperator::PGRegexIMatch
+                    }
+                    BinaryOperator::PGRegexNotMatch if self.is_citext(left) => {
+                        &BinaryOperator::PGRegexNotIMatch
+                    }
+                    other => other,
+                };
                 let function = functions::operators::binary(op, Type::Unknown, Type::Unknown);
                 return self.shared_call(
                     function.ok_or_else(|| needs_planner(ast))?,

@@ -91,17 +91,18 @@ impl SqlType {
 
     /// Returns whether [`sort_key`](Self::sort_key) orders the values.
     #[must_use]
-    pub const fn is_sortable(&self) -> bool {
+    pub fn is_sortable(&self) -> bool {
         match self {
             Self::Stored(own, _) => !matches!(own, DataType::Json | DataType::Embedding(_)),
-            Self::Char | Self::Enum(_) | Self::Interval => true,
+            Self::Enum(of) => !of.is_citext(),
+            Self::Char | Self::Interval => true,
             Self::Unknown | Self::JsonText | Self::Array(..) => false,
         }
     }
 
     /// Returns whether equal values are identical, so that any of them can stand for its group.
     #[must_use]
-    pub const fn is_groupable(&self) -> bool {
+    pub fn is_groupable(&self) -> bool {
         self.is_sortable()
             && !matches!(
                 self,
@@ -113,6 +114,7 @@ impl SqlType {
     #[must_use]
     pub fn union(&self, other: &Self) -> Option<Self> {
         match (self, other) {
+            (Self::Enum(of), _) | (_, Self::Enum(of)) if of.is_citext() => None,
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
                 Some(Self::Stored(*own, *first.max(second)))
             }

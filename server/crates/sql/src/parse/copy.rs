@@ -8,6 +8,7 @@ use sqlparser::tokenizer::Token;
 use super::session::value;
 use super::{canonical_query, checked_query};
 use crate::error::Error;
+use crate::statement::TableRef;
 use crate::token_reader::TokenReader;
 
 /// A parsed COPY statement.
@@ -17,6 +18,8 @@ pub struct CopyStatement {
     pub query: String,
     /// The quoted name of the table that an import fills.
     pub into: Option<String>,
+    /// The table, if the statement lists no columns. Its generated columns are then not copied.
+    pub whole_table: Option<TableRef>,
     pub format: CopyFormat,
 }
 
@@ -41,12 +44,14 @@ pub struct CsvQuoting {
 
 /// Parses the rest of `COPY`.
 pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Error> {
+    let mut whole_table = None;
     let (query, table) = if input.eat_token(&Token::LParen) {
         let query = canonical_query(&*checked_query(input)?);
         input.expect_token(&Token::RParen)?;
         (query, None)
     } else {
         let table = input.table("the name of a table")?;
+        whole_table = (*input.token() != Token::LParen).then(|| table.clone());
         let quoted = |name: String| quote::identifier(&name);
         let table =
             Vec::from_iter(table.namespace.into_iter().chain([table.name]).map(quoted)).join(".");
@@ -69,6 +74,7 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
     Ok(CopyStatement {
         query,
         into,
+        whole_table,
         format: format(options(input)?)?,
     })
 }

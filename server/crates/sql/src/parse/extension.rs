@@ -9,13 +9,15 @@ pub const PLPGSQL: &str = "plpgsql";
 
 /// The name, the version and the built-in part of each supported extension. Clients infer features from pgvector's version,
 /// and this one has HNSW but only the type `vector`.
-pub const EXTENSIONS: [(&str, &str, &str); 4] = [
+pub const EXTENSIONS: [(&str, &str, &str); 6] = [
     (PLPGSQL, "1.0", "the language"),
     (
         "vector",
         "0.5.0",
         "the type vector, its indexes, and the operators <->, <=> and <#>",
     ),
+    ("citext", "1.6", "the type citext"),
+    ("unaccent", "1.1", "the function unaccent()"),
     ("pgcrypto", "1.3", "gen_random_uuid()"),
     ("uuid-ossp", "1.1", "uuid_generate_v4() as a default"),
 ];

@@ -7,8 +7,9 @@ use super::single_part;
 use crate::parser_dialect::call;
 use crate::scalar_functions::simple_call;
 use crate::token_reader::fold;
+use crate::type_names::is_tsvector;
 
-const VECTOR_FUNCTIONS: [&str; 3] = ["to_tsvector", "setweight", "tsvector_concat"];
+const VECTOR_FUNCTIONS: [&str; 4] = ["to_tsvector", "tsvectorin", "setweight", "tsvector_concat"];
 const QUERY_FUNCTIONS: [&str; 7] = [
     "to_tsquery",
     "plainto_tsquery",
@@ -26,6 +27,12 @@ pub(super) fn is_query_function(name: &str) -> bool {
 /// Rewrites an expression whose operands are already rewritten.
 pub(super) fn rewrite(expr: &mut Expr) {
     let (name, operands) = match expr {
+        // A dump qualifies the function with the schema of its extension.
+        Expr::Function(function)
+            if function.name.0.len() == 2 && function.name.0[1].to_string() == "unaccent" =>
+        {
+            return drop(function.name.0.remove(0));
+        }
         Expr::BinaryOp {
             left,
             op:
@@ -58,6 +65,9 @@ pub(super) fn rewrite(expr: &mut Expr) {
             ..
         } => ("tsqueryin", vec![expr]),
         Expr::Cast {
+            expr, data_type, ..
+        } if is_tsvector(data_type) => ("tsvectorin", vec![expr]),
+        Expr::Cast {
             expr: operand,
             data_type,
             ..
@@ -68,7 +78,7 @@ pub(super) fn rewrite(expr: &mut Expr) {
             match single_part(name).map(fold).as_deref() {
                 Some("tsquery") => ("tsqueryin", vec![operand]),
                 // PostgreSQL prints the weight of `setweight` with a cast to "char".
-                Some("regconfig" | "char") => return *data_type = DataType::Text,
+                Some("regconfig" | "regdictionary" | "char") => return *data_type = DataType::Text,
                 _ => return,
             }
         }

@@ -7,6 +7,7 @@
 //! - `TRIM(BOTH FROM x)` becomes `TRIM(BOTH x)`.
 //! - `COLLATE` is removed if it names the order of code points, which all strings have.
 //! - `TABLESPACE pg_default` is removed.
+//! - `OPERATOR(schema.=)`, which a dump writes for the comparisons of an extension's type, becomes `=`.
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Whitespace};
@@ -28,6 +29,7 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
                 | Keyword::TRIM
                 | Keyword::COLLATE
                 | Keyword::TABLESPACE
+                | Keyword::OPERATOR
         )
     };
     if !(0..tokens.len()).any(is_trigger) {
@@ -96,6 +98,19 @@ fn remove_noise_words(tokens: &mut [TokenWithSpan], at: usize) {
             if tokens[at + 1].token == Token::LParen =>
         {
             tokens[at + 3].token = REMOVED
+        }
+        [K::OPERATOR, ..]
+            if let [name, open, schema, period, operator, close, ..] = &mut tokens[at..]
+                && [&open.token, &period.token, &close.token]
+                    == [&Token::LParen, &Token::Period, &Token::RParen]
+                && operator
+                    .token
+                    .to_string()
+                    .starts_with(['<', '>', '=', '~', '!']) =>
+        {
+            for part in [name, open, schema, period, close] {
+                part.token = REMOVED;
+            }
         }
         [K::COLLATE, ..] => {
             let is_qualified = is_name(tokens, at + 1, &["pg_catalog"])

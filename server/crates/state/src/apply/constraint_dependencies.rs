@@ -1,5 +1,6 @@
 //! Rejects DDL that would break a constraint. A constraint depends on its columns. A foreign key also depends on its
-//! parent table, and on the index that finds the children of a parent. An owner column depends on its index too.
+//! parent table, on the index that finds the children of a parent, and on the index of the unique columns that it references.
+//! An owner column depends on its index too.
 
 use kalam_model::{
     Constraint, ConstraintRule, IndexDef, IndexNumber, IndexState, Rejection, TableDef,
@@ -38,12 +39,37 @@ pub(super) fn check_definition(
     if new.options.retention_seconds.is_some() {
         check_drop_table(catalog, new)?;
     }
+    let kept = || {
+        indexes
+            .iter()
+            .copied()
+            .filter(|index| !index.becomes_key_of(new))
+    };
+    for link in catalog.foreign_keys().referencing(new.number) {
+        let child = link.child.current();
+        let mut keys = child
+            .foreign_keys()
+            .filter(|(_, key)| key.parent == new.number && child.number != new.number);
+        if let Some((constraint, _)) = keys.find(|(_, key)| {
+            !(key.unique_columns.is_empty()
+                || key.fits(child, new) && key.has_unique_parent(kept()))
+        }) {
+            return Err(needed_by(child, constraint));
+        }
+    }
     let is_sound = |constraint: &Constraint| match &constraint.rule {
         ConstraintRule::ForeignKey(key) => {
-            let other = || catalog.table_by_number(key.parent).map(|table| &*table.def);
-            let parent = (key.parent == new.number).then_some(new).or_else(other);
-            parent.is_some_and(|parent| key.fits(new, parent))
-                && key.is_indexed(new, indexes.iter().copied())
+            let fits_parent = match catalog.table_by_number(key.parent) {
+                _ if key.parent == new.number => {
+                    key.fits(new, new) && key.has_unique_parent(kept())
+                }
+                Some(parent) => {
+                    key.fits(new, &parent.def)
+                        && key.has_unique_parent(parent.indexes.iter().map(AsRef::as_ref))
+                }
+                None => false,
+            };
+            fits_parent && key.is_indexed(new, indexes.iter().copied())
         }
         rule => rule.columns().iter().all(|id| new.column(*id).is_some()),
     };
@@ -73,7 +99,11 @@ pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<()
     Ok(())
 }
 
-pub(super) fn check_drop_index(table: &Table, index: IndexNumber) -> Result<(), Rejection> {
+pub(super) fn check_drop_index(
+    catalog: &Catalog,
+    table: &Table,
+    index: IndexNumber,
+) -> Result<(), Rejection> {
     if let Some(owner) = table.def.owner_to_index() {
         let usable = (table.indexes.iter())
             .filter(|one| one.state != IndexState::Building && one.starts_with(owner));
@@ -84,10 +114,23 @@ pub(super) fn check_drop_index(table: &Table, index: IndexNumber) -> Result<(), 
             });
         }
     }
+    let others = || {
+        table
+            .indexes
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(|other: &&IndexDef| other.number != index)
+    };
+    for child in catalog.tables() {
+        let mut keys = child.def.foreign_keys();
+        if let Some((constraint, _)) =
+            keys.find(|(_, key)| key.parent == table.def.number && !key.has_unique_parent(others()))
+        {
+            return Err(needed_by(&child.def, constraint));
+        }
+    }
     for (constraint, key) in table.def.foreign_keys() {
-        let indexes = table.indexes.iter().map(AsRef::as_ref);
-        let others = indexes.filter(|other: &&IndexDef| other.number != index);
-        if !key.is_indexed(&table.def, others) {
+        if !key.is_indexed(&table.def, others()) {
             return Err(needed_by(&table.def, constraint));
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct ReferenceChecks {
     cascading: Vec<ParentKeys>,
     /// The other deleted parents.
     restricted: Vec<ParentKeys>,
+    /// The parent keys that updates have replaced.
+    changed: Vec<ParentKeys>,
     truncated: Vec<(Arc<ForeignKeyLink>, Scope)>,
     late_children: usize,
 }
@@ -65,6 +67,7 @@ impl ReferenceChecks {
             referenced: Vec::new(),
             cascading: Vec::new(),
             restricted: Vec::new(),
+            changed: Vec::new(),
             truncated: Vec::new(),
             late_children: 0,
         }
@@ -93,7 +96,14 @@ impl ReferenceChecks {
         let deleted = deleted_keys(reader, layouts, write)?;
         let is_truncated = (write.mutations.iter()).any(|one| matches!(one, Mutation::Truncate));
         for link in links {
-            let keys = ParentKeys::new(link, write, first, deleted.clone());
+            let mut keys = deleted.clone();
+            if link.to_parent.is_by_index() {
+                let changed;
+                [keys, changed] = released_keys(reader, link, write)?;
+                self.changed
+                    .extend(ParentKeys::new(link, write, first, changed));
+            }
+            let keys = ParentKeys::new(link, write, first, keys);
             if link.on_delete.changes_children() {
                 self.cascading.extend(keys);
             } else {
@@ -111,6 +121,8 @@ impl ReferenceChecks {
         self.referenced.retain(|keys| !keys.link.is_deferrable);
         self.restricted
             .retain(|keys| !keys.link.is_deferrable || keys.link.on_delete == OnDelete::Restrict);
+        self.changed
+            .retain(|keys| !keys.link.is_deferrable || keys.link.on_update == OnDelete::Restrict);
     }
 
     /// Returns the next write that cascades to late children, or `None` if there are no more. Call it after the last
@@ -148,6 +160,13 @@ impl ReferenceChecks {
                 }
             }
         }
+        for updated in &self.changed {
+            for (key, _) in &updated.keys {
+                if !updated.orphans(reader, key, 1)?.is_empty() {
+                    return Err(violation(&updated.link, ForeignKeyViolation::ValuesChanged));
+                }
+            }
+        }
         for (link, scope) in &self.truncated {
             // The rows that the command wrote were checked one by one. Checking the older rows would take too long.
             let older = SeqRange::new(SeqId::ZERO, SeqId(self.first.0 - 1));
@@ -166,7 +185,10 @@ impl ReferenceChecks {
             let mut last_found = None;
             for (key, index) in &written.keys {
                 if last_found == Some(key)
-                    || hot_tier::live_seq(reader, &written.parents, key)?.is_some()
+                    || written
+                        .link
+                        .to_parent
+                        .exists(reader, &written.parents, key)?
                 {
                     last_found = Some(key);
                     continue;
@@ -212,7 +234,7 @@ impl ParentKeys {
     ) -> Result<Vec<(RowKey, SeqId)>, ApplyError> {
         let mut scan = self.link.to_children.scan(&self.children, key)?;
         let mut children = scan.next_page(reader, limit)?;
-        if !children.is_empty() && hot_tier::live_seq(reader, &self.parents, key)?.is_some() {
+        if !children.is_empty() && self.link.to_parent.exists(reader, &self.parents, key)? {
             children.clear();
         }
         Ok(children)
@@ -304,12 +326,48 @@ fn deleted_keys(
     Ok(keys)
 }
 
-/// Returns the position of a column, if it accepts NULL and no CHECK constraint reads it.
+/// Returns the unique values that the deletes of a write remove from the parent, and those that its updates remove.
+fn released_keys(
+    reader: &impl Reader,
+    link: &ForeignKeyLink,
+    write: &TableWrite,
+) -> Result<[Vec<(RowKey, usize)>; 2], ApplyError> {
+    let (slice, mut keys) = (
+        Slice::new(write.table, &write.scope),
+        [Vec::new(), Vec::new()],
+    );
+    for (index, mutation) in write.mutations.iter().enumerate() {
+        let (old_seq, old, new) = match mutation {
+            Mutation::Delete { old_seq, old, .. } => (old_seq, old, None),
+            Mutation::Update { old_seq, old, row } => (old_seq, old, Some(row)),
+            Mutation::Insert { .. } | Mutation::Truncate => continue,
+        };
+        let key = match old {
+            Some(old) => link.to_parent.key_of_parent(old),
+            None => match hot_tier::get(reader, &slice, *old_seq)? {
+                Some(stored) => link
+                    .to_parent
+                    .key_of_parent(&row_codec::decode(&link.parent, &stored)?),
+                // The server deletes rows that it cannot read, and any of them may have children.
+                None if write.omits_old_rows && write.authors.is_empty() => {
+                    return Err(violation(link, ForeignKeyViolation::StillReferenced));
+                }
+                None => return Err(Rejection::Stale.into()),
+            },
+        };
+        if key != new.and_then(|row| link.to_parent.key_of_parent(row)) {
+            keys[usize::from(new.is_some())].extend(key.map(|key| (key, index)));
+        }
+    }
+    Ok(keys)
+}
+
+/// Returns the position of a column, if it accepts NULL and no CHECK constraint or generated column can read it.
 fn freely_nullable(layouts: &Layouts, id: ColumnId) -> Option<usize> {
     let def = layouts.current();
     let is_checked = def.constraints.iter().any(
         |one| matches!(&one.rule, ConstraintRule::Check { columns, .. } if columns.contains(&id)),
-    );
+    ) || def.has_generated_column();
     def.position_of(id)
         .filter(|position| !is_checked && def.accepts_null(&def.columns[*position]))
 }

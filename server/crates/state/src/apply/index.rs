@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use kalam_model::Analyzer;
 use kalam_model::{
     AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState,
     Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
@@ -142,7 +143,7 @@ impl Applier {
             .ok_or(Rejection::Stale)?;
         if let Some(stored) = self.catalog.table_by_number(table) {
             policy_dependencies::check_drop_index(&self.catalog, stored, index)?;
-            constraint_dependencies::check_drop_index(stored, index)?;
+            constraint_dependencies::check_drop_index(&self.catalog, stored, index)?;
         }
         system_records::INDEXES.delete(batch, &(table, index));
         self.publish_indexes(batch, table)
@@ -182,6 +183,9 @@ pub(super) fn store_new_index(
     }
     if index.declared.is_some() {
         batch.use_format(17)?;
+    }
+    if index.method.analyzer().is_some_and(Analyzer::is_lexemes) {
+        batch.use_format(21)?;
     }
     if !index.origin.is_statement() {
         batch.use_format(8)?;

@@ -12,6 +12,19 @@ impl Catalog {
         self.namespaces().flat_map(|namespace| &namespace.enums)
     }
 
+    /// Returns whether a query can have a value of an enum type or of citext.
+    #[must_use]
+    pub fn uses_enums(&self) -> bool {
+        let has_column = || {
+            self.tables()
+                .flat_map(|table| &table.def.columns)
+                .any(ColumnDef::is_citext)
+        };
+        self.namespaces().any(|own| {
+            !own.enums.is_empty() || own.extensions.iter().any(|name| name == EnumType::CITEXT)
+        }) || *self.has_citext_column.get_or_init(has_column)
+    }
+
     #[must_use]
     pub fn enum_type(&self, id: &TableId) -> Option<&Arc<EnumType>> {
         self.namespace(&id.namespace)?
@@ -28,12 +41,13 @@ impl Catalog {
     ) -> Result<Arc<EnumType>, kalam_sql::Error> {
         self.enum_type(&qualify(name, namespace))
             .cloned()
+            .or_else(|| (*name.name == *EnumType::CITEXT).then(EnumType::citext))
             .ok_or_else(|| unknown_type(name))
     }
 
     /// Returns whether each enum column of a table has the current definition of its type.
     pub(crate) fn has_enums_of(&self, table: &TableDef) -> bool {
         let mut copies = table.columns.iter().filter_map(ColumnDef::enum_type);
-        copies.all(|copy| self.enum_type(&copy.id) == Some(copy))
+        copies.all(|copy| copy.is_citext() || self.enum_type(&copy.id) == Some(copy))
     }
 }

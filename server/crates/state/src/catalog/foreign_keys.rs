@@ -15,12 +15,20 @@ pub struct ForeignKeyLink {
     pub child: Arc<Layouts>,
     pub parent: Arc<Layouts>,
     pub on_delete: OnDelete,
+    /// The action for changed parent keys, which is `NoAction` if they are primary keys.
+    pub on_update: OnDelete,
     pub is_deferrable: bool,
     pub to_parent: ParentLookup,
     pub to_children: ChildLookup,
 }
 
 impl ForeignKeyLink {
+    /// Returns whether a delete or an update of a parent can change its children.
+    #[must_use]
+    pub const fn changes_children(&self) -> bool {
+        self.on_delete.changes_children() || self.on_update.changes_children()
+    }
+
     #[must_use]
     pub fn child_number(&self) -> TableNumber {
         self.child.current().number
@@ -54,7 +62,8 @@ impl ForeignKeys {
             let def = child.current();
             for (constraint, key) in def.foreign_keys() {
                 if let Some(parent) = layouts_of(key.parent)
-                    && let Some(to_parent) = ParentLookup::new(key, def, parent.current())
+                    && let Some(to_parent) =
+                        ParentLookup::new(key, def, parent.current(), &indexes_of(key.parent))
                     && let Some(to_children) =
                         ChildLookup::new(key, def, &indexes_of(def.number), parent.current())
                 {
@@ -63,6 +72,11 @@ impl ForeignKeys {
                         child: Arc::clone(child),
                         parent: Arc::clone(parent),
                         on_delete: key.on_delete.clone(),
+                        on_update: key
+                            .on_update
+                            .clone()
+                            .filter(|_| to_parent.is_by_index())
+                            .unwrap_or(OnDelete::NoAction),
                         is_deferrable: key.deferral.is_some(),
                         to_parent,
                         to_children,
@@ -85,11 +99,19 @@ impl ForeignKeys {
         self.by_parent.get(&parent).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether deleting a row of `parent` can delete or update other rows.
+    /// Returns whether a write to `parent` can delete or update other rows.
     #[must_use]
     pub fn has_cascades(&self, parent: TableNumber) -> bool {
         let mut links = self.referencing(parent).iter();
-        links.any(|link| link.on_delete.changes_children())
+        links.any(|link| link.changes_children())
+    }
+
+    /// Returns whether a foreign key references unique columns of `parent`. Its updates and deletes then need their old rows.
+    #[must_use]
+    pub fn needs_old_rows(&self, parent: TableNumber) -> bool {
+        self.referencing(parent)
+            .iter()
+            .any(|link| link.to_parent.is_by_index())
     }
 
     fn add(&mut self, link: ForeignKeyLink) {

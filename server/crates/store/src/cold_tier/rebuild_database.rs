@@ -332,7 +332,7 @@ impl Recovery<'_> {
             let types = def
                 .columns
                 .iter()
-                .filter_map(|column| Some(&column.enum_type()?.id));
+                .filter_map(|column| Some(&column.enum_type().filter(|own| !own.is_citext())?.id));
             for TableId {
                 namespace: name, ..
             } in types.chain([&def.id])

@@ -34,7 +34,7 @@ connectors   | link-core model segment store engine | futures kafka-protocol req
 backup       | model sql segment store engine | arrow futures tokio
 dialect      | link-core search model sql store | arrow datafusion futures
 planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio
-routines     | link-core model functions sql engine planner |
+routines     | link-core model functions sql policy engine planner |
 query        | link-core search model sql plain-query store engine backup dialect planner routines | arrow futures sqlparser tokio
 executor     | link-core model sql policy segment store engine connectors backup dialect planner routines query | arrow futures tokio
 serving      | link-core model segment store engine raft backup executor | axum futures reqwest tokio

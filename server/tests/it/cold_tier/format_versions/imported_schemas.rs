@@ -1,4 +1,4 @@
-//! Format 21: imported password hashes, UUID columns that name users, DEFERRABLE foreign keys, `auth.email()` in policies, and
+//! Format 21: imported password hashes, UUID columns that name users, new forms of columns and foreign keys, `auth.email()` in policies, and
 //! table rewrites.
 
 use super::*;
@@ -17,6 +17,20 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
             21,
         ),
         ("CREATE POLICY p ON t USING (name = auth.email())", 21),
+        ("ALTER TABLE t ADD COLUMN tag CITEXT", 21),
+        (
+            "CREATE TABLE u (n INT, m INT GENERATED ALWAYS AS (n + 1) STORED)",
+            21,
+        ),
+        ("CREATE TABLE u (n INT UNIQUE, m INT REFERENCES u (n))", 21),
+        (
+            "CREATE INDEX ON t USING gin (to_tsvector('simple', name))",
+            21,
+        ),
+        (
+            "CREATE FUNCTION f() RETURNS TEXT LANGUAGE sql AS 'SELECT 1::text'; ALTER TABLE t ALTER name SET DEFAULT f()",
+            21,
+        ),
         (
             "CREATE POLICY p ON t USING (name IN (SELECT name FROM t WHERE id = auth.uid()))",
             21,
@@ -53,6 +67,13 @@ async fn i11_format_21_is_readable() {
         response["results"][0]["rows"],
         json!([[3], [4]]),
         "{response}"
+    );
+    let statements = "INSERT INTO tags (id, parent) VALUES (3, 'cats'); UPDATE tags SET slug = 'lions' WHERE id = 1;
+        SELECT id, parent FROM tags WHERE words @@ to_tsquery('dog | new') AND title IN ('DOGS', 'new') ORDER BY id";
+    let response = node.sql_ok("root", statements).await;
+    assert_eq!(
+        response["results"][2]["rows"],
+        json!([[2, "lions"], [3, "lions"]])
     );
     let shown = run(&node, &["SHOW CREATE NAMESPACE default"])
         .await

@@ -6,6 +6,7 @@ CREATE SCHEMA auth;
 CREATE SCHEMA extensions;
 CREATE SCHEMA private;
 CREATE EXTENSION pgcrypto SCHEMA extensions;
+CREATE EXTENSION citext SCHEMA extensions;
 CREATE TABLE auth.users (id uuid PRIMARY KEY, email text, encrypted_password text, email_confirmed_at timestamptz, banned_until timestamptz);
 CREATE FUNCTION auth.uid() RETURNS uuid LANGUAGE sql AS $$ SELECT nullif(current_setting('role'), 'none')::uuid $$;
 CREATE FUNCTION auth.role() RETURNS text LANGUAGE sql AS $$ SELECT 'authenticated' $$;
@@ -51,20 +52,46 @@ CREATE TABLE tasks (
   tags text[] NOT NULL DEFAULT '{}',
   is_locked boolean NOT NULL DEFAULT false,
   edits int NOT NULL DEFAULT 0,
-  edited_by uuid
+  edited_by uuid,
+  words tsvector GENERATED ALWAYS AS (to_tsvector('english', title)) STORED
 );
+CREATE INDEX ON tasks USING gin (words);
 CREATE INDEX ON tasks (team_id, id DESC);
 CREATE TABLE private.audit (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, actor uuid, title text);
-CREATE TABLE plans (name text PRIMARY KEY, price numeric(6, 2));
+CREATE TABLE plans (name text PRIMARY KEY, price numeric(6, 2), code extensions.citext UNIQUE);
 COMMENT ON TABLE plans IS 'Has no row-level security';
 
 CREATE FUNCTION private.is_member(team int) RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER SET search_path = '' AS $$
   SELECT EXISTS (SELECT 1 FROM public.members WHERE team_id = team AND user_id = (SELECT auth.uid()))
 $$;
 CREATE FUNCTION private.is_admin(team int, who uuid) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = public AS $$
+DECLARE
+  admins int;
 BEGIN
-  RETURN EXISTS (SELECT 1 FROM members m WHERE m.team_id = team AND m.user_id = who AND m.role = 'admin');
+  IF who IS NULL THEN
+    RETURN false;
+  END IF;
+  SELECT count(*) INTO admins FROM members m WHERE m.team_id = team AND m.user_id = who AND m.role = 'admin';
+  RETURN admins > 0;
 END $$;
+CREATE FUNCTION private.may_see_invitations(team int) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = public AS $$
+DECLARE
+  me uuid := auth.uid();
+  staff boolean;
+  home profiles.home_team%TYPE;
+BEGIN
+  SELECT is_staff INTO staff FROM profiles WHERE id = me;
+  SELECT home_team INTO home FROM profiles WHERE id = me;
+  IF home IS NULL THEN
+    RETURN coalesce(staff, false);
+  ELSIF home > 3 THEN
+    RETURN true;
+  END IF;
+  PERFORM 1 FROM members WHERE team_id = team AND user_id = me;
+  RETURN FOUND;
+END $$;
+CREATE FUNCTION private.default_title() RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN 'By ' || auth.email(); END $$;
+ALTER TABLE tasks ALTER title SET DEFAULT private.default_title();
 CREATE FUNCTION private.home_team() RETURNS int LANGUAGE sql SECURITY DEFINER SET search_path = public AS $$
   SELECT home_team FROM profiles WHERE id = auth.uid() LIMIT 1
 $$;
@@ -122,6 +149,7 @@ CREATE POLICY visitors ON teams FOR SELECT TO anon USING (true);
 CREATE POLICY visible ON teams FOR SELECT USING (is_public AND auth.role() = 'authenticated' OR private.is_member(id));
 CREATE POLICY home ON teams FOR SELECT USING (id = private.home_team());
 CREATE POLICY staff ON invitations FOR SELECT USING ((SELECT is_staff FROM profiles WHERE id = auth.uid()) = true);
+CREATE POLICY nearby ON invitations FOR SELECT USING (private.may_see_invitations(team_id));
 CREATE POLICY edit ON teams FOR UPDATE USING (private.is_admin(id, auth.uid()) = true);
 CREATE POLICY remove ON teams FOR DELETE USING (private.is_admin(id, auth.uid()) AND id > 3);
 CREATE POLICY visible ON members FOR SELECT USING (private.is_member(team_id));
@@ -152,4 +180,4 @@ INSERT INTO invitations VALUES (1, 'user5@example.com', 'aaaaaaaa-0000-4000-8000
 INSERT INTO tasks (id, team_id, parent_id, author, title, tags)
 SELECT 3 * team_id + right(user_id::text, 1)::int, team_id, 4, user_id, 'Task', '{a,"b c",NULL}' FROM members;
 INSERT INTO private.audit (title) VALUES ('Created');
-INSERT INTO plans VALUES ('free', 0), ('pro', 9.90);
+INSERT INTO plans VALUES ('free', 0, 'Free'), ('pro', 9.90, NULL);

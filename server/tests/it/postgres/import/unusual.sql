@@ -21,7 +21,8 @@ CREATE TABLE new_events PARTITION OF events DEFAULT;
 INSERT INTO events VALUES (1, 'twice'), (1, 'twice'), (20, NULL);
 CREATE MATERIALIZED VIEW totals AS SELECT count(*) FROM events;
 
-CREATE TABLE plain (id int PRIMARY KEY);
+CREATE TABLE plain (id int PRIMARY KEY, host text GENERATED ALWAYS AS (host('10.0.0.0'::inet + id)) STORED);
+CREATE FUNCTION broken() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT missing FROM plain); END';
 CREATE TABLE guarded (id int PRIMARY KEY);
 CREATE TABLE bans (id int PRIMARY KEY, until timestamptz);
 CREATE TABLE posts (id int PRIMARY KEY);

@@ -7,9 +7,12 @@ use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::ScalarUDF;
+use kalam_link_core::quote;
 use kalam_model::{EnumType, TableId};
 use kalam_sql::ast::{CastKind, Expr, Ident, Query};
+use kalam_sql::enum_names::inline_cast;
 use kalam_sql::enum_names::{inline_type, stored_type, written_name};
+use kalam_sql::expr_tree::simple_call;
 use kalam_sql::functions::enums::find_label;
 use kalam_sql::functions::syntax::array_comparison_as_list;
 use kalam_sql::{call, element_type, walk};
@@ -21,7 +24,8 @@ use crate::semantics::functions::scalar_function::{Kernel, as_strings, sql_error
 pub fn rewrite_enum_casts(query: &mut Query, resolve: impl Fn(&TableId) -> Option<Arc<EnumType>>) {
     // A call would hide the elements of `= ANY (ARRAY[…]::type[])`.
     let _ = walk::expressions_mut(query, |whole| {
-        if let Some(list) = array_comparison_as_list(whole) {
+        if let Some(list) = array_comparison_as_list(whole).or_else(|| enum_range(whole, &resolve))
+        {
             *whole = list;
         }
         ControlFlow::<()>::Continue(())
@@ -41,6 +45,22 @@ pub fn rewrite_enum_casts(query: &mut Query, resolve: impl Fn(&TableId) -> Optio
         }
         ControlFlow::<()>::Continue(())
     });
+}
+
+/// Returns the labels of `enum_range(NULL::type)` as an array of that type.
+fn enum_range(whole: &Expr, resolve: impl Fn(&TableId) -> Option<Arc<EnumType>>) -> Option<Expr> {
+    let Expr::Function(function) = whole else {
+        return None;
+    };
+    let (_, arguments) = simple_call(function).filter(|(name, _)| name == "enum_range")?;
+    let [Expr::Cast { data_type, .. }] = &arguments[..] else {
+        return None;
+    };
+    let of = inline_type(data_type)
+        .or_else(|| resolve(&written_name(data_type)?))
+        .filter(|of| !of.is_citext())?;
+    let labels = Vec::from_iter(of.labels.iter().map(|label| quote::literal(label))).join(", ");
+    kalam_sql::parse_expr(&inline_cast(&format!("ARRAY[{labels}]"), &of, "[]")).ok()
 }
 
 /// Returns the function for a name that [`rewrite_enum_casts`] has generated.

@@ -71,7 +71,7 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
-        let is_instant = matches!(&expr, Expr::ScalarFunction(call) if matches!(call.name(), "now" | "to_timestamp"));
+        let is_instant = matches!(&expr, Expr::ScalarFunction(call) if matches!(call.name(), "now" | "clock_timestamp" | "to_timestamp"));
         json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;

@@ -7,6 +7,7 @@ mod several;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
@@ -21,6 +22,7 @@ use kalam_store::stream_table;
 use self::not_null::NullCheck;
 pub(super) use self::not_null::finds_null;
 use super::constraints::owner_column;
+use super::rewrite;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
@@ -94,7 +96,10 @@ pub(crate) async fn run(
 fn may_take_several_commands(change: &AlterTable) -> bool {
     match change {
         AlterTable::AddColumn { column, .. } => {
-            !column.nullable || column.default.is_some() || !column.constraints.is_empty()
+            !column.nullable
+                || column.default.is_some()
+                || column.generation.is_some()
+                || !column.constraints.is_empty()
         }
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
@@ -118,7 +123,24 @@ async fn alter(
         } if table.def.column_index(&new.name).is_none() => {
             check_new_identifier(&new.name)?;
             let column = column_definition::define(env, table.def.next_column, new)?;
-            if backfill::is_needed(&column)? {
+            if new.generation.is_some() {
+                let mut def = next_version(env, table);
+                add_column(env, &mut def, new)?;
+                follow_column_changes(env, table, &mut def)?;
+                Outcome::Altered(
+                    Box::pin(rewrite::run(
+                        env,
+                        table,
+                        def,
+                        None,
+                        (
+                            "a new generated column",
+                            "fill an ordinary column in a BEFORE trigger",
+                        ),
+                    ))
+                    .await?,
+                )
+            } else if backfill::is_needed(&column)? {
                 backfill::add_column(env, reference, new, &column, *if_exists).await?
             } else {
                 apply(env, reference, change).await?
@@ -145,6 +167,24 @@ async fn alter(
                 table.def.columns[at].id,
             ))
             .await?;
+            for (position, _) in table
+                .generated()?
+                .iter()
+                .filter(|(_, expr)| expr.root.positions().contains(&at))
+            {
+                let dependent = AlterTable::DropColumn {
+                    name: table.def.columns[*position].name.clone(),
+                    if_exists: IfExists::Ignore,
+                    cascades: true,
+                };
+                alter_boxed(
+                    env,
+                    reference,
+                    &tables::target_table(env, reference)?,
+                    &dependent,
+                )
+                .await?;
+            }
             apply(env, reference, change).await?
         }
         AlterTable::AdvanceSerial { name, used } => {
@@ -169,6 +209,16 @@ async fn alter(
         Box::pin(constraints::add_to_column(env, reference, table, column)).await?;
     }
     Ok(outcome)
+}
+
+/// Breaks the recursion of [`alter`].
+fn alter_boxed<'a>(
+    env: &'a StatementEnv<'_>,
+    reference: &'a TableRef,
+    table: &'a Arc<Table>,
+    change: &'a AlterTable,
+) -> BoxFuture<'a, Result<Outcome, Error>> {
+    Box::pin(alter(env, reference, table, change))
 }
 
 /// The result of one change.
@@ -340,7 +390,7 @@ fn plan_change(
             ));
         }
     };
-    follow_column_changes(table, &mut def)?;
+    follow_column_changes(env, table, &mut def)?;
     Ok(PlannedChange::Changed {
         def: Box::new(def),
         check,
@@ -348,7 +398,12 @@ fn plan_change(
 }
 
 /// Adapts the other parts of `def`, the next version of `table`, to its columns.
-fn follow_column_changes(table: &Table, def: &mut TableDef) -> Result<(), Error> {
+fn follow_column_changes(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    def: &mut TableDef,
+) -> Result<(), Error> {
+    column_definition::check_expressions(env, Some(table), def)?;
     owner_column::check(def)?;
     sequences::follow_column_changes(def);
     constraints::follow_column_changes(table, def)?;

@@ -1,14 +1,21 @@
 //! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
+use crate::statements::routines::column_defaults;
+use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
+use kalam_model::TableDef;
 use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, TableKind};
 use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
+use kalam_sql::parse::call::routine_name;
 use kalam_sql::statement::NewColumn;
+use kalam_sql::{CheckCondition, walk};
+use std::ops::ControlFlow;
 
 /// Returns the definition of a new column, after validating its default.
 pub(crate) fn define(
@@ -30,6 +37,9 @@ pub(crate) fn define(
     resolve_declared(env, &mut column.declared)?;
     if let Some(default) = &new.default {
         set_default(env, &mut column, default)?;
+    }
+    if let Some(expr) = &new.generation {
+        column.set_generation(&kalam_sql::generation_text(expr));
     }
     Ok(column)
 }
@@ -74,6 +84,19 @@ pub(crate) fn set_default(
     column: &mut ColumnDef,
     default: &ast::Expr,
 ) -> Result<(), Error> {
+    let mut default = default.clone();
+    let _ = walk::expressions_mut(&mut default, |expr| {
+        // The stored name must not depend on the namespace of a later request.
+        if let ast::Expr::Function(call) = expr
+            && let Some(id) = routine_name(&call.name)
+                .and_then(|name| table_lookup::table_id(&env.namespace, &name))
+            && env.catalog().routine(&id).is_some()
+        {
+            call.name = kalam_routines::policy_expansion::object_name(&id);
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    let default = &default;
     column.default = Some(kalam_sql::canonical(default));
     if column.is_serial() {
         env.state.engine.require_level(3, "SERIAL")?;
@@ -97,6 +120,70 @@ pub(crate) fn set_default(
         env.state
             .engine
             .require_level(3, "this function in a default")?;
+    }
+    Ok(())
+}
+
+/// Checks the generated columns of `new` and its defaults that call routines, unless they are the same as in `old`. Also
+/// rewrites the expressions for renamed columns.
+pub(super) fn check_expressions(
+    env: &StatementEnv<'_>,
+    old: Option<&Table>,
+    new: &mut TableDef,
+) -> Result<(), Error> {
+    for (position, expr) in old.map_or(Ok(&[][..]), Table::generated)? {
+        let (Some(old), Some(at)) = (
+            old,
+            old.and_then(|old| new.position_of(old.def.columns[*position].id)),
+        ) else {
+            continue;
+        };
+        let column = &old.def.columns[*position];
+        let mut sources = expr
+            .root
+            .positions()
+            .into_iter()
+            .map(|source| &old.def.columns[source]);
+        if let Some(source) = sources.find(|source| {
+            new.column(source.id)
+                .is_none_or(|own| own.column_type() != source.column_type())
+        }) {
+            return Err(Error::definition(
+                &source.name,
+                format!("the generated column '{}' reads it", column.name),
+            ));
+        }
+        if new.columns[at].default != column.default {
+            return Err(Error::definition(
+                &column.name,
+                "a generated column has no default",
+            ));
+        }
+        let sql =
+            CheckCondition::follow_renames(column.generation().unwrap_or_default(), &old.def, new)?;
+        new.columns[at].set_generation(&sql);
+    }
+    for (position, _) in kalam_sql::compile_generated(new)? {
+        if new.owner_position() == Some(position)
+            || new.columns[position].data_type == DataType::File
+        {
+            return Err(Error::definition(
+                &new.columns[position].name,
+                "an owner column or a FILE column cannot be generated",
+            ));
+        }
+    }
+    let is_new = |column: &&ColumnDef| {
+        old.and_then(|old| old.def.column(column.id))
+            .is_none_or(|old| old.default != column.default)
+    };
+    for column in new
+        .columns
+        .iter()
+        .filter(is_new)
+        .filter(|column| !kalam_sql::default_calls(column).is_empty())
+    {
+        column_defaults::check(env, new, column)?;
     }
     Ok(())
 }
@@ -136,7 +223,7 @@ pub(super) fn add_identity_notice(result: &mut StatementResult, columns: &[NewCo
     }
 }
 
-/// Evaluates the column's default now. Returns NULL if the column has none, or is a serial column.
+/// Evaluates the column's default now. Returns NULL unless the default is a row expression.
 pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Result<Value, Error> {
     let invalid = |error: kalam_sql::Error| match error {
         kalam_sql::Error::NeedsPlanner(what) => Error::Unsupported {

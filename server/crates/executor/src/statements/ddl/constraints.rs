@@ -91,7 +91,7 @@ pub(super) async fn alter(
             if_exists,
             cascades,
         } => {
-            let is_dropped = remove::by_name(env, reference, name).await?
+            let is_dropped = remove::by_name(env, reference, name, *cascades).await?
                 || primary_key::drop_named(env, reference, name, *cascades).await?;
             match (is_dropped, if_exists) {
                 (true, _) => {}
@@ -111,7 +111,7 @@ fn with_constraints(
     mut def: TableDef,
     constraints: &[NewConstraint],
 ) -> Result<(TableDef, Vec<IndexDef>), Error> {
-    let (keys, others): (Vec<_>, Vec<_>) =
+    let (keys, mut others): (Vec<_>, Vec<_>) =
         (constraints.iter()).partition(|new| matches!(new.rule, NewRule::PrimaryKey(_)));
     check_count(&def, others.len())?;
     if let Some(name) = keys.first().and_then(|key| key.name.clone())
@@ -126,10 +126,12 @@ fn with_constraints(
     let (catalog, table) = (env.state.engine.catalog(), Table::of(def.clone()));
     let mut names = Names::new(&catalog, &table);
     others.iter().try_for_each(|new| names.reserve(new))?;
-    let mut indexes = Vec::<IndexDef>::new();
+    // A foreign key can reference the unique columns of its own table.
+    others.sort_by_key(|new| !matches!(new.rule, NewRule::Unique(_)));
+    let (mut indexes, mut indexed) = (Vec::<IndexDef>::new(), Table::of(def.clone()));
     for new in others {
         let NewRule::Unique(columns) = &new.rule else {
-            let rule = definition::rule(env, &catalog, &table, &new.rule)?;
+            let rule = definition::rule(env, &catalog, &indexed, &new.rule)?;
             let name = names.of_rule(new, &rule);
             let state = ConstraintState::Valid;
             def.constraints.push(Constraint { name, rule, state });
@@ -141,6 +143,10 @@ fn with_constraints(
         let is_repeated = is_key || indexes.iter().any(|other| other.is_equivalent(&index));
         if new.name.is_some() || !is_repeated {
             index.name = names.of_unique(new, columns);
+            indexed.indexes.push(Arc::new(IndexDef {
+                state: IndexState::Ready,
+                ..index.clone()
+            }));
             indexes.push(index);
         }
     }

@@ -72,7 +72,10 @@ fn copy_columns(
 ) -> Result<(), Error> {
     let source = tables::target_table(env, source)?;
     for column in source.def.visible_columns() {
-        let default = column.default.as_deref().filter(|_| with_defaults);
+        let default = column
+            .default
+            .as_deref()
+            .filter(|_| with_defaults && column.generation().is_none());
         create.columns.push(NewColumn {
             name: column.name.clone(),
             data_type: column.data_type,
@@ -80,6 +83,7 @@ fn copy_columns(
             declared: column.declared.clone(),
             nullable: column.nullable,
             default: default.map(kalam_sql::parse_expr).transpose()?,
+            generation: None,
             is_snowflake_identity: false,
             identity: None,
             constraints: Vec::new(),
@@ -137,6 +141,7 @@ async fn derive_columns(
             }),
             nullable: true,
             default: None,
+            generation: None,
             is_snowflake_identity: false,
             identity: None,
             constraints: Vec::new(),

@@ -50,7 +50,7 @@ async fn create(
 ) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
     let Some((_, _, features)) = EXTENSIONS.into_iter().find(|known| known.0 == name) else {
-        let hint = "the supported extensions are vector, pgcrypto and uuid-ossp";
+        let hint = "the supported extensions are vector, citext, unaccent, pgcrypto and uuid-ossp";
         return Err(kalam_sql::Error::unsupported_with_hint(
             format!("the extension `{name}`"),
             hint,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::Severity;
+use kalam_model::Analyzer;
 use kalam_model::constraint;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
@@ -152,6 +153,9 @@ fn mapped(
         dml_plan::column(column, table)?;
     }
     let mapped = mapped?;
+    if mapped.method.analyzer().is_some_and(Analyzer::is_lexemes) {
+        env.state.engine.require_level(18, "a GIN index")?;
+    }
     if mapped.declared.is_some() {
         env.state
             .engine
@@ -170,6 +174,7 @@ fn mapping_notice(table: &Table, index: &IndexDef) -> Option<String> {
     );
     let effect = match index.method {
         IndexMethod::Placeholder => "is only recorded, and speeds up no query".to_owned(),
+        IndexMethod::FullText(_) if index.declared.as_ref()?.predicate.is_none() => return None,
         IndexMethod::Uniqueness => "enforces uniqueness, but speeds up no query".to_owned(),
         method => format!(
             "is stored as a plain {} index on ({}) for all rows",
@@ -304,7 +309,7 @@ pub(super) fn definition(
     if index.method == IndexMethod::Placeholder {
         index.state = IndexState::Ready;
     }
-    Ok(index)
+    Ok(index.with_case_rules(def))
 }
 
 /// Returns the reason why an index cannot have as many columns as the statement lists.

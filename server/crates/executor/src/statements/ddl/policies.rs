@@ -2,7 +2,6 @@
 //! version of the table, so it is atomic.
 
 pub(super) mod definition;
-mod expansion;
 pub(super) mod negated_subqueries;
 mod notices;
 

@@ -1,8 +1,9 @@
-//! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a new or dropped primary key, and a COPY
+//! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a generated column, a new or dropped primary key, and a COPY
 //! that exceeds one write.
 
 use std::sync::Arc;
 
+use kalam_engine::ForeignKeyLink;
 use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
 use kalam_model::{
     IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, TableReplacement, Timestamp,
@@ -78,17 +79,28 @@ pub(super) async fn run(
         });
     }
     let old = &table.def;
-    let changes_key = new.primary_key != old.primary_key
-        || converted
-            .as_ref()
-            .is_some_and(|(at, _)| old.is_key(old.columns[*at].id));
-    if changes_key
-        && let [link, ..] = env
-            .state
-            .engine
-            .catalog()
+    let breaks = |link: &&Arc<ForeignKeyLink>| {
+        let mut keys = link
+            .child
+            .current()
             .foreign_keys()
-            .referencing(old.number)
+            .filter(|(constraint, _)| constraint.name == link.name);
+        keys.any(|(_, key)| {
+            let referenced = key.referenced(old);
+            referenced != key.referenced(&new)
+                || converted
+                    .as_ref()
+                    .is_some_and(|(at, _)| referenced.contains(&old.columns[*at].id))
+        })
+    };
+    if let Some(link) = env
+        .state
+        .engine
+        .catalog()
+        .foreign_keys()
+        .referencing(old.number)
+        .iter()
+        .find(breaks)
     {
         let (constraint, table) = (link.name.clone(), link.child.current().id.clone());
         return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
@@ -97,7 +109,9 @@ pub(super) async fn run(
         .indexes
         .iter()
         .filter(|index| !index.becomes_key_of(&new));
-    let indexes = indexes.map(|index| IndexDef::clone(index)).collect();
+    let indexes = indexes
+        .map(|index| IndexDef::clone(index).with_case_rules(&new))
+        .collect();
     let target = Table::of(new.clone());
     let rewrite =
         TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
@@ -213,6 +227,18 @@ fn new_row(
             _ => error.into(),
         })?;
     }
+    if old.visible_columns().len() < new.visible_columns().len() {
+        row.0.insert(old.visible_columns().len(), Value::Null);
+    }
+    target
+        .generate(&mut row, &env.eval())
+        .map_err(|error| match old.kind {
+            TableKind::User => Error::definition(
+                &old.id,
+                "a generated column cannot be computed for a user's row",
+            ),
+            _ => error.into(),
+        })?;
     if old.has_hidden_key() != new.has_hidden_key() {
         row.0.resize_with(new.columns.len(), || {
             Value::BigInt(env.ids.snowflake(Timestamp::now()))

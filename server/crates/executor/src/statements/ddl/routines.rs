@@ -11,6 +11,7 @@ use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_routines::conditions::error;
 use kalam_sql::PublicSchema;
 use kalam_sql::parse::routine::RoutineChange;
 use kalam_sql::parse::routine::{CreateRoutine, RoutineList, RoutineStatement, WrittenReturn};
@@ -19,6 +20,7 @@ use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
 use super::definition_change::{self, ChangeBuilder};
 use super::{enum_types, tables, triggers};
 use crate::statements::routines::check_definition;
+use crate::statements::routines::describe;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -26,6 +28,17 @@ pub(crate) async fn run(
 ) -> Result<StatementResult, Error> {
     if !env.caller.may(Action::ChangeTable) {
         return Err(Error::permission_denied("manage routines and triggers"));
+    }
+    if let RoutineStatement::Alter(
+        list,
+        RoutineChange {
+            validates: true, ..
+        },
+    ) = statement
+    {
+        for def in listed(env, &env.catalog(), list, IfExists::Fail)? {
+            Box::pin(describe::validate(env, &def)).await?;
+        }
     }
     let change = definition_change::run(env, |builder| match statement {
         RoutineStatement::Create(new) => create(env, builder, new),
@@ -306,6 +319,35 @@ fn remove(
                 .get_or_insert_default()
                 .retain(|other| other != policy);
             notify("policy", &policy.name);
+        }
+    }
+    for table in catalog.tables() {
+        let is_dropped = |name: &TableRef| {
+            table_lookup::table_id(&table.def.id.namespace, name)
+                .is_some_and(|id| ids.contains(&id))
+        };
+        for &position in table.routine_defaults() {
+            let column = &table.def.columns[position];
+            let default = format!(
+                "the default of column '{}' of `{}`",
+                column.name, table.def.id
+            );
+            match (
+                kalam_sql::default_calls(column).iter().any(is_dropped),
+                behavior,
+            ) {
+                (false, _) => {}
+                (true, DropBehavior::Cascade) => {
+                    builder.table(table).columns[position].default = None;
+                    result.notify(Severity::Notice, format!("{default} was dropped too"));
+                }
+                (true, _) => {
+                    return Err(error(
+                        "dependent_objects_still_exist",
+                        format!("{default} calls `{names}`: drop the default, or add CASCADE"),
+                    ));
+                }
+            }
         }
     }
     for id in ids {

@@ -4,7 +4,6 @@
 
 mod connector;
 mod routine;
-pub(super) mod sql_text;
 mod table;
 mod view;
 
@@ -26,12 +25,12 @@ use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ShowCreate, TableRef};
 
-use self::sql_text::{commented_out, escape_strings, identifier, qualified};
 use super::policies::definition::check_stored;
 use super::views::dependents;
 use super::{enum_types, namespaces, require_permission, routines};
 use crate::statements::routines::{check_definition, check_trigger};
 use crate::statements::schedules;
+use kalam_routines::sql_text::{commented_out, escape_strings, identifier, qualified};
 
 /// The rows of the result, and the notes for its message.
 #[derive(Default)]
@@ -198,6 +197,12 @@ impl Script {
         catalog: &Catalog,
         tables: &[&Table],
     ) -> Result<(), Error> {
+        self.add(
+            tables
+                .iter()
+                .flat_map(|table| table::routine_defaults(table))
+                .collect(),
+        );
         // A public table cannot become unreadable once a negated subquery reads it.
         for def in tables.iter().map(|table| &*table.def) {
             let mut policies = tables.iter().flat_map(|table| table.def.each_policy());

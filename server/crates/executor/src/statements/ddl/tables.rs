@@ -149,6 +149,7 @@ fn definition(
     }
     owner_column::set(env, &mut def, &statement.options)?;
     owner_column::check(&def)?;
+    column_definition::check_expressions(env, None, &mut def)?;
     Ok(def)
 }
 
@@ -184,6 +185,14 @@ pub(super) fn primary_key(
                 column.data_type
             );
             return Err(Error::definition(id, reason));
+        }
+        if column.is_citext() || column.generation().is_some() {
+            return Err(Error::definition(
+                id,
+                format!(
+                    "column '{name}' is citext or generated, so it needs UNIQUE instead of PRIMARY KEY"
+                ),
+            ));
         }
         if key.contains(&column.id) {
             return Err(Error::duplicate_column(name));

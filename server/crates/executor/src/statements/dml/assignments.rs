@@ -10,7 +10,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{WriteBudget, WriteSet, constraint_checks};
 use kalam_sql::{Expr, RowValues};
 
-use super::{file_values, serials, update_delete};
+use super::{file_values, late_defaults, update_delete};
 use crate::statements::routines::triggers::{RowTriggers, can_fire};
 
 /// The SET values that a scan computed, in the order of the assignments.
@@ -46,7 +46,10 @@ pub(crate) fn apply_assignments(
         let mut value = match source {
             ValueSource::Default => match &defaults[*index] {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
-                None if column.is_serial() => return Err(serials::default_in_update(column)),
+                None if column.generation().is_some() => continue,
+                None if column.default.is_some() => {
+                    return Err(late_defaults::default_in_update(column));
+                }
                 None => Value::Null,
             },
             ValueSource::Expr(expr) if !all => expr.write(values, &context, column)?,
@@ -71,8 +74,9 @@ pub(crate) fn apply_assignments(
         row[*index] = value;
     }
     env.check_time_after(&context)?;
-    let row = Row(row);
+    let mut row = Row(row);
     if !has_triggers {
+        constraint_checks::generate_columns(env, table, &mut row)?;
         constraint_checks::check_row(table, &row, None)?;
     }
     budget.add(row.encoded_bytes())?;
@@ -120,6 +124,7 @@ pub(super) async fn fire_update(
             column: table.def.columns[*index].name.clone(),
         });
     }
+    constraint_checks::generate_columns(env, table, new)?;
     for ((column, old), value) in table.def.columns.iter().zip(&old.0).zip(&mut new.0) {
         check_value(env, table, column, old, value)?;
     }

@@ -1,4 +1,4 @@
-//! Expands ON DELETE CASCADE and SET NULL into ordinary deletes and updates, so that live queries, topics, indexes and
+//! Expands the CASCADE and SET NULL actions of foreign keys into ordinary deletes and updates, so that live queries, topics, indexes and
 //! cold rows need nothing special. As in PostgreSQL, they bypass permissions and policies, and no result counts them.
 //!
 //! For a row whose owner's purge is pending, ON_PURGE takes precedence over a foreign key on the owner column. The outcome of
@@ -13,6 +13,7 @@ use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
+use kalam_query::write_set::constraint_checks::generate_columns;
 use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet};
 use kalam_store::{Slice, owned_rows, purges};
 
@@ -22,7 +23,7 @@ use crate::statements::routines::triggers::RowTriggers;
 /// The number of index lookups and child rows after which other tasks get the thread.
 const STEP_ROWS: usize = 1_024;
 
-/// Adds the cascades of the rows that the write set deletes from `table` in `scope`.
+/// Adds the cascades of the rows that the write set deletes or updates in `table` and `scope`.
 pub(super) async fn expand(
     env: &StatementEnv<'_>,
     table: &Arc<Table>,
@@ -31,7 +32,9 @@ pub(super) async fn expand(
 ) -> Result<(), Error> {
     let view = env.read_view();
     let id = write_set.slice(table, scope);
-    let mut deleted = vec![(table.def.number, write_set.deleted_keys(id))];
+    let [mut deleted, mut updated] = write_set
+        .replaced_keys(id)
+        .map(|keys| vec![(table.def.number, keys)]);
     let mut cascade = Cascade {
         env,
         view: &view,
@@ -44,6 +47,10 @@ pub(super) async fn expand(
     while let Some((parent, keys)) = deleted.pop() {
         for link in view.catalog.foreign_keys().referencing(parent) {
             let on_purge = cascade.overriding_action(link)?;
+            if !link.on_delete.changes_children() && on_purge.is_none() {
+                continue;
+            }
+            let keys = cascade.parent_keys(link, &keys).await?;
             if !keys.is_empty() && (link.on_delete == OnDelete::Cascade || on_purge.is_some()) {
                 let children = cascade.delete_children(link, &keys, on_purge).await?;
                 deleted.push((link.child_number(), children));
@@ -53,11 +60,32 @@ pub(super) async fn expand(
                 (_, Some(OnPurge::SetNull)) => link.child.current().options.owner_column.as_slice(),
                 _ => continue,
             };
-            detached.push((link, columns, keys.clone()));
+            detached.push((link, columns, keys));
         }
     }
     for (link, columns, keys) in detached {
-        cascade.detach_children(link, columns, &keys).await?;
+        let nulls = Vec::from_iter(
+            columns
+                .iter()
+                .filter_map(|id| Some((link.child.current().position_of(*id)?, Value::Null))),
+        );
+        let children = cascade.children(link, &keys).await?;
+        updated.push((
+            link.child_number(),
+            cascade
+                .update_children(link, children, &nulls, |_| true)
+                .await?,
+        ));
+    }
+    while let Some((parent, keys)) = updated.pop() {
+        for link in view.catalog.foreign_keys().referencing(parent) {
+            if link.on_update.changes_children() && !keys.is_empty() {
+                updated.push((
+                    link.child_number(),
+                    cascade.follow_updates(link, &keys).await?,
+                ));
+            }
+        }
     }
     Ok(())
 }
@@ -155,15 +183,90 @@ impl Cascade<'_, '_> {
         Ok(deleted)
     }
 
-    /// Sets `columns` to NULL in the children of `parents`.
-    async fn detach_children(
+    /// Returns the keys by which `link` references the rows with these primary keys in the read view.
+    async fn parent_keys(
         &mut self,
         link: &ForeignKeyLink,
-        columns: &[ColumnId],
-        parents: &[RowKey],
-    ) -> Result<(), Error> {
+        keys: &[RowKey],
+    ) -> Result<Vec<RowKey>, Error> {
+        if !link.to_parent.is_by_index() {
+            return Ok(keys.to_vec());
+        }
+        let mut parents = Vec::new();
+        for index in 0..keys.len() {
+            parents.extend(self.old_parent_key(link, &keys[index..]).await?);
+        }
+        Ok(parents)
+    }
+
+    /// Returns the parent key that the row with the first of these primary keys has in the read view.
+    async fn old_parent_key(
+        &mut self,
+        link: &ForeignKeyLink,
+        keys: &[RowKey],
+    ) -> Result<Option<RowKey>, Error> {
+        let (_, id) = self.open(link.parent_number())?;
+        self.pause(1).await?;
+        let old = self
+            .env
+            .read_with_deadline(self.write_set.stored_row(id, keys))
+            .await?;
+        Ok(old.and_then(|old| link.to_parent.key_of_parent(&old)))
+    }
+
+    /// Runs ON UPDATE for the updated rows with these primary keys, and returns the keys of the changed children.
+    async fn follow_updates(
+        &mut self,
+        link: &ForeignKeyLink,
+        keys: &[RowKey],
+    ) -> Result<Vec<RowKey>, Error> {
+        let ((_, id), mut changed) = (self.open(link.parent_number())?, Vec::new());
+        for (index, key) in keys.iter().enumerate() {
+            let old = self.old_parent_key(link, &keys[index..]).await?;
+            let rows = old.zip(self.write_set.pending_row(id, key));
+            let Some((old, new)) =
+                rows.filter(|(old, new)| link.to_parent.key_of_parent(new).as_ref() != Some(old))
+            else {
+                continue;
+            };
+            let mut values = Vec::new();
+            for (position, value) in link.to_parent.values_of_parent(new) {
+                let value = if link.on_update == OnDelete::Cascade {
+                    value
+                } else {
+                    Value::Null
+                };
+                values.push((
+                    position,
+                    kalam_sql::coerce(value, &link.child.current().columns[position])?,
+                ));
+            }
+            let children = self.children(link, std::slice::from_ref(&old)).await?;
+            // The statement may have given a child another parent.
+            let is_child = |row: &Row| link.to_parent.key_of(row).as_ref() == Some(&old);
+            changed.extend(
+                self.update_children(link, children, &values, is_child)
+                    .await?,
+            );
+        }
+        Ok(changed)
+    }
+
+    /// Assigns `values`, each with its position, to the children that `is_selected` accepts. Returns their keys.
+    async fn update_children(
+        &mut self,
+        link: &ForeignKeyLink,
+        children: Vec<(RowKey, SeqId)>,
+        values: &[(usize, Value)],
+        is_selected: impl Fn(&Row) -> bool,
+    ) -> Result<Vec<RowKey>, Error> {
         let (env, (table, id)) = (self.env, self.open(link.child_number())?);
-        let keys = in_commit_order(self.children(link, parents).await?);
+        let (keys, mut changed) = (in_commit_order(children), Vec::new());
+        let columns = Vec::from_iter(
+            values
+                .iter()
+                .map(|(position, _)| table.def.columns[*position].id),
+        );
         let mut triggers = RowTriggers::open(
             env,
             &table,
@@ -172,14 +275,27 @@ impl Cascade<'_, '_> {
             self.write_set,
         )?;
         for (index, key) in keys.iter().enumerate() {
-            let Some(found) = self.find(id, &keys[index..]).await? else {
+            let Some(found) = self
+                .find(id, &keys[index..])
+                .await?
+                .filter(|found| is_selected(&found.row))
+            else {
                 continue;
             };
             let mut row = found.row.clone();
-            for position in columns.iter().filter_map(|id| table.def.position_of(*id)) {
-                row.0[position] = Value::Null;
+            for (position, value) in values {
+                row.0[*position] = value.clone();
             }
             let checked = match &mut triggers {
+                _ if let Some(at) = table
+                    .def
+                    .key_indexes()
+                    .find(|at| row.0[*at] != found.row.0[*at]) =>
+                {
+                    Err(Error::KeyColumn {
+                        column: table.def.columns[at].name.clone(),
+                    })
+                }
                 Some(triggers) => fire_update(
                     env,
                     &table,
@@ -189,7 +305,7 @@ impl Cascade<'_, '_> {
                 )
                 .await
                 .and_then(check_not_skipped),
-                None => check_detached(&table, &row, columns),
+                None => complete_child(env, &table, &mut row, &columns),
             };
             match checked {
                 Err(Error::Routine { .. }) | Ok(()) => checked?,
@@ -199,8 +315,9 @@ impl Cascade<'_, '_> {
                 Err(error) => return Err(error),
             }
             self.write_set.put(id, key.clone(), found.seq, Some(row))?;
+            changed.push(key.clone());
         }
-        Ok(())
+        Ok(changed)
     }
 
     /// Returns the row with the first of these keys. The others are looked up next.
@@ -270,17 +387,22 @@ fn check_not_skipped(is_written: bool) -> Result<(), Error> {
     is_written.then_some(()).ok_or_else(error)
 }
 
-fn check_detached(table: &Table, row: &Row, columns: &[ColumnId]) -> Result<(), Error> {
-    let mut detached = table
-        .def
-        .columns
-        .iter()
-        .filter(|column| columns.contains(&column.id));
-    match detached.find(|column| !table.def.accepts_null(column)) {
-        Some(column) => Err(Error::NullColumn {
+/// Generates the columns of a child whose `assigned` columns have changed, and checks the row.
+fn complete_child(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    row: &mut Row,
+    assigned: &[ColumnId],
+) -> Result<(), Error> {
+    let mut values = table.def.columns.iter().zip(&row.0);
+    if let Some((column, _)) = values.find(|(column, value)| {
+        assigned.contains(&column.id) && value.is_null() && !table.def.accepts_null(column)
+    }) {
+        return Err(Error::NullColumn {
             column: column.name.clone(),
             row: None,
-        }),
-        None => check_row(table, row, None),
+        });
     }
+    generate_columns(env, table, row)?;
+    check_row(table, row, None)
 }

@@ -67,9 +67,8 @@ pub(super) async fn evaluate(
         _ => evaluate_write(&main, write_set).await?,
     };
     write_set.check_inserted_keys()?;
-    tables.retain(|written| written.is_delete);
-    for deleted in &tables {
-        cascade::expand(env, &deleted.table, &deleted.scope, write_set).await?;
+    for written in &tables {
+        cascade::expand(env, &written.table, &written.scope, write_set).await?;
     }
     Ok(result)
 }
@@ -89,9 +88,10 @@ fn written_table(part: &Step<'_>) -> Result<Option<WrittenTable>, Error> {
 /// Fails if two parts, or their cascades, could change the same row. Each part finds its rows in the snapshot, so one
 /// of them would undo the other's change. A cascade may delete a row that another part deletes too.
 fn check_disjoint(catalog: &Catalog, tables: &[WrittenTable]) -> Result<(), Error> {
-    let deleted = tables.iter().filter(|written| written.is_delete);
-    let deleted = deleted.map(|written| written.table.def.number);
-    let cascaded = cascaded_tables(catalog, deleted.collect());
+    let parents = tables
+        .iter()
+        .map(|written| (written.table.def.number, written.is_delete));
+    let cascaded = cascaded_tables(catalog, parents.collect());
     let mut seen = BTreeSet::new();
     for written in tables {
         let def = &written.table.def;
@@ -105,17 +105,23 @@ fn check_disjoint(catalog: &Catalog, tables: &[WrittenTable]) -> Result<(), Erro
     Ok(())
 }
 
-/// Returns the tables that deletes from `parents` can change through foreign keys.
-fn cascaded_tables(catalog: &Catalog, mut parents: Vec<TableNumber>) -> BTreeSet<TableNumber> {
+/// Returns the tables that writes to `parents` can change through foreign keys. Each parent has whether its rows can be deleted.
+fn cascaded_tables(
+    catalog: &Catalog,
+    mut parents: Vec<(TableNumber, bool)>,
+) -> BTreeSet<TableNumber> {
     let mut children = BTreeSet::new();
-    while let Some(parent) = parents.pop() {
+    while let Some((parent, is_delete)) = parents.pop() {
         for link in catalog.foreign_keys().referencing(parent) {
-            if link.on_delete.changes_children() && children.insert(link.child_number()) {
-                parents.push(link.child_number());
+            let child = (link.child_number(), is_delete);
+            if (link.on_update.changes_children() || is_delete && link.changes_children())
+                && children.insert(child)
+            {
+                parents.push(child);
             }
         }
     }
-    children
+    children.into_iter().map(|(table, _)| table).collect()
 }
 
 /// Converts the RETURNING rows of a write to a table that the planner can read.

@@ -8,12 +8,14 @@ use kalam_link_core::{DataType, DecimalError, Value};
 use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row, TriggerEvent};
 use kalam_planner::Error;
 use kalam_planner::output::arrow_conversion::coerce_computed;
+use kalam_query::prepared::dml_plan::check_not_generated;
 use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use kalam_query::prepared::on_conflict::ConflictDetector;
 use kalam_query::read::source_rows::{SourceRows, single_row};
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
+use kalam_query::write_set::constraint_checks::generate_columns;
 use kalam_query::write_set::policy_checks::{
     NewRow, RequiredPolicies, UpdatePolicies, check_updatable,
 };
@@ -23,10 +25,10 @@ use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
-use super::generated_query::{numbered, select_from};
 use super::owner_column::OwnerColumn;
-use super::{PendingResult, file_values, serials};
+use super::{PendingResult, file_values, late_defaults};
 use crate::statements::routines::triggers::RowTriggers;
+use kalam_routines::generated_query::{numbered, select_from};
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;
@@ -81,14 +83,26 @@ pub(crate) async fn evaluate(
             rows
         }
     };
-    if table.def.has_serial_column() {
-        Box::pin(serials::fill(env, &table.def, plan, width, &mut rows)).await?;
+    if plan.rows.is_empty() || env.meta.input_rows.is_some() {
+        plan.targets[..width]
+            .iter()
+            .try_for_each(|at| check_not_generated(&table.def.columns[*at]))?;
+    }
+    if table.def.has_serial_column() || !table.routine_defaults().is_empty() {
+        Box::pin(late_defaults::fill(env, table, plan, width, &mut rows)).await?;
     }
     if let Some(triggers) = &mut triggers.insert {
         rows = Box::pin(fire_before(env, triggers, write_set, rows)).await?;
     }
     if table.def.has_file_column() {
         Box::pin(file_values::resolve_rows(env, &table.def, &mut rows)).await?;
+    }
+    if !table.generated()?.is_empty() {
+        let mut budget = write_set.budget();
+        for row in &mut rows {
+            generate_columns(env, table, row)?;
+            budget.add(row.encoded_bytes())?;
+        }
     }
     let check_owner = || {
         OwnerColumn::of(env, &table.def).map_or(Ok(()), |owner| owner.check_inserted(env, &rows))

@@ -16,8 +16,8 @@ use kalam_query::write_set::policy_checks::RequiredPolicies;
 use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
 
-use super::generated_query::{column, numbered, select_of};
 use super::joined_returning::JoinedReturning;
+use kalam_routines::generated_query::{column, numbered, select_of};
 
 /// The factor by which the query's LIMIT grows when too many of its rows were excluded or repeated.
 const LIMIT_GROWTH: u64 = 8;

@@ -43,6 +43,9 @@ pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Resu
         }
         program => program?,
     };
+    if program.uses.dynamic_sql.is_some() {
+        env.state.engine.require_level(18, "EXECUTE in a routine")?;
+    }
     check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))?;
     Ok(def.has_extended_signature() || program.uses.is_extended)
 }

@@ -1,19 +1,22 @@
-//! Finds the parameter types and the result columns of a call without running it.
+//! Finds the parameter types and the result columns of a call without running it, and the names that a body lacks.
 
+use kalam_model::routine::RoutineDef;
 use kalam_model::routine::ValueType;
 use kalam_model::{DataType, DeclaredType, Field};
 use kalam_planner::Error;
 use kalam_planner::context::statement_context::CteResult;
-use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_routines::conditions::{Failure, sqlstate_of};
 use kalam_routines::fragment::{CallSite, Fragment, FragmentKind, RoutineCall};
 use kalam_routines::frame::Frame;
+use kalam_routines::program::Instruction;
 use kalam_routines::program::Program;
 use kalam_routines::values::Rows;
 use kalam_sql::ParameterType;
 use kalam_sql::parse::call::Call;
 use kalam_sql::statement::Statement;
 
+use super::calls::body_env;
 use super::calls::{find, match_arguments, result_columns};
 use super::host::{Host, Writes};
 use super::interpreter::Interpreter;
@@ -73,6 +76,52 @@ pub(crate) async fn columns(env: &StatementEnv<'_>, call: &Call) -> Result<Vec<F
     .await
 }
 
+/// Fails if a statement of a routine's body names a table, a column or a function that does not exist. A statement that reads a
+/// record is skipped, because the fields of a record are known only when the body runs.
+pub(crate) async fn validate(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
+    let (routine, caller) = (
+        env.state.routines.routine(&env.catalog(), &def.id)?,
+        env.caller.in_routine(def.security),
+    );
+    let (program, catalog) = (&routine.program, env.catalog());
+    let env = &body_env(env, &caller, program, 0)?;
+    program
+        .uses
+        .calls
+        .iter()
+        .try_for_each(|id| env.state.routines.routine(&catalog, id).map(drop))?;
+    for (line, instruction) in &program.instructions {
+        let (Instruction::Run(fragment, _)
+        | Instruction::Assign(_, Some(fragment))
+        | Instruction::JumpUnless(fragment, _)
+        | Instruction::Return(Some(fragment))) = instruction
+        else {
+            continue;
+        };
+        let Ok((statement, cte_results)) = &without_calls(env, program, fragment) else {
+            continue;
+        };
+        let env = &StatementEnv {
+            cte_results,
+            ..env.clone()
+        };
+        let binding = async {
+            describe::parameters(env, statement, &mut ParameterTypes(Vec::new())).await?;
+            describe::columns(env, statement).await
+        };
+        if let Err(error) = binding.await {
+            let failure = Failure::at(error, program.name.as_deref().unwrap_or_default(), *line);
+            if ["undefined_table", "undefined_column", "undefined_function"]
+                .iter()
+                .any(|name| sqlstate_of(name).is_ok_and(|code| failure.matches(code)))
+            {
+                return Err(failure.into());
+            }
+        }
+    }
+    Ok(())
+}
+
 fn parameter_type(declared: &ValueType) -> ParameterType {
     match declared {
         ValueType::Fixed(data_type) => (*data_type).into(),
@@ -99,9 +148,9 @@ fn without_calls(
 ) -> Result<(Statement, Vec<CteResult>), Error> {
     let inputs = Interpreter::new(env, Frame::new(program), &mut Host::new(Writes::Forbidden))
         .inputs(fragment)?;
-    let query = Prepared::of(&fragment.to_sql(&inputs, |_| "NULL".to_owned()))?
-        .parsed
-        .statement;
+    let sql = fragment.to_sql(&inputs, |_| "NULL".to_owned());
+    let parsed = kalam_sql::parse_with(&sql, &[], program.public)?.pop();
+    let query = parsed.ok_or(kalam_sql::Error::Empty)?.statement;
     if let Statement::Call(_) = query {
         return Err(Error::unsupported(
             "a stored function in this part of a query",

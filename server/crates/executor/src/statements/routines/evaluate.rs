@@ -178,6 +178,28 @@ impl Interpreter<'_, '_> {
                 Source::Claim(claim) => {
                     inputs.push(number, claim_value(self.env, *claim)?, Some(DataType::Text))
                 }
+                Source::Setting {
+                    name,
+                    is_missing_ok,
+                } => {
+                    let value = self
+                        .env
+                        .caller
+                        .settings
+                        .as_ref()
+                        .and_then(|settings| settings.get(name));
+                    if value.is_none() && !is_missing_ok {
+                        return Err(error(
+                            "undefined_object",
+                            format!("unrecognized configuration parameter \"{name}\""),
+                        ));
+                    }
+                    inputs.push(
+                        number,
+                        value.cloned().map_or(Value::Null, Value::Text),
+                        Some(DataType::Text),
+                    );
+                }
                 Source::Call(call) => {
                     inputs.push_pending(number, self.value_type_of(call)?);
                     let shape = &super::calls::find(self.env, call)?.program.result;

@@ -142,7 +142,7 @@ impl<'a, 't> Interpreter<'a, 't> {
                 drop(Box::pin(self.run_text(sql, &[], Wanted::Count)).await?)
             }
             Instruction::Execute(text, parameters, destination) => {
-                Box::pin(self.execute_string(text, parameters, destination)).await?
+                self.execute_string(text, parameters, destination).await?
             }
             Instruction::Jump(target) => self.next = *target,
             Instruction::JumpUnless(condition, target) => {
@@ -252,14 +252,7 @@ impl<'a, 't> Interpreter<'a, 't> {
         statement: &Fragment,
         destination: &Destination,
     ) -> Result<(), Error> {
-        let shape = &self.frame.program.result;
-        let wanted = match destination {
-            Destination::Discard => Wanted::Count,
-            Destination::Into { .. } => Wanted::First(2),
-            Destination::Result if !shape.is_set => Wanted::First(1),
-            Destination::Cursor | Destination::Result => Wanted::First(usize::MAX),
-        };
-        let rows = self.rows(statement, wanted).await?;
+        let rows = self.rows(statement, self.wanted(destination)).await?;
         match (destination, statement.only_call()) {
             (Destination::Discard, Some(call)) if statement.is_call_statement() => {
                 self.assign_outputs(call, rows.rows)
@@ -268,52 +261,16 @@ impl<'a, 't> Interpreter<'a, 't> {
         }
     }
 
-    async fn execute_string(
-        &mut self,
-        text: &Fragment,
-        parameters: &[Fragment],
-        destination: &Destination,
-    ) -> Result<(), Error> {
-        let sql = self.text(Some(text)).await?.ok_or_else(|| {
-            error(
-                "null_value_not_allowed",
-                "the string of EXECUTE cannot be null",
-            )
-        })?;
-        let (_, code) = kalam_sql::code_pieces(&sql);
-        // The listener applies `kalam.table_type` only to the statements that it can see.
-        if self.env.meta.is_postgres_listener
-            && code
-                .get(..2)
-                .is_some_and(|words| words.join(" ").eq_ignore_ascii_case("CREATE TABLE"))
-        {
-            return Err(kalam_sql::Error::unsupported_with_hint(
-                "CREATE TABLE in EXECUTE",
-                "write CREATE SHARED TABLE or CREATE USER TABLE",
-            )
-            .into());
+    pub const fn wanted(&self, destination: &Destination) -> Wanted {
+        match destination {
+            Destination::Discard => Wanted::Count,
+            Destination::Into { .. } => Wanted::First(2),
+            Destination::Result if !self.frame.program.result.is_set => Wanted::First(1),
+            Destination::Cursor | Destination::Result => Wanted::First(usize::MAX),
         }
-        let mut params = Vec::new();
-        for parameter in parameters {
-            params.push(match self.typed_datum(parameter).await?.0.into_scalar()? {
-                Value::Null => serde_json::Value::Null,
-                Value::Boolean(flag) => flag.into(),
-                Value::SmallInt(number) => number.into(),
-                Value::Int(number) => number.into(),
-                Value::BigInt(number) => number.into(),
-                other => text_of(&other)?.into(),
-            });
-        }
-        let (rows, found) = (
-            self.run_text(&sql, &params, Wanted::First(2)).await?,
-            self.frame.slots[FOUND].clone(),
-        );
-        self.deliver(rows, destination)?;
-        self.frame.slots[FOUND] = found;
-        Ok(())
     }
 
-    fn deliver(&mut self, result: Rows, destination: &Destination) -> Result<(), Error> {
+    pub fn deliver(&mut self, result: Rows, destination: &Destination) -> Result<(), Error> {
         let (
             Rows {
                 columns,
@@ -545,7 +502,7 @@ impl<'a, 't> Interpreter<'a, 't> {
         Ok(())
     }
 
-    async fn text(&mut self, fragment: Option<&Fragment>) -> Result<Option<String>, Error> {
+    pub async fn text(&mut self, fragment: Option<&Fragment>) -> Result<Option<String>, Error> {
         let Some(fragment) = fragment else {
             return Ok(None);
         };

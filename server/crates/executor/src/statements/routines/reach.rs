@@ -55,7 +55,9 @@ impl Reach {
             && let Some(table) = prepared
                 .table_id(&env.namespace, name)
                 .and_then(|id| catalog.table(id))
-            && (!table.def.triggers.is_empty() || events == [Delete])
+            && (!table.def.triggers.is_empty()
+                || catalog.foreign_keys().has_cascades(table.def.number)
+                || events == [Delete])
         {
             let found = events
                 .iter()

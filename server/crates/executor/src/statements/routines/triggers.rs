@@ -56,10 +56,29 @@ impl RowTriggers {
             .state
             .routines
             .triggers(&env.catalog(), &table.def, event)?;
+        // As in PostgreSQL, a generated column counts as assigned if its value can change.
+        let has_before = all
+            .triggers
+            .iter()
+            .any(|one| one.def.timing == TriggerTiming::Before);
+        let (generated, id_at) = (table.generated()?, |at: usize| table.def.columns[at].id);
+        let is_assigned = |id| {
+            is_assigned(id)
+                || generated.iter().any(|(at, expr)| {
+                    id_at(*at) == id
+                        && (has_before
+                            || expr
+                                .root
+                                .positions()
+                                .into_iter()
+                                .map(id_at)
+                                .any(&is_assigned))
+                })
+        };
         let (mut before, mut after, mut uses_tables) = (0, 0, false);
         for (index, trigger) in all.triggers.iter().enumerate() {
             let columns = &trigger.def.columns;
-            if columns.is_empty() || columns.iter().copied().any(&is_assigned) {
+            if columns.is_empty() || columns.iter().copied().any(is_assigned) {
                 uses_tables |= trigger.uses_tables;
                 match trigger.def.timing {
                     TriggerTiming::Before => before |= 1 << index,

@@ -81,6 +81,28 @@ impl Query {
         terms
     }
 
+    /// Returns lists of terms such that a matching document has a term of each list.
+    pub fn required_terms(&self) -> Vec<Vec<kalam_search::Term>> {
+        match self {
+            Self::Empty | Self::Not(_) => Vec::new(),
+            Self::Term(term) => vec![vec![kalam_search::Term {
+                text: term.lexeme.clone(),
+                is_prefix: term.is_prefix,
+            }]],
+            Self::Binary(operator, operands) => {
+                let [mut left, mut right] = operands.each_ref().map(Self::required_terms);
+                match operator {
+                    Operator::Or => Vec::from_iter(
+                        left.pop()
+                            .zip(right.pop())
+                            .map(|(left, right)| [left, right].concat()),
+                    ),
+                    Operator::And | Operator::Phrase(_) => left.into_iter().chain(right).collect(),
+                }
+            }
+        }
+    }
+
     /// Returns whether a document matches. `positions` returns where it has a term.
     pub fn matches(&self, positions: &dyn Fn(&Term) -> Vec<u16>) -> bool {
         match self {

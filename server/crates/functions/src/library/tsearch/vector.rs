@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::lexemes::{Configuration, POSITION_MAX};
 use super::query::Term;
 use crate::error::Error;
+use kalam_search::lexemes::read_quoted;
+use kalam_search::lexemes::{Configuration, POSITION_MAX};
 
 /// The weights from the lowest, which is the default.
 pub(super) const WEIGHTS: [char; 4] = ['D', 'C', 'B', 'A'];
@@ -142,16 +143,4 @@ impl fmt::Display for Vector {
 
 pub(super) fn quoted(lexeme: &str) -> String {
     format!("'{}'", lexeme.replace('\\', r"\\").replace('\'', "''"))
-}
-
-/// Returns the quoted lexeme at the start of `text`, and the rest.
-pub(super) fn read_quoted(text: &str) -> Option<(String, &str)> {
-    let (mut lexeme, mut chars) = (String::new(), text.strip_prefix('\'')?.chars());
-    loop {
-        match chars.next()? {
-            '\'' if !chars.as_str().starts_with('\'') => return Some((lexeme, chars.as_str())),
-            '\'' | '\\' => lexeme.push(chars.next()?),
-            other => lexeme.push(other),
-        }
-    }
 }

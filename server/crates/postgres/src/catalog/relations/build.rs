@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use kalam_model::{ColumnDef, EnumType};
 use kalam_model::{
     ColumnId, ColumnType, ConstraintRule, ConstraintState, DeclaredKey, IndexDef, IndexMethod,
     IndexOrigin, IndexState, OnDelete, TableDef,
@@ -42,6 +43,14 @@ impl<'a> Catalog<'a> {
         }
         for def in schema.namespaces.iter().flat_map(|one| &one.enums) {
             catalog.add_enum(def);
+        }
+        if schema
+            .tables
+            .iter()
+            .flat_map(|table| &table.def.columns)
+            .any(ColumnDef::is_citext)
+        {
+            catalog.add_enum(&EnumType::citext());
         }
         for system in system_relations::ALL.iter() {
             let attributes = system
@@ -309,7 +318,15 @@ impl<'a> Catalog<'a> {
                     Rule::ForeignKey {
                         key,
                         parent,
-                        parent_columns: numbers(&table.def, &table.def.primary_key),
+                        parent_columns: numbers(&table.def, key.referenced(&table.def)),
+                        index: table
+                            .indexes
+                            .iter()
+                            .find(|index| key.relies_on(index))
+                            .map_or_else(
+                                || primary_key_oid(parent),
+                                |index| numbered_oid(index.number.0),
+                            ),
                         set_null_columns,
                     }
                 }

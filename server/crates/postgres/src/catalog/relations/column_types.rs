@@ -1,6 +1,7 @@
 //! The declared types of columns, and the enum types, which only the catalog has.
 
 use kalam_link_core::quote::postgres_identifier;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{ColumnType, DeclaredType, EnumType, TypeSynonym};
 
 use super::rows::{RowWriter, add_row};
@@ -71,8 +72,12 @@ impl<'a> Catalog<'a> {
     }
 
     pub(super) fn add_enum(&mut self, def: &EnumType) {
-        let namespace = self.schema.shown_name(def.id.namespace.as_str());
-        let mut kind = Kind::Enum(def.labels.clone());
+        let namespace = self.schema.shown_name(namespace_of(def));
+        let mut kind = if def.is_citext() {
+            Kind::Simple
+        } else {
+            Kind::Enum(def.labels.clone())
+        };
         for name in [def.id.name.to_string(), format!("_{}", def.id.name)] {
             let oid = self.hashed_oid(&format!("type {namespace}.{name}"));
             let pg_type = Type::new(name, oid as u32, kind, namespace.to_owned());
@@ -93,7 +98,7 @@ impl<'a> Catalog<'a> {
             }
             // An enum in a hidden namespace is shown as text.
             (Some(DeclaredType::Enum(def)), _) => (
-                self.enum_named(def.id.namespace.as_str(), &def.id.name)
+                self.enum_named(namespace_of(def), &def.id.name)
                     .unwrap_or(stored),
                 NO_MODIFIER,
             ),
@@ -103,6 +108,9 @@ impl<'a> Catalog<'a> {
                 (i32::from(*precision) << 16 | i32::from(*scale)) + HEADER_BYTES,
             ),
             (Some(DeclaredType::Synonym(TypeSynonym::Varchar)), _) => (Type::VARCHAR, NO_MODIFIER),
+            (Some(DeclaredType::Synonym(TypeSynonym::Tsvector)), _) => {
+                (Type::TS_VECTOR, NO_MODIFIER)
+            }
             (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), _) => (stored, NO_MODIFIER),
             (Some(DeclaredType::Char | DeclaredType::Synonym(TypeSynonym::Char)), Some(max)) => {
                 (Type::BPCHAR, HEADER_BYTES.saturating_add_unsigned(max))
@@ -122,5 +130,13 @@ impl<'a> Catalog<'a> {
         scalars
             .find(|one| one.name() == name && one.schema() == namespace)
             .cloned()
+    }
+}
+
+fn namespace_of(def: &EnumType) -> &str {
+    if def.is_citext() {
+        DEFAULT_NAMESPACE
+    } else {
+        def.id.namespace.as_str()
     }
 }

@@ -102,6 +102,7 @@ impl Catalog<'_> {
                 parent,
                 parent_columns,
                 set_null_columns,
+                ..
             } => {
                 let mut text = format!(
                     "FOREIGN KEY ({columns}) REFERENCES {}({})",
@@ -143,6 +144,9 @@ impl Catalog<'_> {
                 "nextval('{}'::regclass)",
                 self.shortest_name(sequence)?
             ));
+        }
+        if let Some(sql) = attribute.column?.generation() {
+            return Some(sql.to_owned());
         }
         let sql = attribute.column?.default.as_deref()?;
         Some(match Vec::from_iter(pieces(sql).take(4)).as_slice() {

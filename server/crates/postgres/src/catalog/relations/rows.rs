@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
+use kalam_model::ColumnDef;
 use kalam_model::Deferral;
 use kalam_model::{Action, Condition, ConstraintKind, Identity, OnDelete, PolicyCommand, Role};
 
-use super::build::primary_key_oid;
 use super::system_relations::SystemRelation;
 use super::{
     Attribute, Catalog, OWNER_OID, Oid, RelationKind, Rule, extensions, role_oid, routines,
@@ -201,6 +201,7 @@ fn attributes(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<(
             attnotnull: attribute.column.is_some_and(|column| !column.nullable),
             atthasdef: attribute.identity.is_none() && attribute.column.is_some_and(|column| column.default.is_some()),
             attidentity: attribute.identity.map_or("", |kind| if kind == Identity::Always { "a" } else { "d" }),
+            attgenerated: attribute.column.and_then(ColumnDef::generation).map_or("", |_| "s"),
             attndims: i64::from(attribute.column.is_some_and(|column| column.element().is_some())),
         };
     }
@@ -302,7 +303,7 @@ fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<
             Rule::PrimaryKey { index } => ("p", index, None),
             Rule::Unique { index } => ("u", index, None),
             Rule::Check(sql) => ("c", 0, Some(format!("({sql})"))),
-            Rule::ForeignKey { parent, .. } => ("f", primary_key_oid(parent), None),
+            Rule::ForeignKey { index, .. } => ("f", index, None),
         };
         let (parent, parent_columns, set_null_columns, [on_update, on_delete, match_type]) =
             match &constraint.rule {
@@ -311,6 +312,7 @@ fn constraints(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) -> Result<
                     parent,
                     parent_columns,
                     set_null_columns,
+                    ..
                 } => {
                     let code = |action: &OnDelete| match action {
                         OnDelete::NoAction => "a",

@@ -91,7 +91,8 @@ FROM pg_views;
 
 CREATE VIEW information_schema.columns AS
 SELECT current_database() AS table_catalog, n.nspname AS table_schema, relname AS table_name, attname AS column_name,
-  attnum AS ordinal_position, adbin AS column_default, CASE WHEN attnotnull THEN 'NO' ELSE 'YES' END AS is_nullable,
+  attnum AS ordinal_position, CASE attgenerated WHEN '' THEN adbin END AS column_default,
+  CASE WHEN attnotnull THEN 'NO' ELSE 'YES' END AS is_nullable,
   CASE WHEN typelem <> 0 THEN 'ARRAY' WHEN typname = 'vector' OR typtype = 'e' THEN 'USER-DEFINED'
     ELSE format_type(t.oid, NULL) END AS data_type,
   CASE WHEN typname IN ('varchar', 'bpchar') THEN nullif(atttypmod, -1) - 4 END AS character_maximum_length,
@@ -105,7 +106,8 @@ SELECT current_database() AS table_catalog, n.nspname AS table_schema, relname A
     AS numeric_scale,
   CASE WHEN typname = 'date' THEN 0 WHEN typcategory = 'D' THEN coalesce(nullif(atttypmod, -1), 6) END AS datetime_precision,
   current_database() AS udt_catalog, tn.nspname AS udt_schema, typname AS udt_name, attnum::text AS dtd_identifier,
-  'NO' AS is_self_referencing, 'NO' AS identity_cycle, 'NEVER' AS is_generated,
+  'NO' AS is_self_referencing, 'NO' AS identity_cycle, CASE attgenerated WHEN '' THEN 'NEVER' ELSE 'ALWAYS' END AS is_generated,
+  CASE WHEN attgenerated <> '' THEN adbin END AS generation_expression,
   CASE attidentity WHEN '' THEN 'NO' ELSE 'YES' END AS is_identity,
   CASE attidentity WHEN 'a' THEN 'ALWAYS' WHEN 'd' THEN 'BY DEFAULT' END AS identity_generation,
   seqstart::text AS identity_start, seqincrement::text AS identity_increment, seqmax::text AS identity_maximum,

@@ -73,6 +73,7 @@ fn table(number: u32) -> Table {
         on_delete: OnDelete::Cascade,
         on_update: None,
         deferral: None,
+        unique_columns: Vec::new(),
     };
     let def = TableDef {
         number: TableNumber(number),

@@ -129,7 +129,14 @@ impl Connection {
             }
             _ => statement.sql_for(&params),
         };
-        self.request(sql, params)
+        let is_table = matches!(
+            statement.command.keywords.as_str(),
+            "CREATE TABLE" | "ALTER TABLE"
+        );
+        match is_table.then(|| self.settings.numeric_scale()).flatten() {
+            Some(scale) => self.request(rewrite::with_numeric_scale(&sql, scale), params),
+            None => self.request(sql, params),
+        }
     }
 
     /// Returns the user of SET ROLE, unless that is the authenticated account.
@@ -267,6 +274,7 @@ impl Connection {
 
     /// Returns the context of the next request. Only the first request after a catch-up can rely on it.
     fn meta(&mut self) -> RequestMeta<'static> {
+        self.caller.settings = self.settings.custom().cloned();
         RequestMeta {
             client_ip: Some(self.address),
             is_postgres_listener: true,

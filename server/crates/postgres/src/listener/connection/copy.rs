@@ -59,6 +59,17 @@ impl Connection {
         copy: &CopyStatement,
         position: Position,
     ) -> Result<u64, Error> {
+        let mut copy = copy.clone();
+        let (executor, select) = (
+            &self.context.runner.executor,
+            self.request(copy.query.clone(), Vec::new()),
+        );
+        let query = copy
+            .whole_table
+            .as_ref()
+            .and_then(|table| executor.without_generated_columns(&self.caller, &select, table));
+        copy.query = query.unwrap_or(select.sql);
+        let copy = &copy;
         match &copy.into {
             Some(table) => self.import(table, copy, position).await,
             None => self.export(copy).await,

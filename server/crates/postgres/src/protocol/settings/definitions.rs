@@ -93,6 +93,11 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     ),
     ("jit", "off", Accepts::Synonyms(&["off"])),
     (
+        "kalam.numeric_scale",
+        "10",
+        Accepts::OneOf(&["10", "17", "18", "20"]),
+    ),
+    (
         "kalam.result_types",
         "postgres",
         Accepts::OneOf(&["postgres", "http"]),

@@ -10,6 +10,7 @@ use crate::parse::check_round_trip;
 use crate::parse::constraint::{NewConstraint, NewRule, column_constraint};
 use crate::parser_dialect::call;
 use crate::query_allowlist::check_constant;
+use crate::query_allowlist::check_expr;
 use crate::statement::{NewColumn, NewIdentity};
 use crate::token_reader::TokenReader;
 use crate::type_names::{array_type, defined_type};
@@ -43,7 +44,12 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
     if clauses.is_generated {
         clauses.generate(&name, data_type)?;
     }
+    once(
+        clauses.generation.is_none() || clauses.default.is_none(),
+        "DEFAULT or GENERATED",
+    )?;
     let ColumnClauses {
+        generation,
         nullable,
         default,
         is_key,
@@ -66,6 +72,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
             declared,
             nullable,
             default,
+            generation,
             is_snowflake_identity,
             identity,
             constraints,
@@ -119,6 +126,7 @@ pub(super) fn data_type(input: &mut TokenReader<'_>) -> Result<ColumnType, Error
 struct ColumnClauses {
     nullable: Option<bool>,
     default: Option<Expr>,
+    generation: Option<Box<Expr>>,
     is_key: bool,
     is_generated: bool,
     is_snowflake_identity: bool,
@@ -152,6 +160,9 @@ impl ColumnClauses {
         } else if input.eat("AUTO_INCREMENT") || input.eat("AUTOINCREMENT") {
             once(!self.is_generated, "DEFAULT")?;
             self.is_generated = true;
+        } else if !input.is("GENERATED ALWAYS AS IDENTITY") && input.eat("GENERATED ALWAYS AS") {
+            once(self.generation.is_none(), "GENERATED")?;
+            self.generation = Some(generation(input)?.into());
         } else if input.eat("GENERATED") {
             let kind = sequence::identity_kind(input)?;
             once(!self.is_generated && self.identity.is_none(), "DEFAULT")?;
@@ -232,6 +243,17 @@ pub(crate) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
         expr = function("gen_random_uuid");
     }
     check_constant(&mut expr)?;
+    check_round_trip(&expr)?;
+    Ok(expr)
+}
+
+/// Parses `(expression) STORED`.
+fn generation(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
+    input.expect_token(&Token::LParen)?;
+    let mut expr = input.expr()?;
+    input.expect_token(&Token::RParen)?;
+    input.expect("STORED")?;
+    check_expr(&mut expr)?;
     check_round_trip(&expr)?;
     Ok(expr)
 }

@@ -63,12 +63,6 @@ pub(super) fn identity_kind(input: &mut TokenReader<'_>) -> Result<Identity, Err
         Identity::ByDefault
     };
     input.expect("AS")?;
-    if *input.token() == Token::LParen {
-        return Err(Error::unsupported_with_hint(
-            "a generated column",
-            "compute the value in a view, or write it to an ordinary column",
-        ));
-    }
     input.expect("IDENTITY").map(|()| kind)
 }
 

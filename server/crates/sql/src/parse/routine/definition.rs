@@ -62,6 +62,8 @@ pub struct RoutineChange {
     pub security: Option<Security>,
     pub is_strict: Option<bool>,
     pub search_path: Option<Option<Namespace>>,
+    /// Whether the statements of the body are checked against the current tables.
+    pub validates: bool,
 }
 
 /// The clauses after RETURNS, which can come in any order.
@@ -126,7 +128,7 @@ pub(super) fn create(
 }
 
 pub(super) fn change(input: &mut TokenReader<'_>) -> Result<RoutineChange, Error> {
-    let mut options = Options::default();
+    let (mut options, validates) = (Options::default(), input.eat("VALIDATE"));
     loop {
         if input.eat("RESET SEARCH_PATH") || input.eat("RESET ALL") {
             options.search_path = Some(Vec::new());
@@ -146,6 +148,7 @@ pub(super) fn change(input: &mut TokenReader<'_>) -> Result<RoutineChange, Error
                 ..
             } = options;
             return Ok(RoutineChange {
+                validates,
                 security,
                 is_strict,
                 search_path: search_path.map(|mut names| names.pop()),

@@ -31,6 +31,7 @@ const CONCURRENT_UPDATES: usize = 32;
 pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
     let default = kalam_sql::compile_default(column)?;
     Ok(column.is_serial()
+        || !kalam_sql::default_calls(column).is_empty()
         || default.is_some_and(|default| default.is_volatile() || default.reads_user()))
 }
 
@@ -167,6 +168,9 @@ async fn scopes(
     };
     if column.is_serial() && !scopes.is_empty() {
         return reject("only new rows get serial numbers");
+    }
+    if !kalam_sql::default_calls(column).is_empty() && !scopes.is_empty() {
+        return reject("only new rows get the result of a stored function");
     }
     let reads_user =
         kalam_sql::compile_default(column)?.is_some_and(|default| default.reads_user());

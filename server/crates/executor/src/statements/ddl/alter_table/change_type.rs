@@ -84,7 +84,7 @@ pub(super) async fn rewrite(
     column.initial = Value::Null;
     set_type(env, column, new_type)?;
     check_indexable(table, old, column)?;
-    follow_column_changes(table, &mut def)?;
+    follow_column_changes(env, table, &mut def)?;
     rewrite::run(
         env,
         table,
@@ -193,10 +193,12 @@ fn check_indexable(table: &Table, old: &ColumnDef, new: &ColumnDef) -> Result<()
         new.data_type,
         DataType::Json | DataType::Embedding(_) | DataType::File
     );
-    if new.data_type == DataType::File || table.def.is_key(old.id) && !is_sortable {
+    if new.data_type == DataType::File
+        || table.def.is_key(old.id) && (!is_sortable || new.is_citext())
+    {
         return Err(Error::definition(
             &new.name,
-            format!("the column cannot get the type {}", new.data_type),
+            format!("the column cannot get the type {}", new.column_type()),
         ));
     }
     let mut indexes = table

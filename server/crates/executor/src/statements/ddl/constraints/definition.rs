@@ -123,8 +123,8 @@ fn foreign_key(
             hint: Some("remove that option, and schedule a DELETE instead".to_owned()),
         });
     }
-    if parent.def.has_hidden_key() {
-        let reason = "it has no primary key, so a foreign key cannot reference it";
+    if parent.def.has_hidden_key() && new.parent_columns.is_empty() {
+        let reason = "it has no primary key, so a foreign key must name its unique columns";
         return Err(Error::definition(&parent.def.id, reason));
     }
     let (written, key) = (column_ids(child, &new.columns)?, &parent.def.primary_key);
@@ -132,31 +132,23 @@ fn foreign_key(
     if referenced.is_empty() {
         referenced.clone_from(key);
     }
-    if referenced.len() != key.len() || !key.iter().all(|id| referenced.contains(id)) {
-        return Err(Error::Unsupported {
-            what: format!(
-                "a foreign key to other columns of `{}` than its primary key",
-                parent.def.id
-            ),
-            hint: Some("reference all columns of the primary key".to_owned()),
-        });
-    }
-    if written.len() != key.len() {
+    let is_key = referenced.len() == key.len() && key.iter().all(|id| referenced.contains(id));
+    if written.len() != referenced.len() {
         let reason = format!(
-            "the foreign key has {} column(s), but the primary key of `{}` has {}",
+            "the foreign key has {} column(s), but references {} of `{}`",
             written.len(),
-            parent.def.id,
-            key.len()
+            referenced.len(),
+            parent.def.id
         );
         return Err(Error::definition(&child.def.id, reason));
     }
     let mut pairs = Vec::from_iter(written.into_iter().zip(referenced));
-    pairs.sort_by_key(|(_, referenced)| key.iter().position(|id| id == referenced));
+    pairs.sort_by_key(|(_, referenced)| key.iter().position(|id| is_key && id == referenced));
     for &pair in &pairs {
         check_column_types(&child.def, &parent.def, pair)?;
     }
     let columns = Vec::from_iter(pairs.iter().map(|pair| pair.0));
-    Ok(ConstraintRule::ForeignKey(ForeignKey {
+    let defined = ForeignKey {
         on_delete: action(child, &columns, &new.on_delete)?,
         on_update: new
             .on_update
@@ -165,7 +157,13 @@ fn foreign_key(
         columns,
         parent: parent.def.number,
         deferral: new.deferral,
-    }))
+        unique_columns: Vec::from_iter(pairs.iter().filter(|_| !is_key).map(|pair| pair.1)),
+    };
+    if !defined.has_unique_parent(parent.indexes.iter().map(AsRef::as_ref)) {
+        let reason = "no primary key, UNIQUE constraint or plain unique index has exactly the referenced columns";
+        return Err(Error::definition(&parent.def.id, reason));
+    }
+    Ok(ConstraintRule::ForeignKey(defined))
 }
 
 fn check_table_types(child: &TableDef, parent: &TableDef) -> Result<(), Error> {
@@ -195,10 +193,13 @@ fn check_column_types(
     (column, referenced): (ColumnId, ColumnId),
 ) -> Result<(), Error> {
     match child.column(column).zip(parent.column(referenced)) {
-        Some((column, key)) if !ForeignKey::are_comparable(column.data_type, key.data_type) => {
+        Some((column, key)) if !ForeignKey::can_reference(column, key) => {
             let reason = format!(
                 "column '{}' of type {} cannot reference column '{}' of type {}",
-                column.name, column.data_type, key.name, key.data_type
+                column.name,
+                column.column_type(),
+                key.name,
+                key.column_type()
             );
             Err(Error::definition(&child.id, reason))
         }

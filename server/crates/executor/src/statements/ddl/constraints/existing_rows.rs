@@ -12,7 +12,7 @@ use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::CheckCondition;
 use kalam_store::foreign_key::ParentLookup;
-use kalam_store::{AllSlicesSearch, Slice, Snapshot, hot_tier};
+use kalam_store::{AllSlicesSearch, Slice, Snapshot};
 
 /// Fails if a row of `table` violates the constraint, or with the engine's `Conflict` if the table has been altered.
 pub(crate) async fn check(
@@ -66,7 +66,8 @@ impl RowTest {
             }
             ConstraintRule::ForeignKey(key) => {
                 let parent = catalog.table_by_number(key.parent).ok_or(Conflict)?;
-                let lookup = ParentLookup::new(key, def, &parent.def).ok_or(Conflict)?;
+                let indexes = Vec::from_iter(parent.indexes.iter().map(AsRef::as_ref));
+                let lookup = ParentLookup::new(key, def, &parent.def, &indexes).ok_or(Conflict)?;
                 Ok(Self::HasParent(key.parent, lookup))
             }
             ConstraintRule::PrimaryKey => Err(Error::internal("a primary key was validated")),
@@ -83,9 +84,7 @@ impl RowTest {
             // A condition that fails counts as a violation, because its error could quote another user's value.
             Self::Check(condition) => Ok(condition.allows(&row.0) == Ok(true)),
             Self::HasParent(parent, lookup) => match scope.zip(lookup.key_of(row)) {
-                Some((scope, key)) => {
-                    Ok(hot_tier::live_seq(snapshot, &Slice::new(*parent, scope), &key)?.is_some())
-                }
+                Some((scope, key)) => lookup.exists(snapshot, &Slice::new(*parent, scope), &key),
                 None => Ok(true),
             },
         }

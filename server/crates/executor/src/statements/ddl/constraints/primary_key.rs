@@ -47,6 +47,8 @@ pub(super) async fn drop_named(
             .catalog()
             .foreign_keys()
             .referencing(table.def.number)
+            .iter()
+            .filter(|link| !link.to_parent.is_by_index())
         {
             remove::matching(engine, link.child_number(), &|one| one.name == link.name).await?;
         }
@@ -146,7 +148,7 @@ pub(super) async fn add(
     // A concurrent statement may have added a key meanwhile.
     if tables::target_table(env, reference)?.def.has_hidden_key() {
         if adds_index {
-            remove::by_name(env, reference, &name).await?;
+            remove::by_name(env, reference, &name, false).await?;
         }
         for column in &nullable {
             alter_table::apply(env, reference, &set_nullable(&column.name, true)).await?;

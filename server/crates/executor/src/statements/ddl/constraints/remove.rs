@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Error::{Conflict, IndexNotFound, NeededByConstraint, NeededByPolicy};
 use kalam_engine::{Catalog, Engine, ForeignKeyLink, Table};
+use kalam_model::IndexDef;
 use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp,
 };
@@ -20,10 +21,14 @@ pub(super) async fn by_name(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     name: &str,
+    cascades: bool,
 ) -> Result<bool, Error> {
     let (engine, table) = (&env.state.engine, tables::target_table(env, reference)?);
     let unique = unique_constraints(&table).find(|one| one.name == name);
     if let Some(index) = unique.cloned() {
+        if cascades {
+            release_index(env, &index).await?;
+        }
         super::replace_foreign_key_index(env, &index).await?;
         return match engine.drop_index(&index).await {
             Err(IndexNotFound(_)) => Ok(false),
@@ -74,11 +79,22 @@ pub(crate) async fn release_column(
         .iter()
         .filter(|index| index.has_column(column))
     {
+        release_index(env, index).await?;
         super::replace_foreign_key_index(env, index).await?;
         match engine.drop_index(index).await {
             Err(IndexNotFound(_)) => {}
             dropped => dropped?,
         }
+    }
+    Ok(())
+}
+
+/// Drops the foreign keys that reference the columns of a unique index.
+async fn release_index(env: &StatementEnv<'_>, index: &IndexDef) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    let relies = |one: &Constraint| matches!(&one.rule, ConstraintRule::ForeignKey(key) if key.parent == index.table && key.relies_on(index));
+    for link in engine.catalog().foreign_keys().referencing(index.table) {
+        matching(engine, link.child_number(), &relies).await?;
     }
     Ok(())
 }

@@ -10,15 +10,15 @@ use kalam_model::{
 use kalam_planner::Error;
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_sql::ast::{self, Ident, ObjectName, ObjectNamePart};
+use kalam_routines::policy_expansion::{Expander, with_qualified_tables};
+use kalam_sql::ast::{self, Ident, ObjectNamePart};
 use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, SubqueryMode, check_clauses};
 use kalam_sql::walk;
 
-use super::expansion::Expander;
 use super::negated_subqueries;
-use crate::statements::ddl::show_create::sql_text::{identifier, qualified};
 use crate::statements::ddl::tables;
 use crate::statements::role_comparisons;
+use kalam_routines::sql_text::identifier;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
@@ -115,24 +115,6 @@ pub(crate) fn check_stored(
     }
 }
 
-/// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
-/// the creating request.
-pub(crate) fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
-    if condition.needs_format_9 {
-        return Ok(condition.sql.clone());
-    }
-    let mut expr = kalam_sql::parse_expr(&condition.sql)?;
-    let mut queries = condition.member_queries();
-    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
-        if let Some(query) = queries.next() {
-            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
-            *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);
-        }
-        ControlFlow::Continue(())
-    });
-    Ok(kalam_sql::canonical(&expr))
-}
-
 fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
     if let Some(mode) = mode {
         policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
@@ -215,7 +197,7 @@ fn expanded(
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    let mut expander = Expander::new(env, catalog, &policy.expansion);
+    let mut expander = Expander::new(env.caller, &env.namespace, catalog, &policy.expansion);
     let scans = if policy.expansion.is_invoker() {
         Scans::Allowed
     } else {

@@ -9,8 +9,8 @@ use kalam_model::{
 use kalam_planner::Error;
 use kalam_planner::system::constraints;
 
-use super::sql_text::{identifier, qualified};
-use crate::statements::ddl::policies::definition::with_qualified_tables;
+use kalam_routines::policy_expansion::with_qualified_tables;
+use kalam_routines::sql_text::{identifier, qualified};
 
 /// The statements of one table, without semicolons.
 pub(super) struct TableStatements {
@@ -61,6 +61,20 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         definition,
         foreign_keys,
     }
+}
+
+/// Returns the statements that set the defaults which call routines, because those may be created after the table.
+pub(super) fn routine_defaults(table: &Table) -> Vec<String> {
+    let set = |position: &usize| {
+        let column = &table.def.columns[*position];
+        Some(format!(
+            "ALTER TABLE {} ALTER COLUMN {} SET DEFAULT {}",
+            qualified(&table.def.id),
+            identifier(&column.name),
+            column.default.as_ref()?
+        ))
+    };
+    table.routine_defaults().iter().filter_map(set).collect()
 }
 
 pub(super) fn enable_row_security(def: &TableDef) -> String {
@@ -127,8 +141,19 @@ fn column(def: &TableDef, column: &ColumnDef) -> String {
             " GENERATED {kind} AS IDENTITY (SEQUENCE NAME {} START WITH {start})",
             identifier(name)
         );
-    } else if let Some(default) = &column.default {
-        sql += &format!(" DEFAULT {default}");
+    } else if let Some(default) = column
+        .default
+        .as_ref()
+        .filter(|_| kalam_sql::default_calls(column).is_empty())
+    {
+        sql += &format!(
+            " {}{default}",
+            if column.generation().is_some() {
+                ""
+            } else {
+                "DEFAULT "
+            }
+        );
     }
     sql
 }

@@ -2,8 +2,9 @@
 
 use super::{Operator, Query, Term};
 use crate::error::Error;
-use crate::library::tsearch::lexemes::{Configuration, POSITION_MAX};
-use crate::library::tsearch::vector::{WEIGHTS, read_quoted};
+use crate::library::tsearch::vector::WEIGHTS;
+use kalam_search::lexemes::read_quoted;
+use kalam_search::lexemes::{Configuration, POSITION_MAX};
 
 /// The limits bound the depth of the tree.
 const TERMS_MAX: usize = 1_000;

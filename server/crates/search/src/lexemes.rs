@@ -9,7 +9,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 use crate::error::Error;
 
 /// Later tokens share this position.
-pub(super) const POSITION_MAX: u16 = 16_383;
+pub const POSITION_MAX: u16 = 16_383;
 /// PostgreSQL ignores a longer token.
 const TOKEN_BYTES_MAX: usize = 2_046;
 /// The Snowball project's English stop words, which PostgreSQL uses.
@@ -40,7 +40,7 @@ static COMPOUND: LazyLock<Regex> = LazyLock::new(|| {
 
 /// A text search configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Configuration {
+pub enum Configuration {
     Simple,
     English,
 }
@@ -52,9 +52,7 @@ impl FromStr for Configuration {
         match name.to_ascii_lowercase().trim_start_matches("pg_catalog.") {
             "simple" => Ok(Self::Simple),
             "english" => Ok(Self::English),
-            _ => Err(Error::argument(
-                "the text search configuration must be 'simple' or 'english': text_match() has other languages",
-            )),
+            _ => Err(Error::UnknownConfiguration),
         }
     }
 }
@@ -123,4 +121,45 @@ fn read_token(text: &str, add: &mut impl FnMut(&str, bool)) -> usize {
 fn word_length(text: &str) -> usize {
     text.find(|c: char| !c.is_alphabetic() && !c.is_ascii_digit())
         .unwrap_or(text.len())
+}
+
+/// Returns the quoted lexeme at the start of `text`, and the rest.
+#[must_use]
+pub fn read_quoted(text: &str) -> Option<(String, &str)> {
+    let (mut lexeme, mut chars) = (String::new(), text.strip_prefix('\'')?.chars());
+    loop {
+        match chars.next()? {
+            '\'' if !chars.as_str().starts_with('\'') => return Some((lexeme, chars.as_str())),
+            '\'' | '\\' => lexeme.push(chars.next()?),
+            other => lexeme.push(other),
+        }
+    }
+}
+
+/// Returns the lexemes of a `tsvector` in its output format.
+pub(crate) fn of_vector(mut text: &str) -> Vec<String> {
+    let mut lexemes = Vec::new();
+    while let Some((lexeme, rest)) = read_quoted(text) {
+        lexemes.push(lexeme);
+        text = rest.split_once(' ').unwrap_or_default().1;
+    }
+    lexemes
+}
+
+/// Returns the start of a lexeme that an index stores.
+pub(crate) fn to_term(mut lexeme: String) -> String {
+    const TERM_BYTES_MAX: usize = 128;
+    lexeme.truncate(
+        lexeme.floor_char_boundary(lexeme.find('\0').unwrap_or(usize::MAX).min(TERM_BYTES_MAX)),
+    );
+    lexeme
+}
+
+#[cfg(test)]
+mod tests {
+    /// Tokens depend on the standard library's character tables. New tables need a new `AnalyzerVersion`.
+    #[test]
+    fn i2_the_unicode_version_of_lexemes_is_frozen() {
+        assert_eq!(char::UNICODE_VERSION, (17, 0, 0));
+    }
 }

@@ -7,8 +7,9 @@ use kalam_sql::ast::{self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments
 use kalam_sql::{canonical, fold, parse_expr};
 
 use super::{Expander, Mode, Rewriter, nested, object_name};
+use crate::compile::InlineBody;
 
-impl Rewriter<'_, '_> {
+impl<'a> Rewriter<'a, '_> {
     /// Returns the expanded body for a call, or `None` for a built-in function.
     pub(super) fn inline(&mut self, call: &mut ast::Function) -> Result<Option<Expr>, Error> {
         let catalog = self.expander.catalog;
@@ -29,10 +30,7 @@ impl Rewriter<'_, '_> {
         }
         let expander = &mut *self.expander;
         expander.used.functions.insert(def.id.clone());
-        let body = kalam_routines::single_expression(def)
-            .ok_or_else(|| not_inlinable(def, "its body is not a single SELECT or RETURN"))?;
-        // The body needs the same checks and rewrites as a condition.
-        let body = parse_expr(&canonical(&body))?;
+        let body = InlineBody::of(def).ok_or_else(|| not_inlinable(def, "its body is neither one SELECT, nor assignments and IF statements that end with RETURN"))?;
         let mut arguments = Vec::new();
         for (value, declared) in given_arguments(def, call)?.into_iter().zip(&def.arguments) {
             let value = match (value, &declared.default) {
@@ -42,7 +40,28 @@ impl Rewriter<'_, '_> {
             };
             arguments.push(expander.converted(value, &declared.value_type)?);
         }
-        let body = expander.rewrite(body, mode, Vec::new(), Some((def, &arguments)))?;
+        // The body needs the same checks and rewrites as a condition.
+        let expand = |expander: &mut Expander<'a>, text: &Expr, arguments: &[Expr]| {
+            expander.rewrite(
+                parse_expr(&canonical(text))?,
+                mode,
+                Vec::new(),
+                Some((def, arguments)),
+            )
+        };
+        for (value, value_type) in &body.values {
+            let value = expand(expander, value, &arguments)?;
+            arguments.push(match value_type {
+                Some(ValueType::Enum(name)) => expander.converted(
+                    value,
+                    &ValueType::Enum(kalam_sql::enum_names::qualify(name, def.body_namespace())),
+                )?,
+                Some(other) => expander.converted(value, other)?,
+                None => nested(value),
+            });
+        }
+        let body = expand(expander, &body.result, &arguments)?;
+        arguments.truncate(def.arguments.len());
         arguments.retain(|value| def.is_strict && expander.may_be_null(value));
         match &def.returns {
             ReturnType::One(ResultRow::Scalar(result)) => {
@@ -115,6 +134,9 @@ impl Expander<'_> {
             (Some(Decimal { .. }), ValueType::Numeric)
             | (Some(SmallInt | Int | BigInt), ValueType::Fixed(SmallInt | Int | BigInt)) => true,
             (Some(source), _) => ValueType::Fixed(source) == *target,
+            (None, ValueType::Fixed(Int | BigInt)) if kalam_policy::is_row_count(bare(&value)) => {
+                true
+            }
             (None, ValueType::Fixed(Boolean)) => !matches!(bare(&value), Expr::Value(_)),
             (None, _) => {
                 matches!(target, ValueType::Fixed(Text | DataType::Uuid)) && is_current_user(&value)

@@ -5,26 +5,26 @@ use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::TableId;
 
 /// Quotes a name if needed. The keywords are PostgreSQL's reserved words, and those that start a clause in DDL.
-pub(crate) fn identifier(name: &str) -> String {
+pub fn identifier(name: &str) -> String {
     quote::if_needed_or(name, |word| {
         quote::POSTGRES_KEYWORDS.get(word) == Some(&"R")
             || matches!(word, "concurrently" | "exclude" | "if" | "like")
     })
 }
 
-pub(crate) fn qualified(id: &TableId) -> String {
+pub fn qualified(id: &TableId) -> String {
     let namespace = identifier(id.namespace.as_str());
     format!("{namespace}.{}", identifier(&id.name))
 }
 
-pub(super) fn commented_out(text: &str) -> String {
+pub fn commented_out(text: &str) -> String {
     let lines = text.split(['\n', '\r']).map(|line| format!("-- {line}"));
     Vec::from_iter(lines).join("\n")
 }
 
 /// Rewrites the strings that contain control characters as `E'…'`, so that they survive a change of line endings. NUL
 /// has no escape sequence, and a routine's dollar-quoted body keeps its lines.
-pub(super) fn escape_strings(sql: &str) -> String {
+pub fn escape_strings(sql: &str) -> String {
     let needs_escape = |c: char| c.is_control() && c != '\0';
     let mut escaped = String::with_capacity(sql.len());
     for (piece, text) in pieces(sql) {

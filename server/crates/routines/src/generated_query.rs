@@ -1,10 +1,10 @@
-//! Builds the syntax trees of the queries that writes send to the planner.
+//! Builds the syntax trees of the queries that the server generates for writes and policies.
 
 use kalam_planner::Error;
 use kalam_sql::ast::{self, Expr, Ident, SelectItem};
 
 /// Builds `WITH with SELECT projection FROM from`.
-pub(crate) fn select_from(
+pub fn select_from(
     with: Option<&ast::With>,
     projection: Vec<SelectItem>,
     from: Vec<ast::TableWithJoins>,
@@ -17,7 +17,7 @@ pub(crate) fn select_from(
     Ok(query)
 }
 
-pub(crate) fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Error> {
+pub fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Error> {
     match query.body.as_mut() {
         ast::SetExpr::Select(select) => Ok(select),
         _ => Err(Error::internal("SELECT was parsed as something else")),
@@ -26,7 +26,7 @@ pub(crate) fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Erro
 
 /// Gives each expression a unique alias, because the planner rejects duplicate names. The aliases cannot collide with
 /// user columns, which never begin with an underscore.
-pub(crate) fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item = SelectItem> {
+pub fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item = SelectItem> {
     exprs
         .enumerate()
         .map(|(index, expr)| SelectItem::ExprWithAlias {
@@ -35,10 +35,10 @@ pub(crate) fn numbered(exprs: impl Iterator<Item = Expr>) -> impl Iterator<Item 
         })
 }
 
-pub(crate) fn column(table: &str, name: &str) -> Expr {
+pub fn column(table: &str, name: &str) -> Expr {
     Expr::CompoundIdentifier(vec![quoted(table), quoted(name)])
 }
 
-pub(crate) fn quoted(name: &str) -> Ident {
+pub fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
 }

@@ -12,10 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
+use kalam_model::policy::Condition;
 use kalam_model::{AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId};
+use kalam_model::{Caller, Namespace};
 use kalam_planner::Error;
+use kalam_planner::names::table_lookup;
 use kalam_policy::{ConditionUse, not_allowed};
-use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     self, BinaryOperator, Expr, FunctionArg, Ident, ObjectName, Query, SelectItem, SetExpr,
     VisitorMut,
@@ -26,9 +28,7 @@ use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
 use kalam_sql::{PublicSchema, balanced, fold, walk};
 
-use super::definition::with_qualified_tables;
-use crate::statements::ddl::show_create::sql_text::identifier;
-use crate::statements::ddl::tables::target_table;
+use crate::sql_text::{identifier, qualified};
 
 /// The maximum nesting of functions and of other tables' policies.
 const DEPTH_MAX: usize = 16;
@@ -38,8 +38,9 @@ const ADDED_BYTES_MAX: usize = 256 << 10;
 
 /// The state of expanding the conditions of one policy.
 #[derive(Clone)]
-pub(super) struct Expander<'a> {
-    env: &'a StatementEnv<'a>,
+pub struct Expander<'a> {
+    caller: &'a Caller,
+    namespace: &'a Namespace,
     catalog: &'a Catalog,
     pub used: PolicyExpansion,
     /// The table of each alias in the result.
@@ -89,9 +90,15 @@ struct Rewriter<'a, 'e> {
 }
 
 impl<'a> Expander<'a> {
-    pub fn new(env: &'a StatementEnv<'a>, catalog: &'a Catalog, mode: &PolicyExpansion) -> Self {
+    pub fn new(
+        caller: &'a Caller,
+        namespace: &'a Namespace,
+        catalog: &'a Catalog,
+        mode: &PolicyExpansion,
+    ) -> Self {
         Self {
-            env,
+            caller,
+            namespace,
             catalog,
             used: PolicyExpansion {
                 security_invoker: mode.security_invoker,
@@ -290,7 +297,7 @@ impl<'a> Rewriter<'a, '_> {
             }
             (Some(name), _) => name,
             (None, Some((def, _))) => def.body_namespace().as_str(),
-            (None, None) => self.expander.env.namespace.as_str(),
+            (None, None) => self.expander.namespace.as_str(),
         }
         .to_owned()
     }
@@ -337,7 +344,22 @@ impl<'a> Rewriter<'a, '_> {
     ) -> Result<VisibleTable<'a>, Error> {
         let mut reference = reference.clone();
         reference.namespace = Some(self.namespace(reference.namespace.as_ref()));
-        let number = target_table(self.expander.env, &reference)?.def.number;
+        let Expander {
+            caller,
+            namespace,
+            catalog,
+            ..
+        } = *self.expander;
+        if let Some(view) =
+            table_lookup::table_id(namespace, &reference).and_then(|id| catalog.view(&id))
+        {
+            return Err(Error::IsView {
+                name: view.id.to_string(),
+            });
+        }
+        let number = table_lookup::visible_table(catalog, caller, namespace, &reference)?
+            .def
+            .number;
         let table = self.expander.catalog.table_by_number(number);
         Ok(VisibleTable {
             def: &table.ok_or(Error::Conflict)?.def,
@@ -369,7 +391,7 @@ impl<'a> Rewriter<'a, '_> {
             }
             Expr::Function(function) => Ok(self
                 .inline(function)?
-                .or_else(|| simplify::auth_role(function).filter(|_| self.mode != Mode::Qualify))),
+                .or_else(|| simplify::claim_call(function).filter(|_| self.mode != Mode::Qualify))),
             _ if self.mode == Mode::Qualify => Ok(None),
             Expr::Value(ast::ValueWithSpan {
                 value: ast::Value::Placeholder(name),
@@ -476,7 +498,7 @@ fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
 }
 
-fn object_name(id: &TableId) -> ObjectName {
+pub fn object_name(id: &TableId) -> ObjectName {
     let part = |name: &str| {
         if identifier(name) == name {
             Ident::new(name)
@@ -485,4 +507,22 @@ fn object_name(id: &TableId) -> ObjectName {
         }
     };
     ObjectName::from(vec![part(id.namespace.as_str()), part(&id.name)])
+}
+
+/// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
+/// the creating request.
+pub fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
+    if condition.needs_format_9 {
+        return Ok(condition.sql.clone());
+    }
+    let mut expr = kalam_sql::parse_expr(&condition.sql)?;
+    let mut queries = condition.member_queries();
+    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
+        if let Some(query) = queries.next() {
+            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
+            *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(kalam_sql::canonical(&expr))
 }

@@ -2,10 +2,13 @@
 
 use kalam_model::{DataType, DeclaredType};
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
+use kalam_sql::expr_tree::simple_call;
+use kalam_sql::functions::syntax::string_literal;
 use kalam_sql::{fold, walk};
 
 use super::inline_function::{bare, is_current_user};
 use super::{Expander, nested};
+use crate::fragment::Claim;
 
 impl Expander<'_> {
     /// Returns an equivalent of an expression whose operands are already rewritten.
@@ -45,7 +48,10 @@ impl Expander<'_> {
             Expr::IsFalse(test) | Expr::IsNotTrue(test) if is_exists(test) => (test, true),
             _ => return None,
         };
-        let is_check = |part: &Expr| matches!(part, Expr::Exists { .. } | Expr::InSubquery { .. });
+        let is_check = |part: &Expr| match part {
+            Expr::Subquery(_) => !is_negated || kalam_policy::is_row_count(part),
+            _ => matches!(part, Expr::Exists { .. } | Expr::InSubquery { .. }),
+        };
         let condition =
             walk::any_expression(&**condition, is_check).then(|| nested(Expr::clone(condition)))?;
         Some(match is_negated {
@@ -67,27 +73,43 @@ impl Expander<'_> {
     }
 }
 
-/// Returns the value of Supabase's `auth.role()`. It is constant, because policies apply only to signed-in users.
-pub(super) fn auth_role(call: &ast::Function) -> Option<Expr> {
-    is_auth(call, "role")
-        .then(|| Expr::value(ast::Value::SingleQuotedString("authenticated".to_owned())))
+/// Returns the equivalent of Supabase's `auth.role()`, or of `current_setting('request.jwt.claim.name')`.
+pub(super) fn claim_call(call: &ast::Function) -> Option<Expr> {
+    match is_auth(call, "role") {
+        true => named_claim("role"),
+        false => named_claim(setting_name(call)?.strip_prefix(Claim::SETTING_PREFIX)?),
+    }
 }
 
-/// Returns the equivalent of Supabase's `auth.jwt() ->> 'claim'`, for the claims that an account has.
+/// Returns the equivalent of Supabase's `auth.jwt() ->> 'claim'`, or of the same with the setting that has all claims.
 fn claim(token: &Expr, name: &Expr) -> Option<Expr> {
-    let name = match bare(name) {
-        Expr::Cast { expr, .. } => expr,
-        name => name,
+    let Expr::Function(call) = without_cast(token) else {
+        return None;
     };
-    let equivalent = match name.to_string().as_str() {
-        "'sub'" => "CURRENT_USER()",
-        "'email'" => "auth.email()",
-        "'role'" => "'authenticated'",
-        _ => return None,
+    named_claim(string_literal(without_cast(name))?)
+        .filter(|_| is_auth(call, "jwt") || setting_name(call) == Some(Claim::ALL_SETTING))
+}
+
+/// Returns a claim that an account has. The role is constant, because policies apply only to signed-in users.
+fn named_claim(name: &str) -> Option<Expr> {
+    let equivalent = match Claim::named(name)? {
+        Claim::Subject => "CURRENT_USER()",
+        Claim::Email => "auth.email()",
+        Claim::Role => "'authenticated'",
     };
-    kalam_sql::parse_expr(equivalent)
-        .ok()
-        .filter(|_| matches!(bare(token), Expr::Function(call) if is_auth(call, "jwt")))
+    kalam_sql::parse_expr(equivalent).ok()
+}
+
+fn setting_name(call: &ast::Function) -> Option<&str> {
+    let (function, arguments) = simple_call(call)?;
+    string_literal(without_cast(arguments.first()?)).filter(|_| function == "current_setting")
+}
+
+fn without_cast(expr: &Expr) -> &Expr {
+    match bare(expr) {
+        Expr::Cast { expr, .. } => bare(expr),
+        other => other,
+    }
 }
 
 fn is_auth(call: &ast::Function, function: &str) -> bool {
