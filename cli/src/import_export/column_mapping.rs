@@ -12,7 +12,7 @@ pub struct ColumnMapping {
     pub fields: Vec<Field>,
     /// The names of `fields`, normalized for loose matching.
     normalized_names: Vec<String>,
-    /// The table columns that `--columns` excludes.
+    /// The table columns that are generated, or that `--columns` excludes.
     excluded: Vec<String>,
     /// For each input column, the index in `fields` that it fills.
     pub targets: Vec<Option<usize>>,
@@ -118,8 +118,10 @@ impl ColumnMapping {
     /// Warns about input columns that the table lacks, and lists the unfilled table columns as likely candidates. Fails
     /// if no column matches.
     pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
+        let is_excluded = |name| !self.filled.is_empty() && self.excluded.contains(name);
         let pairs = names.iter().zip(&self.targets);
-        let extra = pairs.filter(|(name, target)| target.is_none() && !name.is_empty());
+        let extra = pairs
+            .filter(|(name, target)| target.is_none() && !name.is_empty() && !is_excluded(name));
         let extra: Vec<String> = extra.map(|(name, _)| name.clone()).collect();
         if extra.is_empty() {
             return Ok(());

@@ -49,6 +49,15 @@ async fn nested_values_go_into_json_columns_and_errors_have_line_numbers() {
 }
 
 #[tokio::test]
+async fn the_values_of_generated_columns_are_ignored() {
+    let table = Table::with("id INT PRIMARY KEY, twice INT GENERATED ALWAYS AS (id * 2) STORED");
+    table
+        .import("in.json", r#"{"id":1,"twice":7,"c":0}"#)
+        .succeeds_with_rows("1,2\n")
+        .prints("no such column: `c`");
+}
+
+#[tokio::test]
 async fn objects_may_have_different_keys() {
     let table = Table::with("id INT PRIMARY KEY, a TEXT DEFAULT 'a', b TEXT DEFAULT 'b'");
     let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"c\":0}\n{\"id\":3}\n";
