@@ -19,7 +19,9 @@ from measured_server import PASSWORD, Server, psql
 
 FILL = """CREATE TABLE IF NOT EXISTS big AS SELECT id, id % 1000 AS n, timestamptz '2026-01-01' + id * interval '1 s' AS at,
   (SELECT string_agg(md5(id || '-' || j), '') FROM generate_series(1, 30) j) AS body FROM generate_series(1, {rows}) id"""
-SUMMARY = "SELECT count(*), sum(n), sum(length(body)) FROM public.big"
+# One statement for all rows could exceed the statement timeout.
+PAGE_ROWS = 50_000
+SUMMARY = "SELECT count(*), sum(n), sum(length(body)) FROM public.big WHERE id > {} AND id <= {}"
 DURABLE = {"KALAMDB_DURABILITY": "sync", "KALAMDB_POSTGRES_LISTEN": "127.0.0.1:0"}
 
 
@@ -52,11 +54,12 @@ class Load:
             time.sleep(0.1)
         return time.perf_counter() - began
 
-    def finish(self) -> float:
+    def finish(self, rows: int) -> float:
         process = self.start()
         seconds = self.watch(process, float("inf"))
         assert process.returncode == 0
-        assert psql(self.url(), SUMMARY) == psql(sys.argv[3], SUMMARY)
+        pages = [SUMMARY.format(start, start + PAGE_ROWS) for start in range(0, rows, PAGE_ROWS)]
+        assert psql(self.url(), *pages) == psql(sys.argv[3], *pages)
         return seconds
 
     def interrupt(self, after_s: float, kills_server: bool) -> None:
@@ -97,7 +100,7 @@ def main(rows: int) -> None:
                     if is_interrupted:
                         load.interrupt(seconds / 6, kills_server=True)
                         load.interrupt(seconds / 6, kills_server=False)
-                    seconds = load.finish()
+                    seconds = load.finish(rows)
                     label = f"{way} after two kills" if is_interrupted else way
                     print(f"{label}: {seconds:.1f} s, ratio {seconds / reference_s:.2f}, {load.server.usage()}", flush=True)
                     print(f"  slowest request of another user: {load.slowest_s * 1_000:.0f} ms", flush=True)
