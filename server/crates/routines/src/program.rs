@@ -98,7 +98,7 @@ pub struct Uses {
     pub dynamic_sql: Option<DynamicSql>,
 }
 
-/// What the strings of EXECUTE may do.
+/// The access that the strings of EXECUTE have.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DynamicSql {
     Reads,
