@@ -1,5 +1,5 @@
-//! Applies the end of a table rewrite in the meta group: the staging table gets the name and the references of the old table,
-//! which is dropped.
+//! Applies the end of a table rewrite in the meta group: the staging table gets the name and the references of the old table.
+//! The same command drops the old table.
 
 use kalam_model::connector::ConnectorKind;
 use kalam_model::{ApplyResult, Rejection, TableDef, TableNumber, TableReplacement};
