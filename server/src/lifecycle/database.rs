@@ -26,6 +26,8 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
         user_retention_days: config.retention.user_days,
         keep_replaced_hours: config.storage.keep_replaced_hours,
         upload_bytes_max: config.files.bytes_max,
+        concurrent_hashes: config.concurrent_hashes(),
+        cached_accounts: config.cached_accounts(),
         sign_up_quota_bytes: Some(config.accounts.quota_bytes).filter(|bytes| *bytes > 0),
         guest_quota_bytes: Some(config.accounts.guest_quota_bytes).filter(|bytes| *bytes > 0),
         user_quota_bytes: Some(config.storage.user_quota_bytes).filter(|bytes| *bytes > 0),

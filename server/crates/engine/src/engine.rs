@@ -124,6 +124,7 @@ impl Engine {
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), last_seq));
+        state.users.set_capacity(options.cached_accounts);
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
@@ -138,7 +139,12 @@ impl Engine {
             Arc::clone(&state),
             Arc::clone(cold.jobs()),
         )?;
-        let users = Users::new(store.clone(), Arc::clone(&proposer), Arc::clone(&state))?;
+        let users = Users::new(
+            store.clone(),
+            Arc::clone(&proposer),
+            Arc::clone(&state),
+            options.concurrent_hashes,
+        )?;
         Ok(Arc::new(Self {
             store,
             state,

@@ -97,12 +97,13 @@ impl Users {
         store: Store,
         proposer: Arc<dyn Proposer>,
         state: Arc<NodeState>,
+        concurrent_hashes: usize,
     ) -> Result<Self, Error> {
         Ok(Self {
             store,
             proposer,
             state,
-            passwords: Passwords::new()?,
+            passwords: Passwords::new(concurrent_hashes)?,
             lockout: Lockout::new(),
         })
     }

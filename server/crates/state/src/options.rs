@@ -1,5 +1,7 @@
 //! The settings that an engine is opened with.
 
+pub(crate) const CACHED_ACCOUNTS_MIN: usize = 16_384;
+
 /// The configuration of an engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
@@ -20,6 +22,10 @@ pub struct EngineOptions {
     pub guest_quota_bytes: Option<u64>,
     /// The maximum size of an uploaded file.
     pub upload_bytes_max: u64,
+    /// The number of passwords that are hashed concurrently.
+    pub concurrent_hashes: usize,
+    /// The number of accounts that are kept in memory. Others are read on demand.
+    pub cached_accounts: usize,
 }
 
 impl Default for EngineOptions {
@@ -35,6 +41,8 @@ impl Default for EngineOptions {
             sign_up_quota_bytes: None,
             guest_quota_bytes: None,
             upload_bytes_max: 25 << 20,
+            concurrent_hashes: 2,
+            cached_accounts: CACHED_ACCOUNTS_MIN,
         }
     }
 }

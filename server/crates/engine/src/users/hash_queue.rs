@@ -10,9 +10,6 @@ use tokio::sync::oneshot;
 
 use super::client_network::ClientNetwork;
 
-/// The number of concurrent hashes. Each takes 19 MB and one CPU core.
-const HASHES_AT_A_TIME: usize = 2;
-
 /// The maximum number of queued hashes.
 const HASHES_WAITING_MAX: usize = 256;
 
@@ -47,9 +44,9 @@ impl Drop for HashSlot {
 }
 
 impl HashQueue {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self(Mutex::new(Queue {
-            free: HASHES_AT_A_TIME,
+            free: slots,
             waiting: BTreeMap::new(),
             round: 0,
             arrivals: 0,
@@ -132,8 +129,8 @@ mod tests {
 
     /// Returns a queue whose slots are all held by the first client.
     fn busy_queue() -> (Arc<HashQueue>, Vec<HashSlot>) {
-        let queue = HashQueue::new();
-        let taken = (0..HASHES_AT_A_TIME)
+        let queue = HashQueue::new(2);
+        let taken = (0..2)
             .map(|_| queue.enqueue(client(1)).try_recv().unwrap())
             .collect();
         (queue, taken)

@@ -107,11 +107,11 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new() -> Result<Self, Error> {
+    pub(super) fn new(concurrent_hashes: usize) -> Result<Self, Error> {
         let mut key = [0_u8; 32];
         getrandom::fill(&mut key).map_err(|_| Error::Random)?;
         Ok(Self {
-            queue: HashQueue::new(),
+            queue: HashQueue::new(concurrent_hashes),
             key,
             verified: Cache::new(VERIFIED_CACHE_ENTRIES),
             decoy: Arc::default(),
@@ -273,7 +273,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hash_accepts_its_password_only() {
-        let passwords = Passwords::new().unwrap();
+        let passwords = Passwords::new(2).unwrap();
         let alice = UserId::new("alice").unwrap();
         let hash = passwords.hash("SecureKey123!".to_owned()).await.unwrap();
         assert!(hash.starts_with("$argon2id$"));

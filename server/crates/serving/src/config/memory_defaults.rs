@@ -6,11 +6,34 @@ use std::path::Path;
 use super::{Config, Origin};
 use crate::metrics::system_info::machine_memory_bytes;
 
+/// The memory that one password hash takes.
+const HASH_BYTES: u64 = 19 << 20;
+
+/// The approximate memory that one cached account takes.
+const ACCOUNT_BYTES: u64 = 512;
+
 impl Config {
+    fn memory_bytes(&self) -> Option<u64> {
+        self.limits.memory_bytes.or_else(available_bytes)
+    }
+
+    /// Returns the number of accounts that fit into their part of the memory.
+    #[must_use]
+    pub fn cached_accounts(&self) -> usize {
+        (self.memory_bytes().unwrap_or_default() / 256 / ACCOUNT_BYTES) as usize
+    }
+
+    /// Returns the number of passwords that may be hashed concurrently.
+    #[must_use]
+    pub fn concurrent_hashes(&self) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        concurrent_hashes(cores, self.memory_bytes())
+    }
+
     /// Limits each size that is not set explicitly to its part of the memory. The parts leave a tenth for the code,
     /// the write buffers and the connections.
     pub(super) fn fit_defaults_to_memory(&mut self) {
-        let Some(memory) = self.limits.memory_bytes.or_else(available_bytes) else {
+        let Some(memory) = self.memory_bytes() else {
             return;
         };
         let (storage, limits, origins) = (&mut self.storage, &mut self.limits, &mut self.origins);
@@ -77,6 +100,12 @@ impl Config {
     }
 }
 
+/// Anyone can try to sign in, so hashing gets only a part of the cores and the memory.
+fn concurrent_hashes(cores: usize, memory: Option<u64>) -> usize {
+    let fitting = memory.map_or(usize::MAX, |bytes| (bytes / 32 / HASH_BYTES) as usize);
+    (cores / 2).min(fitting).max(2)
+}
+
 /// Returns the container's memory limit or the machine's memory, whichever is lower. Both are known only on Linux.
 fn available_bytes() -> Option<u64> {
     let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -131,6 +160,13 @@ mod tests {
             cgroup_limit("0::/\n", &mount.path().join("pod")),
             Some(1_000)
         );
+    }
+
+    #[test]
+    fn hashing_follows_the_cores_and_the_memory() {
+        assert_eq!(concurrent_hashes(1, None), 2);
+        assert_eq!(concurrent_hashes(32, Some(64 << 30)), 16);
+        assert_eq!(concurrent_hashes(32, Some(2 << 30)), 3);
     }
 
     #[test]

@@ -7,9 +7,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use crate::error::Error;
-
-/// The number of cached accounts. Others are read on demand.
-const USERS_CACHED: usize = 16_384;
+use crate::options::CACHED_ACCOUNTS_MIN;
 
 /// Accounts by name. A name without an account is cached too.
 pub struct UserCache {
@@ -21,9 +19,14 @@ pub struct UserCache {
 impl UserCache {
     pub(super) fn new() -> Self {
         Self {
-            users: Cache::new(USERS_CACHED),
+            users: Cache::new(CACHED_ACCOUNTS_MIN),
             changes: Mutex::new(0),
         }
+    }
+
+    pub fn set_capacity(&self, accounts: usize) {
+        self.users
+            .set_capacity(accounts.max(CACHED_ACCOUNTS_MIN) as u64);
     }
 
     pub fn get_or_load(
