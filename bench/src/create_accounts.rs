@@ -35,13 +35,14 @@ impl Accounts {
 
     /// Creates accounts and returns the `Authorization` header value for each.
     pub async fn create(&self, root: &mut Client, count: usize) -> Result<Vec<String>, Failure> {
-        let names = create_users(root, count).await?;
-        names.iter().map(|name| self.authorization(name)).collect()
+        create_users(root, count).await?;
+        (0..count).map(|user| self.authorization_of(user)).collect()
     }
 
-    fn authorization(&self, user: &str) -> Result<String, Failure> {
+    /// Returns the `Authorization` header value of the account with this number.
+    pub fn authorization_of(&self, user: usize) -> Result<String, Failure> {
         let mut claims = self.claims.clone();
-        claims["sub"] = user.into();
+        claims["sub"] = format!("user{user}").into();
         claims["role"] = "user".into();
         // The version of a newly created account.
         claims["ver"] = 1.into();

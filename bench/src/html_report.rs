@@ -36,6 +36,12 @@ pub fn page(report: &Report) -> String {
         let _ = writeln!(html, "<h2>{}</h2>", escaped(&scenario[0].scenario));
         bars(scenario, &mut html);
         curves(scenario, &mut html);
+        for (name, values) in scenario
+            .iter()
+            .flat_map(|measurement| &measurement.timelines)
+        {
+            timeline(name, values, &mut html);
+        }
     }
     html.push_str("</html>\n");
     html
@@ -161,6 +167,26 @@ fn curves(measurements: &[Measurement], html: &mut String) {
         );
     }
     html.push_str("</svg>\n");
+}
+
+/// Plots the samples of a metric from the start of the run to its end. The y axis starts at zero.
+fn timeline(name: &str, values: &[f64], html: &mut String) {
+    let most = values.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
+    let (name, top, bottom) = (escaped(name), 24.0, HEIGHT - 8.0);
+    let points = values.iter().enumerate().map(|(index, value)| {
+        let x = LEFT + (index + 1) as f64 / values.len() as f64 * (WIDTH - LEFT);
+        format!("{x:.1},{:.1}", bottom - value / most * (bottom - top))
+    });
+    let _ = writeln!(
+        html,
+        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{name} over time\"><text x=\"{LEFT}\" y=\"14\">{name} over time</text>\
+         <text x=\"8\" y=\"{top}\">{}</text><text x=\"8\" y=\"{bottom}\">0</text>\
+         <path d=\"M{LEFT} {top}V{bottom}H{WIDTH}\" fill=\"none\" stroke=\"var(--faint)\"/>\
+         <polyline fill=\"none\" stroke=\"{}\" stroke-width=\"1.5\" points=\"{}\"/></svg>",
+        format_number(most),
+        COLOURS[0],
+        Vec::from_iter(points).join(" "),
+    );
 }
 
 fn escaped(text: &str) -> String {

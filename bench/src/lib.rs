@@ -44,8 +44,8 @@ use kalam_cli_common::text::{escape_for_terminal, with_causes};
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
 use self::scenarios::{
-    bulk_writes, cli_startup_and_size, cluster, connectors, live, reads, single_inserts, startup,
-    stream_tables, streamed_answer, transfers,
+    bulk_writes, cli_startup_and_size, cluster, connectors, day_in_the_life, live, reads,
+    single_inserts, startup, stream_tables, streamed_answer, transfers,
 };
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.
@@ -213,6 +213,10 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
     live::run(plan).await?;
     if plan.includes("S10") {
         streamed_answer::run(plan).await?;
+    }
+    // It takes over an hour, so a full run includes it only by name.
+    if plan.includes("X2") && plan.unless_trial(!plan.selected.is_empty(), true) {
+        day_in_the_life::run(plan).await?;
     }
     cluster::run(plan).await?;
     connectors::run(plan).await?;

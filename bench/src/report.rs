@@ -98,6 +98,9 @@ pub struct Measurement {
     pub latency: Option<Latency>,
     /// All other metrics, keyed by name and unit, such as `RSS [MiB]`.
     pub figures: BTreeMap<String, f64>,
+    /// The metrics that were sampled at equal intervals.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub timelines: BTreeMap<String, Vec<f64>>,
 }
 
 /// Latency percentiles, in µs.
@@ -141,6 +144,7 @@ impl Measurement {
             cpu_us: None,
             latency: None,
             figures: BTreeMap::new(),
+            timelines: BTreeMap::new(),
         }
     }
 

@@ -274,6 +274,16 @@ pub const ALL: &[Entry] = &[
         ],
     },
     Entry {
+        name: "X2",
+        workload: "an hour of mixed traffic: a million accounts, and a million subscriptions on 18,000 sockets",
+        target: "every delivery arrives once; RSS ≤ 2 GiB; the last ten minutes ≤ 1.2 × the second ten",
+        goals: &[
+            AtMost("RSS peak [MiB]", 2_048.0),
+            AtMost("RSS ratio", 1.2),
+            AtMost("p99 ratio", 1.2),
+        ],
+    },
+    Entry {
         name: "C1",
         workload: "INSERT on the leader of three nodes, one client",
         target: "p50 ≤ 0.7 × etcd",

@@ -102,12 +102,13 @@ impl Socket {
         self.receive().await
     }
 
-    /// Waits for the next message.
+    /// Waits for the next message, and responds to pings meanwhile.
     pub async fn receive(&mut self) -> Result<Vec<u8>, Failure> {
         loop {
             if let Some(message) = self.next()? {
                 return Ok(message.to_vec());
             }
+            self.flush().await?;
             self.read().await?;
         }
     }

@@ -90,6 +90,24 @@ fn every_selected_scenario_runs_and_is_reported() {
 }
 
 #[test]
+fn a_short_day_delivers_every_write_and_plots_its_samples() {
+    let sandbox = Sandbox::new();
+    let page = sandbox.path("day.html");
+    let report = report(
+        &sandbox,
+        &["X2"],
+        &["--html", page.to_str().unwrap()],
+        "day.json",
+    );
+    let day = &report["measurements"][1];
+    // Six seconds of 50 messages and 10 appends each.
+    assert_eq!(day["operations"], 360);
+    assert!(day["figures"]["reconnects"].as_f64() > Some(0.0), "{day}");
+    let page = std::fs::read_to_string(page).unwrap();
+    assert_eq!(page.matches("over time</text>").count(), 3);
+}
+
+#[test]
 fn an_open_loop_keeps_its_rate() {
     let sandbox = Sandbox::new();
     let report = report(&sandbox, &["W1"], &["--rate", "100"], "open.json");

@@ -15,7 +15,7 @@ const POSTGRES_CONFIG: &str = "host=127.0.0.1 user=postgres dbname=postgres";
 
 const EXAMPLES: &str = "\
 Examples:
-  kalam bench run                              run every scenario (slow)
+  kalam bench run                              run every scenario except X2 (slow)
   kalam bench run W1 R1 --seconds 5            run two scenarios
   kalam bench run --json now.json --html now.html
   kalam bench run W1 S1 --peer stack           compare with Node, PostgreSQL and ws
@@ -53,7 +53,7 @@ pub enum Action {
 
 #[derive(ClapArgs, Debug)]
 pub struct Run {
-    /// Scenarios to run [default: all]
+    /// Scenarios to run [default: all except X2]
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
     /// Duration of each measurement

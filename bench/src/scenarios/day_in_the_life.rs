@@ -1,0 +1,240 @@
+//! X2: an hour of mixed traffic on a large database. The scenario checks every delivery, and records how latency, memory and
+//! disk use develop.
+
+mod load_history;
+mod subscriber;
+mod traffic;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::try_join;
+use hdrhistogram::Histogram;
+use serde_json::json;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::subscriber::Deliveries;
+use self::traffic::Traffic;
+use crate::Failure;
+use crate::create_accounts::Accounts;
+use crate::http_client::Client;
+use crate::inspect_disk::bytes_in;
+use crate::report::Measurement;
+use crate::run_plan::RunPlan;
+use crate::server_process::ServerProcess;
+
+/// The run lasts this many times `--seconds`, which is an hour by default.
+const DURATION_FACTOR: u32 = 240;
+
+/// The run has this many periods with the same traffic. The last one is compared with the second, because caches fill in the first.
+const PERIODS: u32 = 6;
+
+const SAMPLES_PER_PERIOD: u32 = 10;
+
+/// How long the deliveries and the rollup can take to catch up at the end.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
+
+const MIB: f64 = 1_048_576.0;
+
+const SETTINGS: [(&str, &str); 6] = [
+    ("KALAMDB_ACCOUNTS_GUESTS", "true"),
+    ("KALAMDB_ACCOUNTS_SELF_SERVICE", "true"),
+    ("KALAMDB_ACCOUNTS_REQUESTS_PER_IP_HOUR", "0"),
+    ("KALAMDB_ACCOUNTS_REQUESTS_PER_HOUR", "0"),
+    // The clients renew no tokens, and wait for the flush and the backup.
+    ("KALAMDB_JWT_ACCESS_SECONDS", "86400"),
+    ("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000"),
+];
+
+/// The size of the database and of the traffic.
+#[derive(Clone, Copy)]
+struct Scale {
+    accounts: usize,
+    /// The number of users with a socket, who have the first accounts.
+    online: usize,
+    /// The number of conversations per online user. Each has a subscription, and one more subscription receives the answers.
+    conversations: usize,
+    messages_per_second: f64,
+    duration: Duration,
+}
+
+impl Scale {
+    fn of(plan: &RunPlan) -> Self {
+        let online = plan.sockets(18_000);
+        let accounts = plan
+            .unless_trial(plan.rows as usize, online * 5)
+            .max(online);
+        let subscriptions = accounts.div_ceil(online).min(plan.subscriptions).max(2);
+        Self {
+            accounts,
+            online,
+            conversations: subscriptions - 1,
+            messages_per_second: plan.rate.unwrap_or(plan.unless_trial(1_000.0, 50.0)),
+            duration: plan.duration * plan.unless_trial(DURATION_FACTOR, 3),
+        }
+    }
+}
+
+/// The state of the server during one interval of the run.
+struct Sample {
+    latency: Histogram<u64>,
+    memory_mib: f64,
+    disk_mib: f64,
+}
+
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    let scale = Scale::of(plan);
+    let (directory, backups) = (plan.data_directory()?, plan.data_directory()?);
+    let start_server = |durability| {
+        ServerProcess::start_with(&plan.server, directory.path(), durability, &SETTINGS)
+    };
+    {
+        let server = start_server("relaxed").await?;
+        load_history::run(Client::sign_in(server.port).await?, server.port, scale).await?;
+    }
+    let server = start_server(&plan.durability).await?;
+    let mut root = Client::sign_in(server.port).await?;
+    let accounts = Accounts::from_root(&root)?;
+    let deliveries = Arc::new(Deliveries::new()?);
+    let (memory_before, started) = (server.memory_mib()?, Instant::now());
+    let mut subscribers = subscriber::start_all(server.port, &accounts, scale, &deliveries).await?;
+    let subscriptions = scale.online * (scale.conversations + 1);
+    plan.record(
+        Measurement::new(
+            "X2",
+            format!("{subscriptions} subscriptions on {} sockets", scale.online),
+        )
+        .rate(subscriptions as u64, started.elapsed())
+        .metric("RSS before [MiB]", memory_before)
+        .metric("RSS [MiB]", server.memory_mib()?)
+        .metric("disk [MiB]", bytes_in(directory.path())? as f64 / MIB),
+    );
+
+    let (cpu_before, start) = (server.cpu()?, Instant::now());
+    let traffic = Traffic {
+        port: server.port,
+        accounts: &accounts,
+        scale,
+        start,
+    };
+    let work = async {
+        let sampling = take_samples(&server, directory.path(), &deliveries, start, scale);
+        let (written, samples) = try_join(traffic.run(backups.path()), sampling).await?;
+        let cpu = server.cpu()? - cpu_before;
+        let total = written.messages + written.appends;
+        wait_for_count("deliveries", total, async || {
+            Ok(deliveries.count.load(Ordering::Relaxed))
+        })
+        .await?;
+        wait_for_count("messages in the rollup", written.messages, async || {
+            count_rolled_up(&mut root).await
+        })
+        .await?;
+        let measurement = Measurement::new("X2", format!("{} accounts", scale.accounts))
+            .rate(total, scale.duration)
+            .cpu(cpu);
+        summarize(measurement, &samples, written.messages)
+    };
+    let measurement = tokio::select! {
+        Some(failure) = subscribers.join_next() => return Err(failure?),
+        measurement = work => measurement?,
+    };
+    plan.record(measurement.metric(
+        "reconnects",
+        deliveries.reconnects.load(Ordering::Relaxed) as f64,
+    ));
+    Ok(())
+}
+
+async fn take_samples(
+    server: &ServerProcess,
+    directory: &Path,
+    deliveries: &Deliveries,
+    start: Instant,
+    scale: Scale,
+) -> Result<Vec<Sample>, Failure> {
+    let (count, mut samples) = (PERIODS * SAMPLES_PER_PERIOD, Vec::new());
+    for number in 1..=count {
+        sleep_until(start + scale.duration * number / count).await;
+        let directory = directory.to_owned();
+        samples.push(Sample {
+            latency: deliveries.take_latency(),
+            memory_mib: server.memory_mib()?,
+            disk_mib: tokio::task::spawn_blocking(move || bytes_in(&directory)).await?? as f64
+                / MIB,
+        });
+    }
+    Ok(samples)
+}
+
+async fn count_rolled_up(root: &mut Client) -> Result<u64, Failure> {
+    let sql = "SELECT coalesce(sum(messages), 0)::INT FROM day.totals WHERE conversation >= 0";
+    let response = root.sql(sql, json!([])).await?;
+    let count = response["results"][0]["rows"][0][0].as_u64();
+    count.ok_or_else(|| format!("the rollup has no total: {response}").into())
+}
+
+async fn wait_for_count(
+    what: &str,
+    expected: u64,
+    mut count: impl AsyncFnMut() -> Result<u64, Failure>,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    loop {
+        match count().await? {
+            found if found == expected => return Ok(()),
+            found if found > expected || Instant::now() > deadline => {
+                return Err(format!("{found} {what} instead of {expected}").into());
+            }
+            _ => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+fn summarize(
+    mut measurement: Measurement,
+    samples: &[Sample],
+    messages: u64,
+) -> Result<Measurement, Failure> {
+    let merged = |samples: &[Sample]| {
+        let mut all = Histogram::<u64>::new(3)?;
+        samples
+            .iter()
+            .try_for_each(|sample| all.add(&sample.latency))?;
+        Ok::<_, Failure>(all)
+    };
+    let p99_ms = |latency: &Histogram<u64>| latency.value_at_quantile(0.99).max(1) as f64 / 1e3;
+    let memory = |samples: &[Sample]| {
+        samples
+            .iter()
+            .map(|sample| sample.memory_mib)
+            .fold(0.0, f64::max)
+    };
+    let periods = Vec::from_iter(samples.chunks(SAMPLES_PER_PERIOD as usize));
+    let ([_, second, .., last], [first_sample, .., last_sample]) = (&periods[..], samples) else {
+        return Err("the run has too few samples".into());
+    };
+    let series = |value: &dyn Fn(&Sample) -> f64| Vec::from_iter(samples.iter().map(value));
+    measurement.timelines.extend([
+        (
+            "p99 [ms]".to_owned(),
+            series(&|sample| p99_ms(&sample.latency)),
+        ),
+        ("RSS [MiB]".to_owned(), series(&|sample| sample.memory_mib)),
+        ("disk [MiB]".to_owned(), series(&|sample| sample.disk_mib)),
+    ]);
+    Ok(measurement
+        .latency(&merged(samples)?)
+        .metric("RSS peak [MiB]", memory(samples))
+        .metric("RSS ratio", memory(last) / memory(second))
+        .metric(
+            "p99 ratio",
+            p99_ms(&merged(last)?) / p99_ms(&merged(second)?),
+        )
+        .metric(
+            "disk bytes/message",
+            (last_sample.disk_mib - first_sample.disk_mib) * MIB / messages.max(1) as f64,
+        ))
+}

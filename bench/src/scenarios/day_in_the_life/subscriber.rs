@@ -1,0 +1,220 @@
+//! The online users of X2. Each has a socket, checks every row that it receives, and reconnects once per period.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hdrhistogram::Histogram;
+use kalam_link_core::codec::DeltaDecoder;
+use serde_json::{Value as Json, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{PERIODS, Scale};
+use crate::Failure;
+use crate::create_accounts::Accounts;
+use crate::row_marker::{Marker, now_ns};
+use crate::websocket_client::Socket;
+
+/// The number of sockets that connect concurrently at the start.
+const CONNECTING_MAX: usize = 64;
+
+/// A user is offline for one part in this many, and misses the messages of that time.
+const OFFLINE_SHARE: u32 = 100;
+
+/// The totals of all subscribers.
+pub(super) struct Deliveries {
+    /// The number of writes that have reached their subscribers.
+    pub count: AtomicU64,
+    pub reconnects: AtomicU64,
+    /// The time from the planned start of each message to its live delivery, in µs.
+    latency: Mutex<Histogram<u64>>,
+}
+
+impl Deliveries {
+    pub fn new() -> Result<Self, Failure> {
+        Ok(Self {
+            count: AtomicU64::new(0),
+            reconnects: AtomicU64::new(0),
+            latency: Mutex::new(Histogram::new(3)?),
+        })
+    }
+
+    /// Returns the latencies since the last call.
+    pub fn take_latency(&self) -> Histogram<u64> {
+        let mut latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let empty = Histogram::new_from(&latency);
+        std::mem::replace(&mut latency, empty)
+    }
+}
+
+/// Connects all users, and returns their tasks, which end only with a failure.
+pub(super) async fn start_all(
+    port: u16,
+    accounts: &Accounts,
+    scale: Scale,
+    deliveries: &Arc<Deliveries>,
+) -> Result<JoinSet<Failure>, Failure> {
+    let connect = async |user: usize| {
+        let mut subscriber = Subscriber {
+            port,
+            authorization: accounts.authorization_of(user)?,
+            subscriptions: vec![Subscription::default(); scale.conversations + 1],
+            deliveries: Arc::clone(deliveries),
+        };
+        let mut connection = subscriber.connect().await?;
+        while subscriber
+            .subscriptions
+            .iter()
+            .any(|subscription| subscription.resume_point.is_none())
+        {
+            let message = connection.socket.receive().await?;
+            subscriber.handle(&mut connection, &message).await?;
+        }
+        Ok::<_, Failure>((user, subscriber, connection))
+    };
+    let mut connected = stream::iter(0..scale.online)
+        .map(&connect)
+        .buffer_unordered(CONNECTING_MAX);
+    let (mut tasks, period) = (JoinSet::new(), scale.duration / PERIODS);
+    while let Some((user, subscriber, connection)) = connected.try_next().await? {
+        let first_session = period.mul_f64((user + 1) as f64 / scale.online as f64);
+        tasks.spawn(async move {
+            let Err(failure) = subscriber.run(connection, first_session, period).await;
+            Failure::from(format!("user{user}: {failure}"))
+        });
+    }
+    Ok(tasks)
+}
+
+#[derive(Clone, Copy, Default)]
+struct Subscription {
+    resume_point: Option<u64>,
+    /// The `number` of the last row.
+    number: u64,
+}
+
+struct Connection {
+    socket: Socket,
+    deltas: DeltaDecoder,
+}
+
+struct Subscriber {
+    port: u16,
+    authorization: String,
+    /// The subscription to each conversation, and then the one to the answers. An index is the subscription's id.
+    subscriptions: Vec<Subscription>,
+    deliveries: Arc<Deliveries>,
+}
+
+impl Subscriber {
+    async fn run(
+        mut self,
+        mut connection: Connection,
+        first_session: Duration,
+        period: Duration,
+    ) -> Result<Infallible, Failure> {
+        let mut session_end = Instant::now() + first_session;
+        loop {
+            while let Ok(message) = timeout_at(session_end, connection.socket.receive()).await {
+                self.handle(&mut connection, &message?).await?;
+            }
+            drop(connection);
+            sleep(period / OFFLINE_SHARE).await;
+            connection = self.connect().await?;
+            self.deliveries.reconnects.fetch_add(1, Ordering::Relaxed);
+            session_end = Instant::now() + period;
+        }
+    }
+
+    fn is_for_answers(&self, id: usize) -> bool {
+        id + 1 == self.subscriptions.len()
+    }
+
+    async fn connect(&self) -> Result<Connection, Failure> {
+        let mut socket = Socket::connect(self.port, &self.authorization).await?;
+        for (id, subscription) in self.subscriptions.iter().enumerate() {
+            let (sql, params) = if self.is_for_answers(id) {
+                ("SELECT * FROM day.answers", json!([]))
+            } else {
+                (
+                    "SELECT * FROM day.messages WHERE conversation = $1",
+                    json!([id]),
+                )
+            };
+            let options = json!({"last_rows": 0, "from": subscription.resume_point});
+            let subscription =
+                json!({"id": id.to_string(), "sql": sql, "params": params, "options": options});
+            socket.enqueue_message(
+                &json!({"type": "subscribe", "subscription": subscription}).to_string(),
+            );
+        }
+        socket.flush().await?;
+        Ok(Connection {
+            socket,
+            deltas: DeltaDecoder::default(),
+        })
+    }
+
+    async fn handle(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<(), Failure> {
+        let mut message: Json = serde_json::from_slice(bytes)?;
+        if message["type"] == "delta" {
+            message = json!(connection.deltas.decode(str::from_utf8(bytes)?)?);
+        }
+        let unexpected = || format!("unexpected message: {message}");
+        let id: usize = message["subscription_id"]
+            .as_str()
+            .ok_or_else(unexpected)?
+            .parse()?;
+        let control = &message["batch_control"];
+        let seq = match message["type"].as_str() {
+            Some("change") => {
+                if let Some(marker) = Marker::find(bytes) {
+                    let mut latency = self
+                        .deliveries
+                        .latency
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner);
+                    latency.record(now_ns().saturating_sub(marker.sent_ns) / 1_000)?;
+                }
+                &message["seq"]
+            }
+            Some("subscription_ack") if control["has_more"] == true => return Ok(()),
+            Some("subscription_ack" | "initial_data_batch") => &control["last_seq_id"],
+            _ => return Err(unexpected().into()),
+        };
+        for row in message["rows"].as_array().into_iter().flatten() {
+            self.check_row(id, row)?;
+        }
+        self.subscriptions[id].resume_point = Some(seq.as_u64().ok_or_else(unexpected)?);
+        if control["has_more"] == true {
+            let request = json!({"type": "next_batch", "subscription_id": id.to_string()});
+            connection.socket.enqueue_message(&request.to_string());
+            connection.socket.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Each message must follow the previous one. An answer can skip versions, because a resume sends only the latest one.
+    fn check_row(&mut self, id: usize, row: &Json) -> Result<(), Failure> {
+        let (last, number) = (
+            self.subscriptions[id].number,
+            row["number"].as_u64().unwrap_or_default(),
+        );
+        let is_next = if self.is_for_answers(id) {
+            number > last
+        } else {
+            number == last + 1 && row["conversation"] == id
+        };
+        if !is_next {
+            return Err(format!("subscription {id} received {row} after number {last}").into());
+        }
+        self.subscriptions[id].number = number;
+        self.deliveries
+            .count
+            .fetch_add(number - last, Ordering::Relaxed);
+        Ok(())
+    }
+}
