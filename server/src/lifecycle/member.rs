@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_engine::{Engine, EngineOptions};
 use kalam_model::GroupLayout;
+use kalam_model::member::MemberSettings;
 use kalam_raft::{ClusterOptions, Discovery, Host, Secrets};
 use kalam_serving::client_stream::Listener;
 use kalam_serving::config::{Config, Secret, parse_address, without_port};
@@ -59,6 +61,12 @@ fn listen(config: &Config, http: SocketAddr) -> Result<(Store, Arc<Host>), Error
         heartbeat_ms: settings.heartbeat_ms,
         log_bytes_max: settings.log_bytes_max,
         initial_layout: GroupLayout::split_into(settings.initial_groups).unwrap_or_default(),
+        settings: MemberSettings {
+            zone: settings.zone.trim().to_owned(),
+            replicas: settings.replicas,
+        },
+        replace_after: Some(Duration::from_secs(settings.replace_after_seconds))
+            .filter(|time| !time.is_zero()),
         address,
     };
     let listen = if settings.listen.is_empty() {

@@ -11,7 +11,7 @@ use crate::replication_group::RaftGroup;
 
 /// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
-pub const CLUSTER_LEVEL: u32 = 18;
+pub const CLUSTER_LEVEL: u32 = 19;
 
 /// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
 const VOTERS_MAX: usize = 5;
@@ -67,6 +67,8 @@ pub struct Member {
     /// The highest cluster level that the node supports.
     pub level: u32,
     pub state: MemberState,
+    #[serde(default, skip_serializing_if = "MemberSettings::is_default")]
+    pub settings: MemberSettings,
 }
 
 impl Member {
@@ -74,6 +76,33 @@ impl Member {
     #[must_use]
     pub const fn is_joined(&self) -> bool {
         matches!(self.state, MemberState::Joined { .. })
+    }
+}
+
+/// The settings of a node that determine where replicas are placed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberSettings {
+    /// The name of the node's failure domain, or an empty string.
+    pub zone: String,
+    /// The number of replicas of each user group. The highest value of any member applies.
+    pub replicas: usize,
+}
+
+impl MemberSettings {
+    /// The first cluster level that has [`MemberCommand::Configure`].
+    pub const LEVEL: u32 = 19;
+
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Default for MemberSettings {
+    fn default() -> Self {
+        Self {
+            zone: String::new(),
+            replicas: FAULT_TOLERANT_VOTERS,
+        }
     }
 }
 
@@ -130,6 +159,11 @@ pub enum MemberCommand {
         group: RaftGroup,
         revision: u32,
         change: PlacementChange,
+    },
+    /// Records the settings of a member. Needs cluster level 19.
+    Configure {
+        id: MemberId,
+        settings: MemberSettings,
     },
 }
 

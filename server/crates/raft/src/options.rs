@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kalam_model::GroupLayout;
+use kalam_model::member::MemberSettings;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::Error;
@@ -27,6 +28,9 @@ pub struct ClusterOptions {
     pub log_bytes_max: u64,
     /// The layout with which a new cluster is formed.
     pub initial_layout: GroupLayout,
+    pub settings: MemberSettings,
+    /// The silence after which other nodes take over a node's votes and user groups.
+    pub replace_after: Option<Duration>,
 }
 
 impl Default for ClusterOptions {
@@ -38,6 +42,8 @@ impl Default for ClusterOptions {
             heartbeat_ms: 100,
             log_bytes_max: 1 << 30,
             initial_layout: GroupLayout::default(),
+            settings: MemberSettings::default(),
+            replace_after: None,
         }
     }
 }

@@ -6,6 +6,7 @@ mod call;
 mod change_membership;
 mod compare_clocks;
 mod contacts;
+mod dead_nodes;
 mod engine_traits;
 mod fast_failover;
 mod follow_placement;
@@ -15,10 +16,12 @@ mod leadership;
 mod log_retention;
 mod majority_time;
 mod membership_plan;
+mod permission_barrier;
 mod pings;
 mod placement_plan;
 mod prepare_voters;
 mod propose;
+mod publish_settings;
 mod read_index;
 mod receive_snapshot;
 mod recover_group;
@@ -31,6 +34,7 @@ mod serve_group;
 mod serving;
 mod status;
 mod user_groups;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,6 +67,7 @@ use crate::transport::{Links, Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{NodeId, member_id, replica_id};
 use crate::watched::Watched;
 use large_writes::Reservations;
+use permission_barrier::ReadIndexRequests;
 use read_index::Reads;
 use user_groups::UserGroups;
 
@@ -102,6 +107,7 @@ pub(crate) struct ReplicaState<E: Environment> {
     drafts: Drafts,
     reservations: Watched<Reservations>,
     reads: Reads,
+    read_index_requests: ReadIndexRequests,
     applied: Arc<Watched<Option<Position>>>,
     marked: Arc<MarkedSnapshots>,
     leader: Watched<Option<Leader>>,
@@ -112,6 +118,8 @@ pub(crate) struct ReplicaState<E: Environment> {
     leading_term: Watched<Option<Term>>,
     /// The voters that this node is about to change to, while it leads.
     next_voters: Mutex<Option<BTreeSet<MemberId>>>,
+    /// The nodes that this node counts as dead, while it leads the main group.
+    dead_nodes: Mutex<BTreeSet<MemberId>>,
     /// The uptime at which the last append request arrived.
     last_append: Mutex<Duration>,
     /// Signalled when a connection from the leader has closed.
@@ -237,6 +245,7 @@ impl<E: Environment> ReplicaState<E> {
             drafts,
             reservations: Watched::default(),
             reads: Reads::default(),
+            read_index_requests: Mutex::default(),
             applied: outputs.applied,
             marked: outputs.marked,
             leader: Watched::default(),
@@ -244,6 +253,7 @@ impl<E: Environment> ReplicaState<E> {
             leader_since: Mutex::default(),
             leading_term: Watched::default(),
             next_voters: Mutex::default(),
+            dead_nodes: Mutex::default(),
             last_append: Mutex::default(),
             leader_disconnected: Notify::new(),
             handlers: Mutex::default(),
@@ -263,6 +273,7 @@ impl<E: Environment> ReplicaState<E> {
             self.spawn(Self::elect_when_leader_exits);
             self.spawn(Self::retain_log);
             self.spawn(Self::follow_majority_time);
+            self.spawn(Self::publish_settings);
         }
     }
 

@@ -226,6 +226,14 @@ settings! {
         /// Number of user groups with which a new cluster is formed: 0, or a power of two up to 128. Use the same value on
         /// all nodes. It does not affect an existing cluster, which `CLUSTER SPLIT` splits.
         initial_groups: u16 = 0,
+        /// The node's failure domain, such as an availability zone or a rack. Each Raft group is
+        /// [spread over the zones](../operations/cluster.md#zones).
+        zone: String = String::new(),
+        /// Number of replicas of each user group: 3 or 5. The highest value of any node applies.
+        replicas: usize = 3,
+        /// How long a node is down before [other nodes take over](../operations/cluster.md#self-healing) its vote and its user
+        /// groups. 0 disables this. The leader's value applies.
+        replace_after_seconds: u64 = 600,
     }
     /// The hot tier (RocksDB) and the cold tier.
     storage: StorageConfig {

@@ -3,6 +3,7 @@
 //!
 //! The soak form kills the leader 50 times. Add `--nocapture` to see how long writes were blocked.
 
+mod healing;
 #[cfg(target_os = "linux")]
 mod isolated_nodes;
 mod moves;

@@ -58,6 +58,7 @@ pub struct NodeOverview {
     pub status: NodeStatus,
     pub rpc_address: Option<String>,
     pub api_address: String,
+    pub zone: Option<String>,
     pub is_voter: bool,
     /// Whether the node has left, but is still in the Raft membership.
     pub is_leaving: bool,
@@ -276,6 +277,7 @@ impl ClusterOverview {
                 status: NodeStatus::Active,
                 rpc_address: None,
                 api_address: facts.url.clone(),
+                zone: None,
                 is_voter: true,
                 is_leaving: false,
                 lag: Some(0),
@@ -418,6 +420,7 @@ impl ClusterOverview {
             status,
             rpc_address: Some(member.address),
             api_address: member.api_address,
+            zone: Some(member.settings.zone).filter(|zone| !zone.is_empty()),
             is_voter: is_voter && (has_left || !is_pending),
             is_leaving: has_left,
             lag,

@@ -36,6 +36,7 @@ pub const COLUMNS: &[(&str, DataType)] = &[
     ("is_voter", DataType::Boolean),
     ("is_leaving", DataType::Boolean),
     ("clock_offset_ms", DataType::BigInt),
+    ("zone", DataType::Text),
 ];
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -105,6 +106,7 @@ pub fn node_row(overview: &ClusterOverview, node: &NodeOverview) -> Vec<Value> {
         Value::Boolean(node.is_voter),
         Value::Boolean(node.is_leaving),
         node.clock_offset_ms.map_or(Value::Null, Value::BigInt),
+        optional_text(node.zone.as_deref()),
     ]
 }
 

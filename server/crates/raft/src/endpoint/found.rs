@@ -1,6 +1,6 @@
 //! Turns a single node's database into the first member of a cluster.
 
-use kalam_model::member::{CLUSTER_LEVEL, voter_count};
+use kalam_model::member::{CLUSTER_LEVEL, MemberSettings, voter_count};
 use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState, RaftGroup};
 use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
 use kalam_store::cold_tier::file_records;
@@ -54,6 +54,7 @@ impl<E: Environment> Endpoint<E> {
             api_address: self.options.api_address.clone(),
             level: CLUSTER_LEVEL,
             state: MemberState::Joined { token: self.token },
+            settings: self.options.settings.clone(),
         };
         MEMBERS.put(&mut batch, &founder.id, &founder);
         for (id, address) in (founder.id.0 + 1..)
@@ -66,6 +67,7 @@ impl<E: Environment> Endpoint<E> {
                 api_address: String::new(),
                 level: CLUSTER_LEVEL,
                 state: MemberState::Expected,
+                settings: MemberSettings::default(),
             };
             MEMBERS.put(&mut batch, &id, &expected);
         }

@@ -65,7 +65,7 @@ impl<E: Environment> ReplicaState<E> {
                     };
                     if self.options.heartbeat() * *rounds >= LOST_AFTER {
                         Availability::Lost
-                    } else if count < FAULT_TOLERANT_VOTERS {
+                    } else if count < placement.voters.len().max(FAULT_TOLERANT_VOTERS) {
                         Availability::UnderReplicated
                     } else {
                         Availability::Replicated

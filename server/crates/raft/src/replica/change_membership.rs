@@ -153,6 +153,7 @@ impl<E: Environment> ReplicaState<E> {
             leader: self.member,
             voters: self.joint_voters(),
             ready: self.ready_nodes(),
+            dead: self.dead_nodes.lock().clone(),
             storing,
             learners: status.learners,
         })

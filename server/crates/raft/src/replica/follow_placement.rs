@@ -51,16 +51,8 @@ impl<E: Environment> ReplicaState<E> {
                 MEMBERS.all(&self.store.snapshot()),
                 &self.joint_voters()[..],
             ) {
-                let joined = members
-                    .iter()
-                    .filter(|member| member.is_joined())
-                    .map(|member| member.id)
-                    .collect();
-                let nodes = Nodes {
-                    joined,
-                    ready: self.ready_nodes(),
-                    main_voters: main_voters.clone(),
-                };
+                let dead = self.dead_nodes.lock().clone();
+                let nodes = Nodes::new(&members, main_voters.clone(), self.ready_nodes(), dead);
                 // A change that fails is planned again.
                 join_all(
                     next_changes(&placements, &nodes)

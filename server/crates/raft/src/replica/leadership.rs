@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::join3;
 use kalam_model::MemberId;
 use kalam_state::Error;
 use kalam_state::cluster::{Leader, Term};
@@ -112,7 +112,12 @@ impl<E: Environment> ReplicaState<E> {
         self.leading_term.set(Some(term));
         self.live.leadership_changed();
         if self.group.is_main() {
-            join(self.reconcile_membership(), self.place_user_groups()).await;
+            join3(
+                self.detect_dead_nodes(),
+                self.reconcile_membership(),
+                self.place_user_groups(),
+            )
+            .await;
         }
         std::future::pending().await
     }

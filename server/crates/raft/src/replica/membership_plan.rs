@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
 use kalam_model::{ClusterDef, Member, MemberCommand, MemberId, MemberState};
 
+use super::zones::Zones;
+
 /// One idempotent change.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -28,6 +30,7 @@ pub(super) struct ClusterView {
     pub learners: BTreeSet<MemberId>,
     /// The nodes that respond and have caught up, including the leader.
     pub ready: BTreeSet<MemberId>,
+    pub dead: BTreeSet<MemberId>,
     /// The nodes that must stay until their user groups have moved, and they have erased their replicas.
     pub storing: BTreeSet<MemberId>,
 }
@@ -75,9 +78,10 @@ impl ClusterView {
         self.members.iter().filter(|member| member.is_joined())
     }
 
-    /// Returns the voters that should replace `current`. A voter that has left stays until its replacement is ready.
+    /// Returns the voters that should replace `current`. A voter that is dead or has left stays until its replacement is ready.
     fn new_voters(&self, current: &BTreeSet<MemberId>) -> Option<BTreeSet<MemberId>> {
         let mut candidates = Vec::from_iter(self.joined().map(|member| member.id));
+        candidates.retain(|id| !self.dead.contains(id));
         let wanted = voter_count(candidates.len());
         candidates.retain(|id| current.contains(id) || self.ready.contains(id));
         candidates.sort_by_key(|id| {
@@ -87,8 +91,7 @@ impl ClusterView {
                 !self.ready.contains(id),
             )
         });
-        candidates.truncate(voter_count(candidates.len()));
-        let new = BTreeSet::from_iter(candidates);
+        let new = Zones::of(&self.members).choose(&candidates, voter_count(candidates.len()));
         let is_complete = new.len() == wanted || new.len() > current.len();
         let loses_fault_tolerance =
             current.len() >= FAULT_TOLERANT_VOTERS && new.len() < FAULT_TOLERANT_VOTERS;
@@ -110,11 +113,24 @@ mod tests {
     /// Checks the voters that node 1 chooses when all of `joined` are in the membership and all but `down` are ready.
     #[track_caller]
     fn check(voters: &[u32], joined: &[u32], down: &[u32], expected: Option<&[u32]>) {
+        assert_voters(&view(voters, joined, down), expected);
+    }
+
+    #[track_caller]
+    fn assert_voters(view: &ClusterView, expected: Option<&[u32]>) {
+        assert_eq!(
+            view.next_step(),
+            expected.map(|voters| Step::SetVoters(ids(voters)))
+        );
+    }
+
+    fn view(voters: &[u32], joined: &[u32], down: &[u32]) -> ClusterView {
         let member = |id: &MemberId| Member {
             id: *id,
             address: id.to_string(),
             api_address: String::new(),
             level: 1,
+            settings: Default::default(),
             state: if joined.contains(&id.0) {
                 MemberState::Joined { token: 0 }
             } else {
@@ -122,7 +138,7 @@ mod tests {
             },
         };
         let all = &ids(voters) | &ids(joined);
-        let view = ClusterView {
+        ClusterView {
             cluster: ClusterDef {
                 id: ClusterId(1),
                 level: 1,
@@ -133,12 +149,41 @@ mod tests {
             voters: vec![ids(voters)],
             learners: &all - &ids(voters),
             ready: &all - &ids(down),
+            dead: BTreeSet::new(),
             storing: BTreeSet::new(),
+        }
+    }
+
+    #[test]
+    fn a_dead_voter_is_replaced_if_three_nodes_remain() {
+        let check = |voters, nodes, dead, expected| {
+            let view = view(voters, &Vec::from_iter(1..=nodes), dead);
+            assert_voters(
+                &ClusterView {
+                    dead: ids(dead),
+                    ..view
+                },
+                expected,
+            );
         };
-        assert_eq!(
-            view.next_step(),
-            expected.map(|voters| Step::SetVoters(ids(voters)))
-        );
+        check(&[1, 2, 3], 3, &[3], None);
+        check(&[1, 2, 3], 4, &[3], Some(&[1, 2, 4]));
+        check(&[1, 2, 3, 4, 5], 6, &[2], Some(&[1, 3, 4, 5, 6]));
+        check(&[1, 2, 3, 4, 5], 5, &[2, 3], Some(&[1, 4, 5]));
+    }
+
+    #[test]
+    fn voters_are_spread_over_the_zones() {
+        let check = |voters, zones: &str, expected| {
+            let mut view = view(voters, &Vec::from_iter(1..=zones.len() as u32), &[]);
+            for (member, zone) in view.members.iter_mut().zip(zones.chars()) {
+                member.settings.zone = zone.into();
+            }
+            assert_voters(&view, expected);
+        };
+        check(&[1, 2, 3], "aabc", Some(&[1, 3, 4]));
+        check(&[1, 2, 3, 4, 5], "aaabbbccc", Some(&[1, 2, 4, 5, 7]));
+        check(&[1, 3, 6, 8, 9], "aaabbbccc", None);
     }
 
     #[test]

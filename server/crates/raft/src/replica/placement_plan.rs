@@ -1,18 +1,58 @@
-//! Chooses the nodes and the leader of each user group, so that all nodes have about the same number of each. This module does no
-//! I/O.
+//! Chooses the nodes and the leader of each user group, so that a group spans as many zones as it can, and all nodes have
+//! about the same number of each. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
-use kalam_model::member::FAULT_TOLERANT_VOTERS;
-use kalam_model::{MemberCommand, MemberId, Placement, PlacementChange};
+use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
+use kalam_model::{Member, MemberCommand, MemberId, Placement, PlacementChange};
+
+use super::zones::Zones;
 
 /// The nodes that can store groups.
+#[derive(Clone)]
 pub(super) struct Nodes {
-    pub joined: BTreeSet<MemberId>,
+    /// The nodes that are not dead and have not left.
+    joined: BTreeSet<MemberId>,
     /// The nodes that respond and have caught up with the main group.
-    pub ready: BTreeSet<MemberId>,
-    pub main_voters: BTreeSet<MemberId>,
+    ready: BTreeSet<MemberId>,
+    dead: BTreeSet<MemberId>,
+    main_voters: BTreeSet<MemberId>,
+    zones: Zones,
+    /// The number of replicas that each group should have.
+    replicas: usize,
+}
+
+impl Nodes {
+    pub fn new(
+        members: &[Member],
+        main_voters: BTreeSet<MemberId>,
+        ready: BTreeSet<MemberId>,
+        dead: BTreeSet<MemberId>,
+    ) -> Self {
+        let active = members
+            .iter()
+            .filter(|member| member.is_joined() && !dead.contains(&member.id));
+        let joined = BTreeSet::from_iter(active.clone().map(|member| member.id));
+        let requested = active
+            .map(|member| member.settings.replicas)
+            .max()
+            .unwrap_or_default();
+        Self {
+            replicas: requested
+                .min(voter_count(joined.len()))
+                .max(FAULT_TOLERANT_VOTERS),
+            zones: Zones::of(members),
+            joined,
+            ready,
+            dead,
+            main_voters,
+        }
+    }
+
+    fn have_majority_of(&self, placement: &Placement) -> bool {
+        placement.voters.intersection(&self.ready).count() > placement.voters.len() / 2
+    }
 }
 
 /// Returns the next changes. A node receives one group at a time, so the plan continues when these moves have finished.
@@ -64,6 +104,12 @@ impl Plan<'_> {
             .count()
     }
 
+    fn replicas_in_zone_of(&self, node: MemberId) -> usize {
+        let count =
+            |placement: &Placement| self.nodes.zones.count_in_zone_of(node, &placement.target);
+        self.placements.iter().map(count).sum()
+    }
+
     fn leaders_on(&self, node: MemberId) -> usize {
         self.placements
             .iter()
@@ -73,13 +119,10 @@ impl Plan<'_> {
 
     /// Returns the nodes that can receive a group now, emptiest first. A group without a majority sends nothing, so it occupies no node.
     fn free_nodes(&self) -> Vec<MemberId> {
-        let has_majority = |placement: &&Placement| {
-            placement.voters.intersection(&self.nodes.ready).count() > placement.voters.len() / 2
-        };
         let receivers = BTreeSet::from_iter(
             self.placements
                 .iter()
-                .filter(has_majority)
+                .filter(|placement| self.nodes.have_majority_of(placement))
                 .flat_map(Placement::receivers),
         );
         let mut free = Vec::from_iter(&(&self.nodes.joined & &self.nodes.ready) - &receivers);
@@ -87,13 +130,16 @@ impl Plan<'_> {
         free
     }
 
-    /// Gives a group three nodes that have not left, if the cluster has them. Three voters never shrink by themselves.
+    /// Gives a group its number of nodes, spread over the zones, if the cluster has them. Three voters never shrink by themselves.
     fn repair(&mut self, index: usize) {
         let (
             Nodes {
                 joined,
+                ready,
+                dead,
                 main_voters,
-                ..
+                zones,
+                replicas,
             },
             placement,
         ) = (self.nodes, &self.placements[index]);
@@ -103,40 +149,85 @@ impl Plan<'_> {
             }
             return;
         }
-        let mut target = Vec::from_iter(&placement.target & joined);
+        let is_down = |node: &MemberId| placement.revision > 0 && !ready.contains(node);
+        let widest = zones.choose(&Vec::from_iter(joined.iter().copied()), *replicas);
+        let is_spread = zones.concentration(&placement.target) == zones.concentration(&widest);
+        let stays =
+            self.is_intact(placement) && (is_spread || placement.target.iter().any(is_down));
+        let waits_for_majority =
+            !placement.target.is_disjoint(dead) && !self.nodes.have_majority_of(placement);
+        if stays || waits_for_majority {
+            return;
+        }
+        let mut kept = Vec::from_iter(&placement.target & joined);
         // Nodes with equal loads take turns, so that different groups get different sets of nodes.
-        let turn = index.checked_rem(target.len()).unwrap_or_default();
-        target.rotate_left(turn);
-        target.sort_by_key(|node| self.replicas_on(*node));
-        target.extend(
-            self.free_nodes()
-                .into_iter()
-                .filter(|node| !placement.target.contains(node)),
+        let turn = index.checked_rem(kept.len()).unwrap_or_default();
+        kept.rotate_left(turn);
+        kept.sort_by_cached_key(|node| {
+            (
+                is_down(node),
+                self.replicas_on(*node),
+                self.replicas_in_zone_of(*node),
+            )
+        });
+        let choose =
+            |others: Vec<MemberId>| zones.choose(&[kept.clone(), others].concat(), *replicas);
+        let (target, best) = (
+            choose(self.free_nodes()),
+            choose(Vec::from_iter(joined & ready)),
         );
-        if let Some(target) = target.get(..FAULT_TOLERANT_VOTERS) {
-            self.placements[index].target = target.iter().copied().collect();
+        // The group waits for a busy node in a better zone, or it would have to be copied twice.
+        if target.len() == *replicas && zones.concentration(&target) == zones.concentration(&best) {
+            self.placements[index].target = target;
         }
     }
 
-    /// Moves a group to each free node from the fullest node that has at least two groups more.
+    fn is_intact(&self, placement: &Placement) -> bool {
+        placement.target.len() == self.nodes.replicas
+            && placement.target.is_subset(&self.nodes.joined)
+    }
+
+    /// Returns the number of replicas up to which a node receives groups. The nodes of a small zone store more than others.
+    fn share_of(&self, node: MemberId) -> usize {
+        let Nodes {
+            joined,
+            zones,
+            replicas,
+            ..
+        } = self.nodes;
+        let share_of_zone = self
+            .replicas_in_zone_of(node)
+            .div_ceil(zones.count_in_zone_of(node, joined));
+        share_of_zone.max((self.placements.len() * replicas).div_ceil(joined.len()))
+    }
+
+    /// Moves a group to each free node from the fullest node that has at least two groups more, unless the group would span fewer zones.
     fn balance_replicas(&mut self) {
-        let Nodes { joined, ready, .. } = self.nodes;
-        let is_intact = |placement: &Placement| {
-            placement.target.len() == FAULT_TOLERANT_VOTERS && placement.target.is_subset(joined)
-        };
-        if !self.placements.iter().all(is_intact) {
+        let Nodes { ready, zones, .. } = self.nodes;
+        if !self
+            .placements
+            .iter()
+            .all(|placement| self.is_intact(placement))
+        {
             return;
         }
-        let share = (self.placements.len() * FAULT_TOLERANT_VOTERS).div_ceil(joined.len());
         for receiver in self.free_nodes() {
-            let load = self.replicas_on(receiver);
+            let (load, share) = (self.replicas_on(receiver), self.share_of(receiver));
             let movable = self.placements.iter().enumerate().filter(|(_, placement)| {
                 !placement.is_moving()
                     && !placement.target.contains(&receiver)
                     && placement.target.is_subset(ready)
             });
             let moves = movable.flat_map(|(index, placement)| {
-                placement.target.iter().map(move |source| (index, *source))
+                let keeps_spread = move |source: &&MemberId| {
+                    let moved = &placement.target ^ &BTreeSet::from([**source, receiver]);
+                    zones.concentration(&moved) <= zones.concentration(&placement.target)
+                };
+                placement
+                    .target
+                    .iter()
+                    .filter(keeps_spread)
+                    .map(move |source| (index, *source))
             });
             let best = moves.max_by_key(|&(index, source)| {
                 let placement = &self.placements[index];

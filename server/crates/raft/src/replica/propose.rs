@@ -4,17 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
 use kalam_state::Error;
-use kalam_state::cluster::{JobResult, Leader, PERMISSIONS_AGE_MAX, Term};
+use kalam_state::cluster::{JobResult, Leader, Term};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ReplicaState;
-use crate::environment::{Environment, sleep, timeout};
+use crate::environment::{Environment, sleep};
 use crate::proposal::{Commands, Proposal, ProposalId, Sender};
 use crate::send_queue::CommandOutcome;
-use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, Request, TrafficClass};
+use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, TrafficClass};
 use crate::types::LeaderId;
 
 /// The maximum total size of the commands that have no result yet. Further callers wait.
@@ -99,18 +98,6 @@ impl<E: Environment> ReplicaState<E> {
             }
         });
         outcome.await.map_err(|_| Error::OutcomeUnknown)?
-    }
-
-    /// Waits until no member can authenticate a request without having applied the entry at `index`. Either each member
-    /// confirms the entry, or enough time passes that its read index is too old.
-    async fn wait_until_applied_everywhere(&self, index: u64) {
-        let (peers, request) = (self.other_peers(), Request::WaitUntilApplied { index });
-        let confirmations = peers.iter().map(|peer| async {
-            if self.peers.request::<()>(peer, &request).await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        });
-        timeout::<E, _>(PERMISSIONS_AGE_MAX, join_all(confirmations)).await;
     }
 
     /// Appends a job's commands as one entry, unless the term has ended.

@@ -134,7 +134,15 @@ impl<E: Environment> ReplicaState<E> {
                     .map_err(io::Error::other)?;
                 connection.send(&handled.map_err(Refusal::failed)).await
             }
+            Request::ExpiredReaders { index } => {
+                connection
+                    .send(&Response::Ok(self.expired_readers(index)))
+                    .await
+            }
             Request::ReadIndex => {
+                self.read_index_requests
+                    .lock()
+                    .insert(member, self.uptime());
                 respond::<E, _>(connection, async {
                     self.read_index().await.ok_or(Refusal::NotLeader)
                 })

@@ -150,6 +150,8 @@ pub(crate) enum Request {
     Draft(DraftRequest),
     /// A request on a connection of the main group, which the receiver refuses unless it leads this user group.
     Group(RaftGroup, GroupRequest),
+    /// The set of silent members that cannot have a recent read index below `index`.
+    ExpiredReaders { index: u64 },
 }
 
 impl Request {
@@ -166,6 +168,7 @@ impl Request {
             | Self::PreVote(_)
             | Self::TransferLeader { .. }
             | Self::ReadIndex
+            | Self::ExpiredReaders { .. }
             | Self::WaitUntilApplied { .. } => Some(TrafficClass::Control),
         }
     }

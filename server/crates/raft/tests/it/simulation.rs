@@ -11,6 +11,7 @@
 
 mod clients;
 mod disk;
+mod down_node;
 mod environment;
 mod faults;
 mod flush;
@@ -43,10 +44,11 @@ const SEEDS: Range<u64> = 0..24;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// The events that a range of at least as many seeds as [`SEEDS`] must contain, or its checks would prove little.
-const REQUIRED_EVENTS: [&str; 20] = [
+const REQUIRED_EVENTS: [&str; 21] = [
     "acknowledged write",
     "commit lost in a power cut",
     "crash during a snapshot installation",
+    "dead node replaced",
     "group moved to a node",
     "lasting fault with a majority",
     "lasting loss of a group",
@@ -91,14 +93,14 @@ impl Bug {
     /// Returns the seed at which the search for the bug starts. A seed that reveals the bug only saves time.
     fn first_seed(self) -> u64 {
         match self {
-            Self::CallbackBeforeFsync | Self::PublishBeforeCommit => 1,
-            Self::InApply(InjectedBug::NoProxies) => 1,
+            Self::CallbackBeforeFsync => 2,
+            Self::InApply(InjectedBug::NoProxies) | Self::PublishBeforeCommit => 1,
             Self::SegmentWithOneCopy => 4,
-            Self::InApply(InjectedBug::ProposalNumbersIgnored) => 6,
-            Self::PositionInSeparateCommit => 14,
-            Self::InApply(InjectedBug::RelayNumbersIgnored) => 29,
-            Self::InstallMarkerNotWritten => 27,
-            Self::InApply(InjectedBug::MoveFinishedEarly) => 35,
+            Self::InApply(InjectedBug::ProposalNumbersIgnored) => 9,
+            Self::PositionInSeparateCommit => 15,
+            Self::InApply(InjectedBug::RelayNumbersIgnored) => 39,
+            Self::InstallMarkerNotWritten => 28,
+            Self::InApply(InjectedBug::MoveFinishedEarly) => 37,
             _ => 0,
         }
     }

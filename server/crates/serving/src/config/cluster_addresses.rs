@@ -109,6 +109,16 @@ impl Config {
             "must be 0, or a power of two up to 128",
         )?;
         reject_if(
+            ![3, 5].contains(&cluster.replicas),
+            "cluster.replicas",
+            "must be 3 or 5",
+        )?;
+        reject_if(
+            cluster.zone.len() > 255,
+            "cluster.zone",
+            "must have at most 255 bytes",
+        )?;
+        reject_if(
             self.durability != DurabilitySetting::Sync,
             "durability",
             "must be `sync` in a cluster, because Raft relies on every node keeping what it has acknowledged",

@@ -1,5 +1,6 @@
 //! Applies the commands that change the records of a cluster and its members.
 
+use kalam_model::member::MemberSettings;
 use kalam_model::{
     ApplyResult, ClusterDef, Member, MemberCommand, MemberId, MemberState, Rejection,
 };
@@ -35,6 +36,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     api_address,
                     level: cluster.level,
                     state,
+                    settings: MemberSettings::default(),
                 },
             )?
         }
@@ -54,6 +56,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     api_address,
                     level,
                     state,
+                    settings: MemberSettings::default(),
                 },
                 replaces,
             )?
@@ -69,6 +72,10 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                 ..find(&members, id)?
             }]
         }
+        MemberCommand::Configure { id, settings } => vec![Member {
+            settings,
+            ..find(&members, id)?
+        }],
         MemberCommand::Leave { id } => {
             let member = find(&members, id)?;
             if !members

@@ -15,20 +15,20 @@ use crate::harness::{
     ClusterProcess, Session, TestCluster, USER_PASSWORD, client, eventually, login, unused_address,
 };
 
-fn groups() -> u16 {
+pub fn groups() -> u16 {
     short_or_long(4, 8)
 }
 
 /// A user whose data can be found in the bytes of a data directory.
-struct Witness {
+pub struct Witness {
     name: String,
-    token: String,
+    pub token: String,
     /// The text in the user's rows and file. It is random, so that compression cannot hide it.
-    canary: String,
+    pub canary: String,
 }
 
 /// Creates a user in each group, with a cold row, a hot row, a replaced segment and an uploaded file.
-async fn create_witnesses(node: &ClusterProcess) -> BTreeMap<u64, Witness> {
+pub async fn create_witnesses(node: &ClusterProcess) -> BTreeMap<u64, Witness> {
     let group_of = |name: &str| {
         u64::from(
             GroupLayout::split_into(groups())
@@ -80,7 +80,7 @@ async fn create_witnesses(node: &ClusterProcess) -> BTreeMap<u64, Witness> {
 }
 
 /// Waits until each disk has the bytes and the files of exactly the groups that are placed on its node.
-async fn check_disks(
+pub async fn check_disks(
     cluster: &TestCluster,
     placed: &BTreeMap<u64, BTreeSet<u64>>,
     witnesses: &BTreeMap<u64, Witness>,
@@ -119,6 +119,16 @@ async fn check_disks(
             .await,
             json!([[2 * groups()]])
         );
+    }
+}
+
+pub async fn check_uploads(node: &ClusterProcess, witnesses: BTreeMap<u64, Witness>) {
+    for Witness { token, canary, .. } in witnesses.into_values() {
+        let client = FileClient(Session {
+            token,
+            ..node.session()
+        });
+        assert_eq!(client.contents().await, [canary.as_bytes()]);
     }
 }
 
@@ -247,17 +257,7 @@ async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashe
     let placed = cluster[0].wait_until_balanced().await;
     join_all(workloads.map(|workload| workload.finish_on(0..3))).await;
     check_disks(&cluster, &placed, &witnesses).await;
-    for Witness { token, canary, .. } in witnesses.into_values() {
-        assert_eq!(
-            FileClient(Session {
-                token,
-                ..cluster[0].session()
-            })
-            .contents()
-            .await,
-            [canary.as_bytes()]
-        );
-    }
+    check_uploads(&cluster[0], witnesses).await;
     cluster[0].assert_replicas_agree(3).await;
     eprintln!("killed senders and receivers: {kills:?}");
     assert_ne!(kills, [0; 2]);

@@ -216,6 +216,13 @@ impl LogGenerator {
             },
             4 => MemberCommand::Leave { id },
             5 => MemberCommand::RaiseLevel,
+            6 if self.random.below(2) == 0 => MemberCommand::Configure {
+                id,
+                settings: kalam_model::member::MemberSettings {
+                    zone: address,
+                    replicas: 5,
+                },
+            },
             _ => MemberCommand::FinishForming,
         }))
     }

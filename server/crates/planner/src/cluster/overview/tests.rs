@@ -60,6 +60,7 @@ fn overview(reports: &Reports) -> ClusterOverview {
         api_address: String::new(),
         level: 1,
         state: MemberState::Joined { token: 0 },
+        settings: Default::default(),
     };
     ClusterOverview::combine(
         String::new(),

@@ -1,25 +1,57 @@
 use super::*;
-use kalam_model::{Member, MemberState, RaftGroup};
+use kalam_model::member::MemberSettings;
+use kalam_model::{MemberState, RaftGroup};
 
-fn nodes(joined: impl IntoIterator<Item = u32>) -> Nodes {
-    let joined = BTreeSet::from_iter(joined.into_iter().map(MemberId));
-    let voters = kalam_model::member::voter_count(joined.len());
-    Nodes {
-        ready: joined.clone(),
-        main_voters: joined.iter().copied().take(voters).collect(),
-        joined,
-    }
-}
-
-fn split(groups: u16, nodes: &Nodes) -> Vec<Placement> {
-    let member = |id: &MemberId| Member {
-        id: *id,
+fn member(id: u32, settings: MemberSettings) -> Member {
+    Member {
+        id: MemberId(id),
         address: String::new(),
         api_address: String::new(),
         level: 7,
         state: MemberState::Joined { token: 0 },
-    };
-    let members = Vec::from_iter(nodes.joined.iter().map(member));
+        settings,
+    }
+}
+
+fn nodes_of(members: &[Member], dead: &[u32]) -> Nodes {
+    let dead = BTreeSet::from_iter(dead.iter().copied().map(MemberId));
+    let ready = &BTreeSet::from_iter(members.iter().map(|member| member.id)) - &dead;
+    let voters = ready.iter().copied().take(voter_count(ready.len()));
+    Nodes::new(members, voters.collect(), ready, dead)
+}
+
+fn nodes(joined: impl IntoIterator<Item = u32>) -> Nodes {
+    nodes_of(
+        &Vec::from_iter(
+            joined
+                .into_iter()
+                .map(|id| member(id, MemberSettings::default())),
+        ),
+        &[],
+    )
+}
+
+/// Returns one node per letter, which is its zone.
+fn nodes_in(zones: &str, replicas: usize, dead: &[u32]) -> Nodes {
+    let members = (1..).zip(zones.chars()).map(|(id, zone)| {
+        member(
+            id,
+            MemberSettings {
+                zone: zone.into(),
+                replicas,
+            },
+        )
+    });
+    nodes_of(&Vec::from_iter(members), dead)
+}
+
+fn split(groups: u16, nodes: &Nodes) -> Vec<Placement> {
+    let members = Vec::from_iter(
+        nodes
+            .joined
+            .iter()
+            .map(|id| member(id.0, MemberSettings::default())),
+    );
     let mut placements = Vec::from_iter(
         (1..=groups).map(|group| Placement::after_split(RaftGroup(group), &members)),
     );
@@ -54,9 +86,8 @@ fn settle(placements: &mut [Placement], nodes: &Nodes) -> usize {
             .flat_map(|placement| placement.voters.clone()),
     );
     let running = Nodes {
-        ready: &nodes.ready | &voters,
-        joined: nodes.joined.clone(),
-        main_voters: nodes.main_voters.clone(),
+        ready: &(&nodes.ready | &voters) - &nodes.dead,
+        ..nodes.clone()
     };
     let mut copies = 0;
     while plan(placements, &running) {
@@ -177,4 +208,96 @@ fn a_group_without_a_majority_does_not_block_the_repair_of_others() {
             .iter()
             .all(|placement| !has_majority(placement) || placement.voters == survivors.joined)
     );
+}
+
+/// Returns the number of replicas on each node, after checking that each group has the best possible spread.
+#[track_caller]
+fn loads_of_spread(placements: &[Placement], nodes: &Nodes, concentration: usize) -> Vec<usize> {
+    for Placement { voters, .. } in placements {
+        assert!(voters.is_subset(&nodes.joined));
+        assert_eq!(
+            nodes.zones.concentration(voters),
+            concentration,
+            "{voters:?}"
+        );
+    }
+    let plan = Plan {
+        placements: placements.to_vec(),
+        nodes,
+    };
+    nodes
+        .joined
+        .iter()
+        .map(|node| plan.replicas_on(*node))
+        .collect()
+}
+
+#[test]
+fn groups_span_the_zones_and_are_even_within_each() {
+    for (zones, replicas, concentration, loads) in [
+        ("aabbcc", 3, 3, &[16; 6][..]),
+        ("abbcccc", 3, 3, &[32, 16, 16, 8, 8, 8, 8]),
+        (
+            "aabbcccccccc",
+            3,
+            3,
+            &[16, 16, 16, 16, 4, 4, 4, 4, 4, 4, 4, 4],
+        ),
+        ("abcd", 3, 3, &[24; 4]),
+        ("aabb", 3, 5, &[24; 4]),
+        ("aabbc", 5, 9, &[32; 5]),
+        ("aabbccdd", 5, 7, &[20; 8]),
+        ("aabc", 5, 3, &[16, 16, 32, 32]),
+    ] {
+        let zoned = nodes_in(zones, replicas, &[]);
+        // The zones are known at the split, or are set later.
+        for first in [&zoned, &nodes(1..=zones.len() as u32)] {
+            let mut placements = split(32, first);
+            settle(&mut placements, &zoned);
+            assert_eq!(
+                loads_of_spread(&placements, &zoned, concentration),
+                loads,
+                "{zones}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_groups_of_a_dead_node_are_copied_once_and_return_with_it() {
+    let (all, survivors) = (nodes_in("aabbcc", 3, &[]), nodes_in("aabbcc", 3, &[1]));
+    let mut placements = split(32, &all);
+    assert_eq!(settle(&mut placements, &survivors), 16);
+    assert_eq!(
+        loads_of_spread(&placements, &survivors, 3),
+        [32, 16, 16, 16, 16]
+    );
+    let without_zone = nodes_in("aabbcc", 3, &[1, 2]);
+    settle(&mut placements, &without_zone);
+    assert_eq!(loads_of_spread(&placements, &without_zone, 5), [24; 4]);
+    settle(&mut placements, &all);
+    assert_eq!(loads_of_spread(&placements, &all, 3), [16; 6]);
+}
+
+#[test]
+fn a_group_whose_majority_is_dead_stays_where_it_is() {
+    let (before, survivors) = (split(8, &nodes(1..=5)), nodes_in("aaaaa", 3, &[1, 2]));
+    let mut placements = before.clone();
+    settle(&mut placements, &survivors);
+    assert!(
+        before
+            .iter()
+            .any(|placement| !survivors.have_majority_of(placement))
+    );
+    for (before, after) in before.iter().zip(placements) {
+        let is_healed = survivors.have_majority_of(before);
+        assert_eq!(
+            &after.target,
+            if is_healed {
+                &survivors.joined
+            } else {
+                &before.voters
+            }
+        );
+    }
 }

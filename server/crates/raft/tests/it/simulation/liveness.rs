@@ -14,11 +14,14 @@ use super::faults::DAY_MS;
 use super::network::Link;
 use super::report::{self, check};
 use super::runtime::{Status, now, sleep};
+use super::scenario::wait_until;
 use super::world::{HOSTS, Node, World};
 use super::{Bug, random, tables};
 
 /// The time after the start of the fault from which every request must succeed.
 const OUTAGE_MAX: Duration = Duration::from_secs(15);
+
+const HEALING_MAX: Duration = Duration::from_secs(30);
 
 /// The number of rounds of requests that must succeed in a row, and the pause after each.
 const ROUNDS: u32 = 3;
@@ -46,6 +49,9 @@ pub async fn check_under_lasting_fault(world: &Arc<World>) {
     {
         report::count("lasting fault with a majority");
         check_requests(world, &fault, &majority).await;
+        if world.replace_after.is_some() && fault.cut_links.is_empty() && majority.len() >= 3 {
+            check_healing(&fault, &majority).await;
+        }
     }
     world.network.heal();
     for host in fault.stopped {
@@ -91,6 +97,27 @@ async fn check_requests(world: &Arc<World>, fault: &LastingFault, majority: &[No
         }
         sleep(ROUND_PAUSE).await;
     }
+}
+
+/// Checks that the remaining nodes become the only voters of each group that has a majority.
+async fn check_healing(fault: &LastingFault, majority: &[Node]) {
+    let remaining = BTreeSet::from_iter(majority.iter().map(|node| node.cluster().member()));
+    let is_healed = || {
+        let user_groups = majority[0]
+            .placements()
+            .into_iter()
+            .map(|placement| placement.voters);
+        let mut groups = user_groups.chain([majority[0].cluster().status().voters]);
+        groups.all(|voters| voters.is_subset(&remaining) || !has_majority(majority, &voters))
+    };
+    let healed = wait_until(HEALING_MAX, is_healed).await;
+    check!(
+        Healing,
+        healed.is_some(),
+        "{:?} under {fault:?}",
+        majority[0].placements()
+    );
+    report::count("dead node replaced");
 }
 
 /// Writes and reads a row of one user per available group, and changes the schema. The node must report the other groups as lost.

@@ -24,6 +24,8 @@ pub enum Check {
     Liveness,
     /// A node that cannot reach the main group's leader leads no user group.
     Handover,
+    /// The other nodes take over the votes and the groups of a dead node.
+    Healing,
     /// No task panics, and no member stops with an error.
     NoFailure,
 }

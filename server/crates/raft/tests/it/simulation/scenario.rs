@@ -302,7 +302,7 @@ fn client(world: &Arc<World>, node: Node) -> Client {
     Client { world, node }
 }
 
-async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> Option<()> {
+pub async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> Option<()> {
     let deadline = now() + wait_max;
     while !condition() {
         if now() >= deadline {

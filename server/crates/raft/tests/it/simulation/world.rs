@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_live::Live;
-use kalam_model::{GroupLayout, Placement, Timestamp};
+use kalam_model::member::MemberSettings;
+use kalam_model::{GroupLayout, MemberId, Placement, Timestamp};
 use kalam_raft::{
     ClusterOptions, Discovery, Endpoint, Environment as _, Error, InjectedBug, Secrets,
 };
@@ -35,6 +36,11 @@ pub struct World {
     pub faults_end: Mutex<Option<Duration>>,
     log_bytes_max: u64,
     pub split: Split,
+    /// Most runs replace a node so soon that the faults trigger it.
+    pub replace_after: Option<Duration>,
+    /// The number of zones, which the hosts take in turn.
+    zones: usize,
+    replicas: usize,
 }
 
 /// The time at which a run splits its cluster into [`tables::layout`].
@@ -178,6 +184,11 @@ impl World {
             split: Split::random(bug),
             faults_end: Mutex::new(Some(Duration::ZERO)),
             log_bytes_max: if random::one_in(3) { 2_000 } else { 1 << 30 },
+            replace_after: random::pick(&[None, Some(1), Some(1), Some(4)])
+                .unwrap()
+                .map(Duration::from_secs),
+            zones: 1 + random::below(3) as usize,
+            replicas: if random::one_in(4) { 5 } else { 3 },
         }
     }
 
@@ -197,14 +208,23 @@ impl World {
     pub fn is_settled(&self) -> bool {
         let nodes = self.nodes();
         let ids = BTreeSet::from_iter(nodes.iter().map(|node| node.cluster().member()));
+        let zones_of = |members: &BTreeSet<MemberId>| {
+            let nodes = nodes
+                .iter()
+                .filter(|node| members.contains(&node.cluster().member()));
+            BTreeSet::from_iter(nodes.map(|node| node.process.host % self.zones))
+        };
+        let replicas = if ids.len() == 5 { self.replicas } else { 3 };
         let agrees = |node: &Node| {
             let status = node.cluster().status();
             &status.voters | &status.learners == ids
                 && status.learners.len() == 1 - ids.len() % 2
+                && zones_of(&status.voters) == zones_of(&ids)
                 && node.placements() == nodes[0].placements()
                 && node.placements().iter().all(|placement| {
                     !placement.is_moving()
-                        && placement.voters.len() == 3
+                        && placement.voters.len() == replicas
+                        && zones_of(&placement.voters) == zones_of(&ids)
                         && placement.voters.is_subset(&ids)
                         && node.follows(placement)
                 })
@@ -301,6 +321,11 @@ async fn run_node(environment: &Arc<SimulatedEnvironment>) -> Result<(), Error> 
         } else {
             GroupLayout::default()
         },
+        settings: MemberSettings {
+            zone: (host % world.zones).to_string(),
+            replicas: world.replicas,
+        },
+        replace_after: world.replace_after,
         ..ClusterOptions::default()
     };
     let endpoint = Arc::new(Endpoint::new(
