@@ -1,6 +1,11 @@
 # Builds the KalamDB image. See docs/getting-started/install.md for how to run it.
 
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS ui
+ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
+ARG DEBIAN_IMAGE=docker.io/library/debian:bookworm-slim
+# An image whose root directory has the output of packaging/build.sh. By default, the binaries are built here.
+ARG PROGRAMS_IMAGE=programs
+
+FROM ${RUST_IMAGE} AS ui
 RUN apt-get update && apt-get install -y --no-install-recommends make
 WORKDIR /source
 COPY . .
@@ -8,7 +13,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target make ui
 
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
+FROM ${RUST_IMAGE} AS build
 RUN apt-get update && apt-get install -y --no-install-recommends g++ libclang-dev
 WORKDIR /source
 COPY . .
@@ -22,14 +27,16 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 FROM scratch AS programs
 COPY --from=build /programs /
 
-FROM docker.io/library/debian:bookworm-slim AS system
+FROM ${PROGRAMS_IMAGE} AS binaries
+
+FROM ${DEBIAN_IMAGE} AS system
 COPY docker/root-file-system.sh /
 RUN /root-file-system.sh /system
 
 FROM scratch AS kalamdb
 COPY --from=system /system /
-COPY --from=programs /kalamdb-server /kalam /kalam-bench /usr/bin/
-COPY --from=programs /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
+COPY --from=binaries /kalamdb-server /kalam /kalam-bench /usr/bin/
+COPY --from=binaries /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
 LABEL org.opencontainers.image.title="KalamDB" org.opencontainers.image.licenses="Apache-2.0"
 # The shell discovers the server through the home directory.
 ENV PATH=/usr/bin:/bin \

@@ -16,11 +16,11 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) ui build run cluster shell assistant chat notes editor sensors test test-long build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) setup-image test-image ui build run cluster shell assistant chat notes editor sensors test test-long build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
-$(SETUP): setup-%:
+$(SETUP) setup-image: setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -77,7 +77,12 @@ test: setup-js test-rust test-wasm test-python test-js
 
 # Runs the long form of each test, and the tests that `make test` skips.
 test-long:
-	KALAMDB_LONG_TESTS=1 $(MAKE) test
+	KALAMDB_LONG_TESTS=1 $(MAKE) test test-image
+
+# Tests the container image with a development build.
+test-image: setup-image build
+	$(BUILD) --quiet --bin kalam-bench
+	$(if $(filter 0,$(shell id -u)),,sudo env "HOME=$$HOME" "PATH=$$PATH") packaging/test-image.sh $(CARGO_TARGET_DIR)/debug
 
 # Tests that need privileges are marked as ignored. The full-disk tests run if this user can create a mount namespace.
 SHORT_FORM = $(if $(shell unshare -Urm echo yes 2>/dev/null),--run-ignored all --filterset 'not test(isolated_nodes::)')

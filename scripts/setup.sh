@@ -9,6 +9,7 @@
 #   scripts/setup.sh js         the dependencies of the npm packages and their tests
 #   scripts/setup.sh ui         only the tools that build kalam-link and the Admin UI
 #   scripts/setup.sh docs       the tools that build the documentation site
+#   scripts/setup.sh image      the tools that test the container image
 #   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -62,6 +63,12 @@ missing_packages() {
     if wants tests && wants_long_tests; then
         has ip || echo iproute2
         has nft || echo nftables
+    fi
+    if [ "$part" = image ]; then
+        missing buildah
+        [ -e /usr/sbin/debootstrap ] || echo debootstrap
+        has ip || echo iproute2
+        /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
     fi
     if wants docs; then missing python3; fi
     if wants js || wants ui; then
