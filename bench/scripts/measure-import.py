@@ -19,9 +19,7 @@ from measured_server import PASSWORD, Server, psql
 
 FILL = """CREATE TABLE IF NOT EXISTS big AS SELECT id, id % 1000 AS n, timestamptz '2026-01-01' + id * interval '1 s' AS at,
   (SELECT string_agg(md5(id || '-' || j), '') FROM generate_series(1, 30) j) AS body FROM generate_series(1, {rows}) id"""
-# One statement for all rows could exceed the statement timeout.
-PAGE_ROWS = 50_000
-SUMMARY = "SELECT count(*), sum(n), sum(length(body)) FROM public.big WHERE id > {} AND id <= {}"
+SUMMARY = "SELECT count(*), sum(n), sum(length(body)) FROM public.big"
 DURABLE = {"KALAMDB_DURABILITY": "sync", "KALAMDB_POSTGRES_LISTEN": "127.0.0.1:0"}
 
 
@@ -54,12 +52,11 @@ class Load:
             time.sleep(0.1)
         return time.perf_counter() - began
 
-    def finish(self, rows: int) -> float:
+    def finish(self) -> float:
         process = self.start()
         seconds = self.watch(process, float("inf"))
         assert process.returncode == 0
-        pages = [SUMMARY.format(start, start + PAGE_ROWS) for start in range(0, rows, PAGE_ROWS)]
-        assert psql(self.url(), *pages) == psql(sys.argv[3], *pages)
+        assert psql(self.url(), SUMMARY) == psql(sys.argv[3], SUMMARY)
         return seconds
 
     def interrupt(self, after_s: float, kills_server: bool) -> None:
@@ -100,7 +97,7 @@ def main(rows: int) -> None:
                     if is_interrupted:
                         load.interrupt(seconds / 6, kills_server=True)
                         load.interrupt(seconds / 6, kills_server=False)
-                    seconds = load.finish(rows)
+                    seconds = load.finish()
                     label = f"{way} after two kills" if is_interrupted else way
                     print(f"{label}: {seconds:.1f} s, ratio {seconds / reference_s:.2f}, {load.server.usage()}", flush=True)
                     print(f"  slowest request of another user: {load.slowest_s * 1_000:.0f} ms", flush=True)
