@@ -51,6 +51,7 @@ pub use semantics::short_circuit::{
 };
 pub use semantics::subquery_order::inherit_subquery_order;
 pub use semantics::syntax::enum_casts::{enum_cast, rewrite_enum_casts};
+pub use semantics::tsvector::overload_for_tsvector;
 
 pub use semantics::syntax::function_calls::is_rewritten_scalar;
 pub use semantics::syntax::generated_names::{name_subqueries, with_implied_names};

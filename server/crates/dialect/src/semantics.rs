@@ -25,6 +25,7 @@ pub(crate) mod subquery_order;
 pub(crate) mod syntax;
 pub(crate) mod table_functions;
 mod text_casts;
+pub(crate) mod tsvector;
 pub(crate) mod type_resolution;
 pub(crate) mod uuid_embedding_literals;
 mod uuid_json_casts;

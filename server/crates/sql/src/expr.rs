@@ -42,6 +42,7 @@ pub(crate) mod origin;
 pub(crate) mod shared_call;
 pub(crate) mod sql_type;
 mod text_forms;
+mod tsvector;
 mod vector_operators;
 
 pub(crate) use compile::numeric_literal;

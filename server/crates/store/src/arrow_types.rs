@@ -17,6 +17,9 @@ pub const DECLARED_METADATA: &str = "kalam:declared";
 /// The metadata key that marks a NUMERIC column without a precision.
 pub const UNCONSTRAINED_METADATA: &str = "kalam:unconstrained";
 
+/// The metadata key that marks a TSVECTOR column.
+pub const TSVECTOR_METADATA: &str = "kalam:tsvector";
+
 /// The name of the hidden column that every table has.
 pub const SEQ_COLUMN: &str = "_seq";
 
@@ -62,11 +65,13 @@ pub fn arrow_field(column: &ColumnDef) -> Field {
 /// Records a declared type in the metadata of a field.
 #[must_use]
 pub fn with_declared(mut field: Field, declared: Option<&DeclaredType>) -> Field {
-    if declared == Some(&DeclaredType::Synonym(TypeSynonym::Numeric)) {
-        field
-            .metadata_mut()
-            .insert(UNCONSTRAINED_METADATA.to_owned(), String::new());
-    }
+    let marker = match declared {
+        Some(DeclaredType::Synonym(TypeSynonym::Numeric)) => Some(UNCONSTRAINED_METADATA),
+        Some(DeclaredType::Synonym(TypeSynonym::Tsvector)) => Some(TSVECTOR_METADATA),
+        _ => None,
+    };
+    let marker = marker.map(|key| (key.to_owned(), String::new()));
+    field.metadata_mut().extend(marker);
     if let Some(declared) = declared.filter(|own| own.is_in_results()) {
         let json = serde_json::to_string(declared).expect("a declared type is plain data");
         field

@@ -8,7 +8,7 @@ use self::query::Query;
 use self::vector::Vector;
 use super::call::Call;
 use super::signature::Kind::{Integer, Text};
-use super::signature::{BOOLEAN, Returns, TEXT, Type};
+use super::signature::{BOOLEAN, INT, Returns, TEXT, Type};
 use super::text_search::ANALYSIS_COST;
 use super::{Body, Datum, Function};
 use crate::error::Error;
@@ -19,6 +19,16 @@ use kalam_search::{Analyzer, TextQuery};
 pub const TO_VECTOR: &str = "to_tsvector";
 /// The function behind `@@`.
 pub const MATCH: &str = "ts_match_vq";
+
+/// The function behind `||`.
+pub const CONCAT: &str = "tsvector_concat";
+/// The functions that return a `tsvector`.
+pub const VECTOR_FUNCTIONS: [&str; 4] = [TO_VECTOR, "tsvectorin", "setweight", CONCAT];
+
+/// The overload of `length` that counts lexemes.
+pub static LENGTH: Function = Function::new("tsvector_length", &[Text], INT, |call| {
+    Ok(Datum::Integer(vector(call, 0)?.lexeme_count() as i64))
+});
 
 const FLOAT: Returns = Returns::Fixed(Type::Of(kalam_link_core::DataType::Float));
 
@@ -68,7 +78,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(text(&vector(call, 0)?.with_weight(call.text(1)?)?))
     })
     .since_level_17(),
-    Function::new("tsvector_concat", &[Text, Text], TEXT, |call| {
+    Function::new(CONCAT, &[Text, Text], TEXT, |call| {
         Ok(text(&vector(call, 0)?.followed_by(vector(call, 1)?)))
     })
     .since_level_17(),

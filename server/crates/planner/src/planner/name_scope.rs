@@ -30,8 +30,9 @@ use kalam_dialect::{
     CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
     align_recursive_cte_metadata, bound_plan, check_clauses, check_nodes, check_operands,
     check_plan, check_syntax, enum_cast, flatten_lateral_unnests, inherit_subquery_order,
-    normalize_literals, number_duplicates, order_enums, remove_repeated_sort_keys, resolve_types,
-    rewrite_enum_casts, rewrite_names, rewrite_operators, table_function, trim_char_constants,
+    normalize_literals, number_duplicates, order_enums, overload_for_tsvector,
+    remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
+    table_function, trim_char_constants,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
@@ -176,6 +177,7 @@ impl<'a> NameScope<'a> {
                 }
             })
             .and_then(trim_char_constants)
+            .and_then(overload_for_tsvector)
             .and_then(|plan| resolve_types(plan, consumer))
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)

@@ -46,6 +46,11 @@ impl Compiler<'_> {
         {
             return Err(needs_planner(ast));
         }
+        if let ("length", [vector]) = (name.as_str(), &arguments[..])
+            && self.is_tsvector(vector)
+        {
+            return self.shared_call(&functions::tsearch::LENGTH, &arguments, ast);
+        }
         let built_in = Function::find(&name);
         self.uses.extended |= built_in.is_none();
         if let ("mod", &[left, right]) = (name.as_str(), &arguments[..]) {

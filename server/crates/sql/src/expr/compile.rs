@@ -150,6 +150,7 @@ impl<'a> Compiler<'a> {
                 SqlType::Enum(of)
             }
             Ty::Known(DataType::Text) if self.holds_json(root, ast) => SqlType::JsonText,
+            Ty::Known(DataType::Text) if self.is_tsvector(ast) => SqlType::Tsvector,
             Ty::Known(decimal @ DataType::Decimal { .. }) => match self.uses.declared_decimals {
                 0 => SqlType::Stored(decimal, Origin::Plain),
                 _ => SqlType::Stored(decimal, self.origin.max(Origin::Declared)),

@@ -19,6 +19,10 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
+        if self.joins_tsvectors(left, right) {
+            let concat = crate::functions::named(crate::functions::tsearch::CONCAT);
+            return self.shared_call(concat, &[left, right], ast);
+        }
         let first = self.printed(left)?;
         let first_holds_json = self.holds_json(&first, left);
         let mut operands = [first, self.printed(right)?];

@@ -25,6 +25,7 @@ pub enum SqlType {
     JsonText,
     /// CHAR(n), which is compared without trailing spaces.
     Char,
+    Tsvector,
     Enum(Arc<EnumType>),
     Interval,
     /// An array, with the enum type of its elements if they have one.
@@ -41,6 +42,7 @@ impl SqlType {
             }
             Some(DeclaredType::Enum(of)) => Self::Enum(Arc::clone(of)),
             Some(DeclaredType::Char) => Self::Char,
+            Some(DeclaredType::Synonym(TypeSynonym::Tsvector)) => Self::Tsvector,
             Some(DeclaredType::Synonym(TypeSynonym::Numeric)) => {
                 Self::computed(data_type, Origin::Unconstrained)
             }
@@ -60,7 +62,9 @@ impl SqlType {
         match *self {
             Self::Unknown => Ty::Unknown,
             Self::Stored(data_type, _) => Ty::Known(data_type),
-            Self::JsonText | Self::Char | Self::Enum(_) => Ty::Known(DataType::Text),
+            Self::JsonText | Self::Char | Self::Tsvector | Self::Enum(_) => {
+                Ty::Known(DataType::Text)
+            }
             Self::Interval => Ty::Interval,
             Self::Array(element, _) => Ty::Array(element),
         }
@@ -95,7 +99,7 @@ impl SqlType {
         match self {
             Self::Stored(own, _) => !matches!(own, DataType::Json | DataType::Embedding(_)),
             Self::Enum(of) => !of.is_citext(),
-            Self::Char | Self::Interval => true,
+            Self::Char | Self::Tsvector | Self::Interval => true,
             Self::Unknown | Self::JsonText | Self::Array(..) => false,
         }
     }
@@ -132,7 +136,7 @@ impl SqlType {
         match self {
             _ if self.is_literal_decimal() => (DataType::Double, None),
             Self::Stored(data_type, _) => (*data_type, None),
-            Self::Unknown | Self::JsonText | Self::Char => (DataType::Text, None),
+            Self::Unknown | Self::JsonText | Self::Char | Self::Tsvector => (DataType::Text, None),
             Self::Enum(of) => (DataType::Text, Some(DeclaredType::Enum(Arc::clone(of)))),
             Self::Interval => (DataType::Text, Some(DeclaredType::Interval)),
             Self::Array(element, _) => (DataType::Json, Some(DeclaredType::array_of(*element))),

@@ -4,12 +4,12 @@
 use sqlparser::ast::{self, BinaryOperator, DataType, Expr, Ident};
 
 use super::single_part;
+use crate::functions::tsearch::{CONCAT, VECTOR_FUNCTIONS};
 use crate::parser_dialect::call;
 use crate::scalar_functions::simple_call;
 use crate::token_reader::fold;
 use crate::type_names::is_tsvector;
 
-const VECTOR_FUNCTIONS: [&str; 4] = ["to_tsvector", "tsvectorin", "setweight", "tsvector_concat"];
 const QUERY_FUNCTIONS: [&str; 7] = [
     "to_tsquery",
     "plainto_tsquery",
@@ -48,7 +48,7 @@ pub(super) fn rewrite(expr: &mut Expr) {
                 }
                 BinaryOperator::AtAt => ("ts_match_vq", vec![left, right]),
                 BinaryOperator::StringConcat if has(&VECTOR_FUNCTIONS) => {
-                    ("tsvector_concat", vec![left, right])
+                    (CONCAT, vec![left, right])
                 }
                 BinaryOperator::StringConcat if has(&QUERY_FUNCTIONS) => {
                     ("tsquery_or", vec![left, right])

@@ -33,6 +33,9 @@ ALTER TABLE items RENAME price TO cost; UPDATE items SET cost = {n} WHERE id = {
 CREATE TRIGGER count_edit BEFORE UPDATE OF total, price ON items FOR EACH ROW EXECUTE FUNCTION count_edit()
 DROP TRIGGER count_edit ON items
 SELECT id FROM items WHERE words @@ to_tsquery('english', 'cat | run & !{w}') ORDER BY id
+SELECT length(words), words || words, length(words || words || to_tsvector('{w}')), length(words::text) FROM items ORDER BY id
+SELECT id, length(v), v || words FROM (SELECT id, words, to_tsvector('english', 'dogs run') AS v FROM items) AS sub WHERE length(words) < {n} ORDER BY id
+SELECT id, length(v), v || words, sum(length(words)) FROM (SELECT id, words, to_tsvector('english', 'dogs run') AS v FROM items) AS sub GROUP BY GROUPING SETS ((id, v, words)) ORDER BY id
 SELECT unaccent('{w} Œuvre für Łódź – © “ß”'), unaccent('unaccent', name) FROM items ORDER BY id
 -- state
 SELECT to_jsonb(items) - 'code' - 'price' - 'total', price, total, length(code) FROM items ORDER BY id
