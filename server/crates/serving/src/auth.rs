@@ -39,8 +39,8 @@ pub use connection_auth::ConnectionAuth;
 pub use login::{Session, run_to_completion};
 pub use user_tokens::{Grantor, UserTokenRequest};
 
-/// Capacity of the cache of tokens whose signature has been verified. An entry takes about 400 bytes.
-const VERIFIED_MAX: usize = 10_000;
+/// The least capacity of a cache of verified tokens, which otherwise follows the account cache. An entry takes about 400 bytes.
+const VERIFIED_MIN: usize = 16_384;
 
 /// A token whose signature has been verified.
 struct VerifiedToken {
@@ -116,13 +116,15 @@ impl Auth {
         providers: Providers,
         config: &Config,
     ) -> Self {
+        let capacity = config.cached_accounts().max(VERIFIED_MIN);
+        providers.set_cache_capacity(capacity);
         Self {
             engine,
             tokens,
             guest_seconds: config.guest_seconds(),
             has_sign_in_hook: !config.accounts.on_sign_in.is_empty(),
             providers,
-            verified: Cache::new(VERIFIED_MAX),
+            verified: Cache::new(capacity),
             revoked_sessions: RwLock::new(HashMap::new()),
         }
     }

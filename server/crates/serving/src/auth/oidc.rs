@@ -24,7 +24,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::rate_limit::RateLimit;
-use super::{Auth, AuthMethod, Authenticated, Session, VERIFIED_MAX, auth_failure};
+use super::{Auth, AuthMethod, Authenticated, Session, VERIFIED_MIN, auth_failure};
 use crate::config::{OidcConfig, ProviderSetting};
 use crate::response::RequestError;
 use key_cache::{KeyCache, KeySetVersion};
@@ -66,9 +66,13 @@ impl Providers {
         let all = config.providers.iter().map(provider);
         Ok(Self {
             all: all.collect::<reqwest_of_object_store::Result<_>>()?,
-            verified: Cache::new(VERIFIED_MAX),
+            verified: Cache::new(VERIFIED_MIN),
             rejections: RejectionLog::new(),
         })
+    }
+
+    pub(super) fn set_cache_capacity(&self, tokens: usize) {
+        self.verified.set_capacity(tokens as u64);
     }
 
     /// Keeps the keys of all providers up to date. Must run for as long as tokens are verified.
