@@ -497,7 +497,7 @@ impl Writer {
 
     /// Decides whether a commit is fsynced.
     ///
-    /// STREAM rows are not fsynced, but subscribers see them anyway. The first such commit after startup therefore
+    /// Rows of STREAM and staging tables are not fsynced, but readers see them anyway. The first such commit after startup therefore
     /// writes a marker, and is fsynced. Without the marker, a hole in the log counts as corruption, so removals are
     /// fsynced too until it is written.
     fn sync_mode(&mut self, batch: &mut Batch, effects: &Effects) -> Sync {
@@ -510,7 +510,7 @@ impl Writer {
         if self.streams_at_risk {
             return Sync::No;
         }
-        if effects.has_stream_rows() {
+        if effects.has_temporary_rows() {
             unclean_shutdown::mark_streams(batch);
             self.streams_at_risk = true;
         }

@@ -83,6 +83,7 @@ impl Retention {
         schedule.is_member = proposer.cluster().is_some();
         let purged = purges::markers(RaftGroup::MAIN).page(&store.snapshot(), None, 1)?;
         if schedule.is_member || !purged.is_empty() {
+            schedule.erasure.may_be_incomplete = true;
             signal.wake();
         }
         let job = Arc::new(Mutex::new(RetentionWorker {
@@ -150,7 +151,15 @@ impl RetentionWorker {
     }
 
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
-        self.schedule.erasure.may_be_incomplete |= self.signal.take_wake_up();
+        self.signal.take_wake_up();
+        match self.state.take_erasure_candidates() {
+            Some(users) => self.schedule.erasure.candidates.extend(users),
+            None => {
+                // A Raft snapshot may have replaced any record.
+                self.store.mark_all_records_stale();
+                self.schedule.erasure.may_be_incomplete = true;
+            }
+        }
         self.schedule.adopt_terms(self.proposer.adopt_terms());
         if !self.schedule.terms.is_empty() {
             let mut commands = self.schedule.due(&self.state, &self.store, now_ms)?;

@@ -54,6 +54,13 @@ impl UserRecord {
         self.email.as_deref().filter(|_| self.is_email_verified)
     }
 
+    /// Returns whether the record has an address, a password hash or an external identity, which a purge must erase.
+    #[must_use]
+    pub const fn has_personal_data(&self) -> bool {
+        use Authentication::{Guest, Internal};
+        self.email.is_some() || !matches!(self.authentication, Guest | Internal)
+    }
+
     #[must_use]
     pub fn is_guest(&self) -> bool {
         self.authentication == Authentication::Guest && self.role == Role::User

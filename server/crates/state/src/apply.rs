@@ -498,7 +498,7 @@ impl Applier {
         user: UserId,
     ) -> Result<ApplyResult, ApplyError> {
         let scope = Scope::User(user.clone());
-        self.effects.has_erasure_work = true;
+        self.effects.erasure_candidates.insert(user.clone());
         let is_owner = self.layout.group_of(&scope) == self.group;
         if self.group.is_main() {
             self.purge_messages_of(batch, &user)?;

@@ -9,11 +9,11 @@ pub mod disk_reserve;
 mod failed_statements;
 mod user_cache;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use kalam_model::{SeqId, TableNumber};
+use kalam_model::{SeqId, TableNumber, UserId};
 use kalam_store::worker::Signal;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -53,6 +53,7 @@ pub struct NodeState {
     pub indexer: Signal,
     /// The signal of the retention thread.
     pub retention: OnceLock<Signal>,
+    erasure_candidates: Mutex<Option<BTreeSet<UserId>>>,
     /// The channel that wakes the runner of EXECUTE FOR ALL USERS, and the statements that wait for it.
     pub all_users_jobs: watch::Sender<()>,
     /// The channel that wakes the task which purges owned rows.
@@ -84,6 +85,7 @@ impl NodeState {
             usage: Arc::default(),
             indexer: Signal::default(),
             retention: OnceLock::new(),
+            erasure_candidates: Mutex::new(Some(BTreeSet::new())),
             all_users_jobs: watch::Sender::new(()),
             purges: watch::Sender::new(()),
             connectors: watch::Sender::new(()),
@@ -98,6 +100,11 @@ impl NodeState {
         self.catalog.load_full()
     }
 
+    /// Returns the users whose data has been purged since the last call, or `None` if they are unknown.
+    pub fn take_erasure_candidates(&self) -> Option<BTreeSet<UserId>> {
+        self.erasure_candidates.lock().replace(BTreeSet::new())
+    }
+
     fn wake_retention(&self) {
         self.purges.send_replace(());
         if let Some(signal) = self.retention.get() {
@@ -108,6 +115,7 @@ impl NodeState {
     /// Wakes the background jobs, so that they look for work in the database.
     pub fn wake_jobs(&self) {
         self.indexer.wake();
+        *self.erasure_candidates.lock() = None;
         self.wake_retention();
         self.cold_tier_inbox.notify(Vec::new(), true);
         self.connectors.send_replace(());
@@ -148,7 +156,10 @@ impl NodeState {
             self.cold_tier_inbox
                 .notify(effects.added_hot_rows, effects.has_file_work);
         }
-        if effects.has_erasure_work {
+        if !effects.erasure_candidates.is_empty() {
+            if let Some(users) = &mut *self.erasure_candidates.lock() {
+                users.extend(effects.erasure_candidates);
+            }
             self.wake_retention();
         }
         if effects.has_index_work {

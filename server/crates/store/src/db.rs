@@ -2,7 +2,7 @@
 
 mod checkpoint;
 mod disk_space;
-mod erasure;
+pub(crate) mod erasure;
 pub(crate) mod reclaim;
 mod rocksdb_options;
 mod verify_files;
@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::checkpoint::{Checkpoint, CheckpointFile};
 pub use self::disk_space::DiskSpace;
+use self::erasure::stale_ranges::StaleRanges;
 pub use self::reclaim::Reclaimer;
 use self::reclaim::garbage::Garbage;
 use self::rocksdb_options::{
@@ -225,6 +226,7 @@ pub(crate) struct StoreState {
     pub(crate) row_cache: RowCache,
     pub(crate) search_cache: SearchCache,
     pub(crate) garbage: Garbage,
+    pub(crate) stale_ranges: StaleRanges,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
     files: OnceLock<StorageRegistry>,
@@ -368,6 +370,7 @@ impl Store {
                 row_cache: RowCache::new(options.row_cache_bytes),
                 search_cache: SearchCache::new(options.vector_cache_bytes),
                 garbage: Garbage::default(),
+                stale_ranges: StaleRanges::default(),
                 synced,
                 files: OnceLock::new(),
                 reserve_bytes: OnceLock::new(),
@@ -456,6 +459,7 @@ impl Store {
                 self.inner
                     .may_have_segments
                     .store(version > FORMAT_WITHOUT_SEGMENTS, Ordering::Release);
+                self.mark_all_records_stale();
                 Ok(())
             }
             None => {
@@ -534,13 +538,16 @@ impl Store {
 
     /// Returns whether a snapshot older than this RocksDB sequence number is still open.
     pub fn has_snapshot_before(&self, sequence: u64) -> Result<bool, Error> {
-        let oldest = self
-            .inner
-            .database
-            .property_int_value("rocksdb.oldest-snapshot-sequence");
-        Ok(oldest
-            .map_err(Error::Read)?
-            .is_some_and(|oldest| (1..sequence).contains(&oldest)))
+        Ok(self
+            .oldest_snapshot()?
+            .is_some_and(|oldest| oldest < sequence))
+    }
+
+    /// Returns RocksDB's sequence number of the oldest open snapshot.
+    fn oldest_snapshot(&self) -> Result<Option<u64>, Error> {
+        let database = &self.inner.database;
+        let oldest = database.property_int_value("rocksdb.oldest-snapshot-sequence");
+        Ok(oldest.map_err(Error::Read)?.filter(|oldest| *oldest > 0))
     }
 
     #[must_use]

@@ -29,6 +29,12 @@ pub fn unerased(reader: &impl Reader) -> Result<Vec<UserId>, Error> {
     Ok(unerased)
 }
 
+/// Returns whether [`unerased`] lists the account.
+pub fn is_unerased(reader: &impl Reader, user: &UserId) -> Result<bool, Error> {
+    let account = USERS.get(reader, user)?;
+    Ok(account.is_some_and(|account| account.purged_at.is_some()) && !is_erased(reader, user)?)
+}
+
 pub fn is_erased(reader: &impl Reader, user: &UserId) -> Result<bool, Error> {
     Ok(ERASED_USERS.get(reader, user)?.is_some())
 }

@@ -4,7 +4,8 @@
 
 use kalam_model::{RaftGroup, UserId};
 
-use crate::system_records::Space;
+use crate::system_records::{Space, USERS};
+use crate::write_batch::Batch;
 
 /// The first cluster level that has these records, and those of the uploaders of shared files.
 pub const LEVEL: u32 = 13;
@@ -19,4 +20,9 @@ pub const PARTIAL_ERASURES: Space<UserId, u64> = Space::new(171, "partial erasur
 #[must_use]
 pub const fn markers(group: RaftGroup) -> Space<UserId, UserId> {
     Space::new(150, "purge marker").in_group(group)
+}
+
+/// Makes the next erasure remove the earlier versions of an account's record.
+pub fn mark_account_stale(batch: &mut Batch, user: &UserId) {
+    batch.mark_stale(&USERS.key(user));
 }

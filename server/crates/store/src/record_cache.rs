@@ -76,10 +76,6 @@ impl RecordCache {
             .insert(key.to_vec(), (generation, value.clone()));
         Ok(value)
     }
-
-    pub fn clear(&self) {
-        self.entries.clear();
-    }
 }
 
 #[cfg(test)]

@@ -28,7 +28,8 @@ pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topi
 const EXTENTS: Space<Partition, PartitionExtent> = Space::new(32, "partition extent");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
 /// The offsets of each queue's messages, used to read its backlog and to purge an account.
-const USER_OFFSETS: Space<(TopicNumber, QueueId, u64), u64> = Space::new(34, "user message offset");
+pub(crate) const USER_OFFSETS: Space<(TopicNumber, QueueId, u64), u64> =
+    Space::new(34, "user message offset");
 
 /// The entry in [`system_records::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";

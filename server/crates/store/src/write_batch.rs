@@ -16,6 +16,7 @@ use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 pub use conflicts::{ReadSet, WrittenKeys};
 
+use crate::db::erasure::stale_ranges::{StaleWrites, Write};
 use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
@@ -64,6 +65,7 @@ pub struct Batch {
     preview: Option<Snapshot>,
     unused: unused_keys::UnusedKeys,
     may_change_cached_records: bool,
+    stale: StaleWrites,
 }
 
 /// Writes in RocksDB's format.
@@ -119,6 +121,7 @@ impl Batch {
             preview: None,
             unused: Default::default(),
             may_change_cached_records: false,
+            stale: StaleWrites::default(),
         }
     }
 
@@ -195,10 +198,7 @@ impl Batch {
 
     /// Returns the column families that have writes.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Family> + '_ {
-        Family::all(true).filter(|family| {
-            let overlay = &self.overlays[*family as usize];
-            !overlay.entries.is_empty() || !overlay.deleted.is_empty()
-        })
+        Family::all(true).filter(|family| self.overlays[*family as usize].has_writes())
     }
 
     pub(crate) fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
@@ -207,6 +207,11 @@ impl Batch {
 
     pub(crate) fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.set(family, key, None);
+    }
+
+    /// Makes the next erasure remove the earlier values of a system record that this batch overwrites.
+    pub(crate) fn mark_stale(&mut self, key: &[u8]) {
+        self.stale.add(Family::Meta, key, key);
     }
 
     /// Deletes every key in a range.
@@ -308,17 +313,20 @@ impl Batch {
                 writes
             }
         };
-        for family in self.touched() {
+        let overlays = Family::all(true).zip(&self.overlays);
+        for (family, overlay) in overlays.filter(|(_, overlay)| overlay.has_writes()) {
             let handle = self.inner.family(family);
-            let overlay = &self.overlays[family as usize];
             for range in &overlay.deleted {
                 writes.delete_range_cf(handle, &range.start, &range.end);
+                (self.stale).record(family, Write::RangeDelete, &range.start, &range.end);
             }
             for (key, entry) in &overlay.entries {
                 match entry {
                     Some(value) => writes.put_cf(handle, key, value),
                     None => writes.delete_cf(handle, key),
                 }
+                let write = entry.as_ref().map_or(Write::Delete, |_| Write::Put);
+                self.stale.record(family, write, key, key);
             }
         }
         writes
@@ -352,6 +360,7 @@ impl Batch {
         } else {
             write()?;
         }
+        self.inner.stale_ranges.add(self.stale, sequence);
         if sync == Sync::Yes {
             self.inner.record_synced(reached);
         }
@@ -446,6 +455,10 @@ impl Batch {
 }
 
 impl Overlay {
+    fn has_writes(&self) -> bool {
+        !self.entries.is_empty() || !self.deleted.is_empty()
+    }
+
     /// If a deleted range hides the database's value for `key`, returns the end of that range.
     fn hidden_until(&self, key: &[u8]) -> Option<&[u8]> {
         self.deleted

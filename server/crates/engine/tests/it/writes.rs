@@ -483,9 +483,12 @@ async fn after_close_writes_are_rejected_and_earlier_writes_are_kept() {
 }
 
 #[test]
-fn i12_only_expiring_data_is_committed_without_an_fsync() {
+fn i12_only_temporary_data_is_committed_without_an_fsync() {
     let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let events = fixture.create_table(crate::support::table_def("events", TableKind::Stream));
+    let mut staging = crate::support::table_def("staging", TableKind::User);
+    staging.options.replaces = Some(table.def.number);
+    let staging = fixture.create_table(staging);
     let mut needs_sync = |command| {
         let mut batch = fixture.store.batch();
         fixture.applier.apply(&mut batch, command).unwrap();
@@ -505,6 +508,7 @@ fn i12_only_expiring_data_is_committed_without_an_fsync() {
         "a duplicate writes nothing"
     );
     assert!(!needs_sync(Command::Write(row_of(events.def.number))));
+    assert!(!needs_sync(Command::Write(row_of(staging.def.number))));
     let idempotent = WriteCommand {
         request: Some(request("r1", 1)),
         ..row_of(events.def.number)

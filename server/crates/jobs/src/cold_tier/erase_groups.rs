@@ -63,7 +63,8 @@ async fn erase(
         let erased_ms = COUNTERS
             .get(&store.snapshot(), ERASURE_COUNTER)?
             .unwrap_or_default();
-        Ok(store.erase_deleted(&slots, Timestamp::from_unix_ms(erased_ms))?)
+        store.mark_all_records_stale();
+        Ok(store.erase_deleted(&[].into(), &slots, Timestamp::from_unix_ms(erased_ms))?)
     })
     .await
 }

@@ -29,6 +29,8 @@ pub(super) struct Erasure {
     deleted_at: Option<u64>,
     /// Whether the accounts must be searched for further purges.
     pub may_be_incomplete: bool,
+    /// The users whose data a commit has purged. They are checked without such a search.
+    pub candidates: BTreeSet<UserId>,
     pub not_before: Option<Instant>,
     /// The users who may still own rows, each with the time at which their other data is due, unless it has been queued.
     owners: BTreeMap<UserId, Option<Instant>>,
@@ -60,7 +62,7 @@ impl Erasure {
     /// Returns whether work is left to a later call of [`run`](Self::run).
     pub fn is_waiting(&self) -> bool {
         let has_users = !self.users.is_empty() || !self.postponed.is_empty();
-        self.may_be_incomplete || has_users || self.job.is_some()
+        self.may_be_incomplete || !self.candidates.is_empty() || has_users || self.job.is_some()
     }
 
     /// Erases the queued accounts, and those that any node has purged since. While a snapshot from before the purge keeps
@@ -95,31 +97,25 @@ impl Erasure {
 
     fn queue_users(&mut self, node: ErasedNode<'_>) -> Result<(), Error> {
         let (snapshot, now) = (node.store.snapshot(), Instant::now());
-        if self.may_be_incomplete {
-            let purged = if node.is_member {
-                erased_users::unerased(&snapshot)?
-            } else {
-                purges::markers(RaftGroup::MAIN).all(&snapshot)?
-            };
-            for user in purged {
-                if purges::PENDING.get(&snapshot, &user)?.is_some() {
-                    let due = self.owners.entry(user.clone());
-                    let due = due.or_insert(Some(now + OWNED_ROWS_WAIT));
-                    if let Some(count) = purges::PARTIAL_ERASURES.get(&snapshot, &user)?
-                        && self.partial_erasures.insert(user, count) != Some(count)
-                    {
-                        *due = Some(now);
-                    }
-                } else if self.owners.remove(&user).is_some()
-                    || !(self.users.contains(&user) || erased_users::is_erased(&snapshot, &user)?)
+        for user in self.search(node, &snapshot)? {
+            if purges::PENDING.get(&snapshot, &user)?.is_some() {
+                let due = self.owners.entry(user.clone());
+                let due = due.or_insert(Some(now + OWNED_ROWS_WAIT));
+                if let Some(count) = purges::PARTIAL_ERASURES.get(&snapshot, &user)?
+                    && self.partial_erasures.insert(user, count) != Some(count)
                 {
-                    self.add(user);
+                    *due = Some(now);
                 }
+            } else if self.owners.remove(&user).is_some()
+                || !(self.users.contains(&user) || erased_users::is_erased(&snapshot, &user)?)
+            {
+                self.add(user);
             }
-            self.partial_erasures
-                .retain(|user, _| self.owners.contains_key(user));
-            self.may_be_incomplete = false;
         }
+        self.partial_erasures
+            .retain(|user, _| self.owners.contains_key(user));
+        self.may_be_incomplete = false;
+        self.candidates.clear();
         let due = self
             .owners
             .iter_mut()
@@ -128,6 +124,26 @@ impl Erasure {
             self.add(user);
         }
         Ok(())
+    }
+
+    /// Returns the purged accounts that may need an erasure.
+    fn search(&self, node: ErasedNode<'_>, snapshot: &Snapshot) -> Result<Vec<UserId>, Error> {
+        let markers = purges::markers(RaftGroup::MAIN);
+        if self.may_be_incomplete && node.is_member {
+            return Ok(erased_users::unerased(snapshot)?);
+        } else if self.may_be_incomplete {
+            return Ok(markers.all(snapshot)?);
+        }
+        let mut purged = Vec::new();
+        for user in &self.candidates {
+            let is_purged = if node.is_member {
+                erased_users::is_unerased(snapshot, user)?
+            } else {
+                markers.get(snapshot, user)?.is_some()
+            };
+            purged.extend(is_purged.then(|| user.clone()));
+        }
+        Ok(purged)
     }
 
     fn postpone_users_of_lost_groups(&mut self, node: ErasedNode<'_>) -> Result<(), Error> {
@@ -188,8 +204,7 @@ impl Erasure {
         let (store, started) = (node.store, Instant::now());
         let shared = node.catalog.purged_tables().into_iter();
         let shared = shared.map(|table| Slice::new(table, &Scope::Shared).slot());
-        let slots = self.users.iter().map(Slot::of_user).chain(shared);
-        store.erase_deleted(&slots.collect(), purged_until)?;
+        store.erase_deleted(&self.users, &shared.collect(), purged_until)?;
 
         let (mut batch, mut erased) = (store.batch(), BTreeSet::new());
         for user in self

@@ -24,6 +24,8 @@ pub struct Effects {
     pub(crate) purged_users: BTreeSet<UserId>,
     /// STREAM tables that received rows, each with its newest sequence number.
     pub(crate) streams: BTreeMap<TableNumber, SeqId>,
+    /// Whether the staging table of a rewrite received rows.
+    pub(crate) has_staged_rows: bool,
     /// The row changes of watched tables, in commit order.
     pub changes: Vec<Change>,
     /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
@@ -36,8 +38,8 @@ pub struct Effects {
     /// Topics whose messages or consumer groups changed.
     pub(crate) topics: BTreeSet<TopicNumber>,
     pub(crate) has_file_work: bool,
-    /// Whether data of a purged account was deleted.
-    pub(crate) has_erasure_work: bool,
+    /// The purged accounts whose data was deleted.
+    pub(crate) erasure_candidates: BTreeSet<UserId>,
     /// Whether an index must be built, or swept of stale entries.
     pub(crate) has_index_work: bool,
     /// Whether a job of EXECUTE FOR ALL USERS was started, has advanced or has finished.
@@ -74,8 +76,9 @@ impl Effects {
         }
     }
 
+    /// Returns whether the commit has rows that need no fsync.
     #[inline]
-    pub fn has_stream_rows(&self) -> bool {
-        !self.streams.is_empty()
+    pub fn has_temporary_rows(&self) -> bool {
+        self.has_staged_rows || !self.streams.is_empty()
     }
 }

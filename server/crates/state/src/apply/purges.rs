@@ -57,6 +57,7 @@ impl Applier {
         }
         purges::markers(self.group).put(batch, user, user);
         self.has_purge_markers = true;
+        self.effects.erasure_candidates.insert(user.clone());
         Ok(ApplyResult::Done)
     }
 
@@ -67,7 +68,7 @@ impl Applier {
         slot: Slot,
         users: &BTreeSet<UserId>,
     ) -> Result<ApplyResult, ApplyError> {
-        self.effects.has_erasure_work = true;
+        self.effects.erasure_candidates.extend(users.clone());
         let removed = idempotent_requests::purge_users(batch, slot, users)?;
         for user in users.iter().filter(|_| removed > 0) {
             erased_users::mark_unerased(batch, user);
@@ -95,9 +96,9 @@ impl Applier {
             purges::PENDING.delete(batch, user);
         }
         for user in users.into_iter().chain(blocked) {
+            self.effects.erasure_candidates.insert(user.clone());
             self.request_file_work(batch, FileTask::PurgedUser(user));
         }
-        self.effects.has_erasure_work = true;
         self.durable = true;
         Ok(ApplyResult::Done)
     }

@@ -29,12 +29,13 @@ pub(super) fn put_last_seen(
 
 /// Updates the index from OIDC subjects to accounts. Call it before `user` is stored. If the subject is taken, the
 /// rejection names the account that has it.
-fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError> {
+fn index_subject(
+    batch: &mut Batch,
+    stored: Option<&UserRecord>,
+    user: &UserRecord,
+) -> Result<(), ApplyError> {
     let key_of = |user: &UserRecord| user.authentication.link().map(ProviderLink::key);
-    let before = system_records::USERS
-        .get(batch, &user.id)?
-        .as_ref()
-        .and_then(key_of);
+    let before = stored.and_then(key_of);
     let after = key_of(user);
     if before == after {
         return Ok(());
@@ -54,9 +55,12 @@ fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError>
 }
 
 /// Works like [`index_subject`], for verified addresses.
-fn index_email(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError> {
-    let stored = system_records::USERS.get(batch, &user.id)?;
-    let before = stored.as_ref().and_then(UserRecord::verified_email);
+fn index_email(
+    batch: &mut Batch,
+    stored: Option<&UserRecord>,
+    user: &UserRecord,
+) -> Result<(), ApplyError> {
+    let before = stored.and_then(UserRecord::verified_email);
     if before == user.verified_email() {
         return Ok(());
     }
@@ -144,8 +148,12 @@ impl Applier {
         batch: &mut Batch,
         user: &UserRecord,
     ) -> Result<ApplyResult, ApplyError> {
-        index_subject(batch, user)?;
-        index_email(batch, user)?;
+        let stored = system_records::USERS.get(batch, &user.id)?;
+        index_subject(batch, stored.as_ref(), user)?;
+        index_email(batch, stored.as_ref(), user)?;
+        if stored.is_some_and(|stored| stored.has_personal_data()) && !user.has_personal_data() {
+            kalam_store::purges::mark_account_stale(batch, &user.id);
+        }
         if user.is_email_verified || user.is_self_registered {
             batch.use_format(16)?;
         }

@@ -77,6 +77,9 @@ impl Applier {
             (self.usage).collect_changes(batch, &layouts, &write, &mut pending.usage)?;
             if layouts.current().kind == TableKind::Stream {
                 streams.push(write.table);
+            } else if layouts.current().options.replaces.is_some() {
+                // A crash drops the staging table, and the commit that puts it in place is fsynced.
+                self.effects.has_staged_rows = true;
             } else {
                 durable = true;
             }

@@ -372,7 +372,11 @@ fn the_row_cache_is_bounded_and_emptied_by_an_erasure() {
     assert!((row_cache_bytes / 2..=row_cache_bytes).contains(&bytes()));
     sample
         .store
-        .erase_deleted(&BTreeSet::new(), Timestamp(0))
+        .erase_deleted(
+            &BTreeSet::new(),
+            &[kalam_model::Slot(0)].into(),
+            Timestamp(0),
+        )
         .unwrap();
     assert_eq!(bytes(), 0);
 }

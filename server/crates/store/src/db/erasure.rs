@@ -1,38 +1,69 @@
 //! Removes deleted values from the database's files. A delete only writes a marker: the value stays in the write-ahead
 //! log and in SST files, and the MANIFEST lists the first and last key of every SST file that it has known.
 
+pub(crate) mod stale_ranges;
+mod user_ranges;
+
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
+use std::sync::PoisonError;
 
-use kalam_model::{Slot, Timestamp};
-use rocksdb::{AsRawPtr as _, BottommostLevelCompaction, CompactOptions};
+use kalam_model::{Slot, Timestamp, UserId};
+use rocksdb::AsRawPtr as _;
 
+use super::reclaim::garbage::KeySpan;
 use super::{Family, MANIFEST_BYTES_MAX, Store};
 use crate::error::Error;
 use crate::key_encoding;
-use crate::system_records::{COUNTERS, ERASURE_COUNTER};
+use crate::system_records::{COUNTERS, ERASURE_COUNTER, SEGMENTS};
 use crate::write_batch::{Batch, Sync};
 
 /// RocksDB's default of `max_manifest_space_amp_pct`.
 const MANIFEST_GROWTH_PERCENT: usize = 500;
 
+/// Ranges with less data between them are compacted together, because they probably share a file.
+const GAP_BYTES_MAX: u64 = 16 << 20;
+
 impl Store {
-    /// Rewrites every file that can hold deleted data of the users in `slots`, and records that accounts purged up to
-    /// `purged_until` are erased. Values that a snapshot can still read are kept. Blocks.
+    /// Rewrites every file that can hold deleted data of the `users`, or of the slices in `slots`. Records that accounts
+    /// purged up to `purged_until` are erased. Values that a snapshot can still read are kept. Blocks.
     pub fn erase_deleted(
         &self,
+        users: &BTreeSet<UserId>,
         slots: &BTreeSet<Slot>,
         purged_until: Timestamp,
     ) -> Result<(), Error> {
-        self.inner.record_cache.clear();
-        self.inner.row_cache.clear();
-        self.inner.search_cache.clear();
         self.check_backlog()?;
-        self.run_compactions(|| self.rewrite_files(slots))?;
+        let (stale, oldest) = {
+            // A commit adds its stale ranges before it passes the gate.
+            let gate = self.inner.commit_gate.write();
+            let _paused = gate.unwrap_or_else(PoisonError::into_inner);
+            let sequence = self.oldest_snapshot()?.unwrap_or(self.sequence());
+            (self.inner.stale_ranges.current(), sequence)
+        };
+        // Deletes the write-ahead log.
+        self.run_compactions(|| self.flush())?;
+
+        let mut spans = self.used_ranges_of(users.iter())?;
+        spans.extend(ranges_of_slots(slots));
+        if !spans.is_empty() {
+            self.inner.row_cache.clear();
+            self.inner.search_cache.clear();
+        }
+        spans.extend(stale.values().map(|(span, _)| span.clone()));
+        for span in self.merge_neighbours(spans)? {
+            self.compact_span(&span)?;
+        }
+        self.inner.stale_ranges.remove(&stale, oldest);
 
         let mut batch = self.batch();
         COUNTERS.put(&mut batch, ERASURE_COUNTER, &purged_until.unix_ms());
         self.commit_and_replace_logs(batch)
+    }
+
+    /// Makes the next erasure rewrite all system records, including those that have only names.
+    pub fn mark_all_records_stale(&self) {
+        (self.inner.stale_ranges).add_all(self.families(), self.sequence());
     }
 
     /// Commits a batch that is not empty, and replaces the write-ahead log and the MANIFEST with new files.
@@ -44,34 +75,21 @@ impl Store {
         flushed
     }
 
-    fn rewrite_files(&self, slots: &BTreeSet<Slot>) -> Result<(), Error> {
-        // Deletes the write-ahead log.
-        self.flush()?;
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let compact = |family, start: Option<&[u8]>, end: Option<&[u8]>| {
-            let (database, family) = (&self.inner.database, self.inner.family(family));
-            database.compact_range_cf_opt(family, start, end, &options);
-        };
-        for run in Vec::from_iter(slots).chunk_by(|slot, next| slot.0 + 1 == next.0) {
-            let range = key_encoding::slot_range(&[], &(run[0].0..run[run.len() - 1].0 + 1));
-            for family in [
-                Family::Rows,
-                Family::Keys,
-                Family::Tombstones,
-                Family::Stream,
-            ] {
-                compact(family, Some(&range.start), Some(&range.end));
+    fn merge_neighbours(&self, mut spans: Vec<KeySpan>) -> Result<Vec<KeySpan>, Error> {
+        spans.sort();
+        let mut merged = Vec::<KeySpan>::new();
+        for span in spans {
+            if let Some(last) = merged.last_mut().filter(|last| last.family == span.family)
+                && (span.start <= last.end
+                    || self.file_bytes_in(&KeySpan::new(span.family, &last.end, &span.start))?
+                        < GAP_BYTES_MAX)
+            {
+                last.extend_to(&span);
+            } else {
+                merged.push(span);
             }
         }
-        // These two column families are not ordered by user.
-        compact(Family::Requests, None, None);
-        compact(Family::Meta, None, None);
-        // Installing a Raft snapshot deletes log entries.
-        if self.families().any(|family| family == Family::Raft) {
-            compact(Family::Raft, None, None);
-        }
-        Ok(())
+        Ok(merged)
     }
 
     /// Calls `SetDBOptions`, which the `rocksdb` crate does not wrap.
@@ -101,3 +119,22 @@ impl Store {
         }
     }
 }
+
+fn ranges_of_slots(slots: &BTreeSet<Slot>) -> impl Iterator<Item = KeySpan> {
+    const PREFIXES: [(Family, &[u8]); 5] = [
+        (Family::Rows, &[]),
+        (Family::Keys, &[]),
+        (Family::Tombstones, &[]),
+        (Family::Stream, &[]),
+        (Family::Meta, &[SEGMENTS.tag()]),
+    ];
+    slots.iter().flat_map(|slot| {
+        PREFIXES.map(|(family, prefix)| {
+            let range = key_encoding::slot_range(prefix, &(slot.0..slot.0 + 1));
+            KeySpan::new(family, &range.start, &range.end)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests;

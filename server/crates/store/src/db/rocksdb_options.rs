@@ -99,6 +99,8 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     settings.set_max_write_buffer_number(3);
     // A compaction needs disk space for every file that it rewrites, so the files shrink with the write buffer.
     settings.set_target_file_size_base(options.write_buffer_bytes as u64);
+    // Files in level 0 span all users, so their compaction rewrites the whole next level. That level is no larger than they are.
+    settings.set_max_bytes_for_level_base(2 * options.write_buffer_bytes as u64);
     match family {
         Family::Keys => {
             // Every INSERT looks up a key that does not exist yet.

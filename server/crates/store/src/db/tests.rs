@@ -449,6 +449,7 @@ fn a_compacted_slot_keeps_nothing_that_was_deleted() {
     batch.commit(Sync::No).unwrap();
     store
         .erase_deleted(
+            &[].into(),
             &[kalam_model::Slot(0x3ff)].into(),
             kalam_model::Timestamp(0),
         )

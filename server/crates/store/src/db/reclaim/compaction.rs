@@ -21,7 +21,7 @@ const SMALL_FILE_BYTES: usize = 2 << 20;
 
 impl Store {
     /// Flushes the memtables if they have keys in the span, and rewrites the files that do. Blocks.
-    pub(super) fn compact_span(&self, span: &KeySpan) -> Result<(), Error> {
+    pub(in crate::db) fn compact_span(&self, span: &KeySpan) -> Result<(), Error> {
         let (database, family) = (&self.inner.database, self.inner.family(span.family));
         let mut options = CompactOptions::default();
         // Otherwise a file could be moved to the last level with its markers.
@@ -112,7 +112,7 @@ impl Store {
     }
 
     /// Estimates the size of a span in SST files, including deleted data.
-    pub(super) fn file_bytes_in(&self, span: &KeySpan) -> Result<u64, Error> {
+    pub(in crate::db) fn file_bytes_in(&self, span: &KeySpan) -> Result<u64, Error> {
         self.approximate_size(span, IN_FILES)
     }
 

@@ -242,6 +242,15 @@ pub(crate) fn stop_counting() {
     set_perf_stats(PerfStatsLevel::Disable);
 }
 
+/// Returns the number of deletion markers that a move of an iterator skips.
+pub(crate) fn count_markers(step: impl FnOnce()) -> u64 {
+    let before = Counts::start(Direction::Forward);
+    step();
+    let after = Counts::read(Direction::Forward);
+    stop_counting();
+    after.markers - before.markers
+}
+
 /// A reading of the current thread's counters.
 #[derive(Clone, Copy)]
 struct Counts {

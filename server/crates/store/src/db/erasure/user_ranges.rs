@@ -1,0 +1,78 @@
+//! Finds the key ranges with a user's name in which the memtables or the files have any entry, including deleted ones.
+
+use std::ops::Range;
+
+use kalam_model::topic::TopicNumber;
+use kalam_model::{Scope, Slot, TableNumber, UserId};
+use rocksdb::{ReadOptions, properties};
+
+use crate::db::reclaim::garbage::{KeySpan, count_markers};
+use crate::db::{Family, Store};
+use crate::error::Error;
+use crate::key_encoding::{self, Slice};
+use crate::system_records::{COUNTERS, SEGMENTS, TABLE_COUNTER};
+use crate::topic::{TOPIC_COUNTER, USER_OFFSETS};
+
+impl Store {
+    /// Dropped tables, indexes and topics are included, because their numbers are never reused.
+    pub(super) fn used_ranges_of<'a>(
+        &self,
+        users: impl Iterator<Item = &'a UserId>,
+    ) -> Result<Vec<KeySpan>, Error> {
+        let numbers = |counter| {
+            let next = COUNTERS.get(&self.batch(), counter)?.unwrap_or(0);
+            Ok::<_, Error>(0..=u32::try_from(next).unwrap_or(u32::MAX))
+        };
+        let (tables, topics) = (numbers(TABLE_COUNTER)?, numbers(TOPIC_COUNTER)?);
+        let (has_range_deletes, mut used) = (self.has_range_deletes(Family::Keys)?, Vec::new());
+        for user in users {
+            let (scope, slot) = (Scope::User(user.clone()), Slot::of_user(user).0);
+            let slot = key_encoding::slot_range(&[], &(slot..slot + 1));
+            // A range delete starts at a stored key, and can outlive that key.
+            used.extend(
+                has_range_deletes.then(|| KeySpan::new(Family::Keys, &slot.start, &slot.end)),
+            );
+            // In `stream`, the time bucket precedes the user.
+            used.extend(self.if_used(Family::Stream, slot)?);
+            let slices = (tables.clone()).map(|number| Slice::new(TableNumber(number), &scope));
+            let rows = slices.flat_map(|slice| {
+                let families = [Family::Rows, Family::Keys, Family::Tombstones];
+                let rows = families.map(|family| (family, slice.prefix().to_vec()));
+                rows.into_iter()
+                    .chain([(Family::Meta, SEGMENTS.key(&slice))])
+            });
+            let offsets = (topics.clone())
+                .map(|number| (Family::Meta, USER_OFFSETS.key(&(TopicNumber(number), user))));
+            for (family, prefix) in rows.chain(offsets) {
+                used.extend(self.if_used(family, key_encoding::prefix_range(&prefix))?);
+            }
+        }
+        Ok(used)
+    }
+
+    /// Returns the range if it has a value or a deletion marker. Every hidden value lies under a newer value, a marker or a
+    /// range delete.
+    fn if_used(&self, family: Family, range: Range<Vec<u8>>) -> Result<Option<KeySpan>, Error> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(range.end.as_slice());
+        #[expect(deprecated, reason = "no other option shows what a range delete hides")]
+        options.set_ignore_range_deletions(true);
+        let database = &self.inner.database;
+        let mut entries = database.raw_iterator_cf_opt(self.inner.family(family), options);
+        let markers = count_markers(|| entries.seek(&range.start));
+        entries.status().map_err(Error::Read)?;
+        let is_used = entries.valid() || markers > 0;
+        Ok(is_used.then(|| KeySpan::new(family, &range.start, &range.end)))
+    }
+
+    /// Looks only at SST files.
+    fn has_range_deletes(&self, family: Family) -> Result<bool, Error> {
+        let (family, name) = (
+            self.inner.family(family),
+            properties::AGGREGATED_TABLE_PROPERTIES,
+        );
+        let totals = self.inner.database.property_value_cf(family, name);
+        let totals = totals.map_err(Error::Read)?.unwrap_or_default();
+        Ok(!totals.contains("# range deletions=0;"))
+    }
+}
