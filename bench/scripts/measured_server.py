@@ -85,7 +85,7 @@ class Server:
         self.threads.used_at = time.monotonic()
         headers = self.headers | ({"Authorization": f"Bearer {token}"} if token else {})
         self.threads.connection.request("POST", f"/v1/api/{route}", json.dumps(body).encode(), headers)
-        answer = json.load(self.threads.connection.getresponse())
+        answer = json.loads(self.threads.connection.getresponse().read() or "{}")
         assert not answer.get("error"), answer["error"]
         return answer
 
