@@ -4,6 +4,8 @@
 //! runtime, because requests to buckets are spawned on the runtime in [`FileOptions`].
 
 pub mod address_guard;
+pub mod arrow_types;
+pub mod arrow_values;
 mod block_on;
 mod cache;
 mod credentials;

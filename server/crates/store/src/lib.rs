@@ -6,7 +6,6 @@
 //! for rows and [`system_records`] for system records.
 
 pub mod all_users_jobs;
-pub mod arrow_types;
 pub mod arrow_values;
 pub mod cluster_records;
 pub mod cold_tier;
@@ -57,6 +56,7 @@ pub use db::{
 };
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
+pub use kalam_segment::arrow_types;
 pub use kalam_wal::record_checksums;
 pub use key_encoding::Slice;
 pub use outbox::Outbox;

@@ -140,7 +140,8 @@ fn nearest_type(arrow: &ArrowType) -> Option<DataType> {
 }
 
 /// Returns the field for the elements of an embedding.
-pub(crate) fn list_item() -> FieldRef {
+#[must_use]
+pub fn list_item() -> FieldRef {
     Arc::new(Field::new("item", ArrowType::Float32, true))
 }
 

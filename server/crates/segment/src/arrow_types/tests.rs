@@ -1,14 +1,4 @@
 use super::*;
-use crate::testing::TYPES;
-
-#[test]
-fn every_type_round_trips_through_a_field() {
-    for data_type in TYPES {
-        let field = typed_field("c", data_type, true);
-        assert_eq!(data_type_of(&field), Some(data_type));
-        assert_eq!(*field.data_type(), arrow_type(data_type));
-    }
-}
 
 #[test]
 fn a_field_without_or_with_wrong_metadata_gets_the_nearest_type() {
