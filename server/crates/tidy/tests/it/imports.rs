@@ -21,7 +21,7 @@ functions    | link-core search model | sqlparser
 sql          | link-core search model functions | sqlparser
 plain-query  | link-core search model functions sql | sqlparser
 policy       | link-core model functions sql | sqlparser
-segment      | model | arrow futures object_store parquet reqwest tokio
+segment      | link-core model | arrow futures object_store parquet reqwest tokio
 range-cache  | |
 wal          | |
 store        | link-core search model segment range-cache wal | arrow futures rocksdb
