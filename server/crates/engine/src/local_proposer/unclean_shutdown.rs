@@ -78,7 +78,7 @@ fn above_lost(last_seq: SeqId, now: Timestamp) -> SeqId {
     }
 }
 
-/// Records that STREAM rows are at risk. Call it for the first commit after startup that contains only STREAM rows and
+/// Records that STREAM rows are at risk. Call it for the first commit after startup that contains only temporary rows and
 /// would not otherwise be fsynced.
 pub(crate) fn mark_streams(batch: &mut Batch) {
     AT_RISK.put(batch, &EmptyKey, &AtRisk::Streams);

@@ -19,7 +19,7 @@ const PREFIX_BYTES: usize = 4;
 /// The upper bound of all keys.
 const LAST_KEY: &[u8] = &[u8::MAX; 3];
 
-/// The writes that make a record's range stale.
+/// The kinds of write. If one of them makes a record's range stale, so do the later ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Write {
     Put,
@@ -27,7 +27,7 @@ pub(crate) enum Write {
     RangeDelete,
 }
 
-/// Returns the mildest write that can leave a user's value behind, or `None` if the record has only definitions, names and numbers.
+/// Returns the first kind of [`Write`] that can leave a user's value behind, or `None` if the record has only definitions, names and numbers.
 /// `docs/internals/storage.md` lists the spaces. A new one is tracked until it is listed here.
 fn first_tracked_write(family: Family, key: &[u8]) -> Option<Write> {
     let space = match (family, key) {

@@ -65,7 +65,7 @@ impl Store {
         Ok(is_used.then(|| KeySpan::new(family, &range.start, &range.end)))
     }
 
-    /// Looks only at SST files.
+    /// Returns whether an SST file of the family has a range delete. Memtables are not checked.
     fn has_range_deletes(&self, family: Family) -> Result<bool, Error> {
         let (family, name) = (
             self.inner.family(family),
