@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kalam_model::RaftGroup;
@@ -15,6 +16,9 @@ use crate::records::VoteRecord;
 use crate::state_machine::{SnapshotData, StagedSnapshot};
 use crate::transport::messages::{Response, SnapshotHeader};
 use crate::transport::{Connection, SNAPSHOT_PART_WAIT_MAX};
+
+/// How long an installation waits for all committed entries to be applied.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) async fn receive_snapshot(
@@ -61,15 +65,7 @@ impl<E: Environment> ReplicaState<E> {
         self.shared
             .wait_for_main_group(staged.state.split.unwrap_or_default().received)
             .await;
-        // Installing purges the log, which panics if an apply is still pending.
-        // Upstream: <https://github.com/databendlabs/openraft/issues/2116>
-        let wait = self.raft.wait(None);
-        wait.metrics(
-            |metrics| metrics.last_applied >= metrics.local_committed,
-            "apply",
-        )
-        .await
-        .map_err(io::Error::other)?;
+        self.wait_for_pending_applies().await?;
         let (before, last) = (self.applied.get(), staged.state.last);
         let snapshot = Snapshot {
             meta: staged.state.snapshot_meta()?,
@@ -89,6 +85,23 @@ impl<E: Environment> ReplicaState<E> {
             );
         }
         Ok(response.vote.into())
+    }
+
+    /// Installing purges the log, which panics if an apply is still pending.
+    /// Upstream: <https://github.com/databendlabs/openraft/issues/2116>
+    async fn wait_for_pending_applies(&self) -> io::Result<()> {
+        let wait = self.raft.wait(Some(APPLY_WAIT_MAX));
+        let applied = wait.metrics(
+            |metrics| metrics.last_applied >= metrics.local_committed,
+            "apply",
+        );
+        if applied.await.is_err() {
+            // A leader can commit entries as it steps down, as in the simulation's `deposed_leader` test. openraft does not apply
+            // them until the new leader confirms them, which it never does if it has purged them. This request waits only for
+            // the applies that are queued.
+            self.raft.get_snapshot().await.map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     async fn on_disk<T: Send + 'static>(

@@ -10,6 +10,7 @@
 //! | `KALAMDB_SIMULATION_LOG=info` | Prints the faults and the nodes' logs. The value is a `tracing` filter. |
 
 mod clients;
+mod deposed_leader;
 mod disk;
 mod down_node;
 mod environment;
