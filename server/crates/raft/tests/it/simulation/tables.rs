@@ -16,6 +16,8 @@ use kalam_store::{
     key_encoding, raft_groups, topic,
 };
 
+use super::faults::DAY_MS;
+
 /// 2026-01-01T00:00:00Z.
 pub const START: Timestamp = Timestamp::from_unix_ms(1_767_225_600_000);
 
@@ -173,11 +175,13 @@ pub fn segments(snapshot: &Snapshot) -> Vec<Segment> {
 pub fn journal(store: &Store) -> BTreeMap<i64, Vec<SeqId>> {
     let catalog = Applier::load(store).unwrap().catalog();
     let layouts = &catalog.table_by_number(JOURNAL).unwrap().layouts;
+    // A node's clock can jump back by days, and rows that it writes meanwhile would have expired at `START`.
+    let before_all_rows = START.minus_ms(30 * DAY_MS);
     let reader = SliceReader::new(
         &store.snapshot(),
         layouts,
         Slice::new(JOURNAL, &scope()),
-        START,
+        before_all_rows,
     );
     let mut rows = reader.rows(SeqRange::ALL, Direction::Forward).unwrap();
     let mut journal = BTreeMap::<i64, Vec<SeqId>>::new();
