@@ -16,6 +16,7 @@ pub use system_table_rows::{LiveInfo, SessionInfo};
 
 use crate::feed::outbound_queue::{ConnQueue, Event};
 use crate::feed::{Feed, Subscriber};
+use crate::load_job::parse_cache::ParseCache;
 use crate::routing::derived::PrepareDerived;
 use crate::routing::router::{Router, Routing};
 use crate::routing::{CommitChanges, SubscriptionRegistry};
@@ -33,6 +34,7 @@ pub struct Live {
     router: Option<Router>,
     pub(crate) system_tables: OnceLock<Arc<SystemTablePoller>>,
     pub(crate) prepare_derived: OnceLock<PrepareDerived>,
+    pub(crate) parse_cache: ParseCache,
 }
 
 impl Live {
@@ -59,6 +61,7 @@ impl Live {
             router: None,
             system_tables: OnceLock::new(),
             prepare_derived: OnceLock::new(),
+            parse_cache: ParseCache::new(),
         }
     }
 

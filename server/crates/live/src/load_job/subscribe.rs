@@ -37,7 +37,7 @@ impl JobContext<'_> {
                 (&expanded.sql, &expanded.params)
             });
         let public = self.live.catalog().public_schema();
-        let parsed = kalam_sql::LiveSelect::parse(sql, public)?.row_by_row()?;
+        let parsed = self.live.parse_cache.parse(sql, public)?;
         let options = self.options(request, parsed.options);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),
