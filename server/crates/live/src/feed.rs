@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, RowEncoder};
 use kalam_link_core::message::{ChangeReason, ChangeType, Serialization, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, DataType, SubscriptionId, Value};
-use kalam_model::{Change, ChangeKind, PolicyFilter, Row, SeqId, Timestamp};
+use kalam_model::{Change, ChangeKind, PolicyFilter, Restriction, Row, SeqId, Timestamp};
 use kalam_sql::{LiveQuery, Predicate};
 use kalam_state::{Catalog, Table};
 use kalam_store::Slice;
@@ -393,6 +393,14 @@ impl Feed {
         self.predicate
             .as_ref()
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
+    }
+
+    /// Returns the per-column restrictions of the query's filter.
+    pub(crate) fn restrictions(&self) -> Vec<Restriction> {
+        let predicate = self.predicate.as_ref();
+        predicate.map_or_else(Vec::new, |predicate| {
+            predicate.restrictions(&self.table().def)
+        })
     }
 
     /// Returns whether routing a change to the feed can cost more than one comparison.

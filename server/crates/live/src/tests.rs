@@ -317,6 +317,32 @@ fn i6_a_row_written_between_alter_and_the_resync_is_delivered() {
     }
 }
 
+#[test]
+fn i6_a_resume_sends_deletes_only_for_keys_that_the_filter_allows() {
+    let mut fixture = Fixture::new();
+    let delete_new_row = |fixture: &mut Fixture, id| {
+        fixture.insert([id]);
+        let (old_seq, old, key) = (fixture.applier.last_seq(), None, None);
+        fixture.write(vec![Mutation::Delete { old_seq, old, key }]);
+    };
+    fixture.insert([0]);
+    let from = fixture.applier.last_seq();
+    fixture.insert([1, 2, 3]);
+    delete_new_row(&mut fixture, 4);
+    delete_new_row(&mut fixture, 5);
+    for (filter, sent) in [
+        ("id = 1", &["ack", "1"][..]),
+        ("id IN (1, 2, 4, NULL) AND n = 1", &["ack", "-2", "-4", "1"]),
+        ("id = 1 OR n = 2", &["ack", "-3", "-4", "-5", "1", "2"]),
+    ] {
+        let mut client = fixture.client();
+        let sql = format!("SELECT * FROM notes WHERE {filter}");
+        client.subscribe(&sql, json!({"from": from}));
+        client.settle();
+        client.assert_sent(sent);
+    }
+}
+
 /// Another copy of the data directory assigned the seq while this copy was not running.
 #[test]
 fn i6_a_seq_from_another_copy_cannot_be_resumed_from() {

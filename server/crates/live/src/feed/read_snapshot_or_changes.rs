@@ -165,11 +165,7 @@ fn find<T>(
     scan_control: &ScanControl<'_>,
     search: impl AsyncFnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
 ) -> Result<T, LoadError> {
-    let restrictions = feed
-        .predicate
-        .as_ref()
-        .map(|predicate| predicate.restrictions(&feed.table().def))
-        .unwrap_or_default();
+    let restrictions = feed.restrictions();
     let indexes = reader.indexes()?;
     let selector = IndexSelector {
         reader,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kalam_link_core::Value;
-use kalam_model::{Row, RowKey, SeqId, Timestamp};
+use kalam_model::{Restriction, Row, RowKey, SeqId, Timestamp};
 use kalam_store::{Direction, Tombstone, key_encoding};
 
 use super::{
@@ -20,10 +20,41 @@ const SCAN_ROWS_MAX: usize = 100_000;
 /// The maximum number of deletes in one batch.
 const DELETES_MAX: usize = 1_000;
 
+/// The values that a query's filter lists for key columns, such as one conversation, by position in the key. An update never
+/// changes a key, so a client has never had a row with other values and needs no delete for it.
+struct KeyFilter(Vec<(usize, BTreeSet<RowKey>)>);
+
+impl KeyFilter {
+    fn of(feed: &Feed) -> Self {
+        let restrictions = feed.restrictions();
+        let lists = feed
+            .table()
+            .def
+            .key_indexes()
+            .enumerate()
+            .filter_map(|(position, column)| {
+                let values = Restriction::values(&restrictions, column)?.iter();
+                Some((position, values.filter_map(Self::encode).collect()))
+            });
+        Self(lists.collect())
+    }
+
+    fn allows(&self, key: &[Value]) -> bool {
+        self.0.iter().all(|(position, values)| {
+            Self::encode(&key[*position]).is_none_or(|value| values.contains(&value))
+        })
+    }
+
+    fn encode(value: &Value) -> Option<RowKey> {
+        key_encoding::encode_key(&[value])
+    }
+}
+
 /// A builder that merges the rows and tombstones of one batch by seq.
 pub(super) struct BatchBuilder<'a> {
     feed: &'a Feed,
     sent_rows: &'a SentRows,
+    key_filter: KeyFilter,
     now: Timestamp,
     interleaving: Interleaving,
     rows_max: usize,
@@ -42,6 +73,7 @@ impl<'a> BatchBuilder<'a> {
         Self {
             feed,
             sent_rows,
+            key_filter: KeyFilter::of(feed),
             now,
             interleaving,
             rows_max,
@@ -137,7 +169,9 @@ impl<'a> BatchBuilder<'a> {
                 && self.client_may_have(seq, &row)
             {
                 let key = key_of(self.feed, &row);
-                return Ok(self.add_removed(seq, None, key));
+                if self.key_filter.allows(&key) {
+                    return Ok(self.add_removed(seq, None, key));
+                }
             }
             self.batch.last = Some(seq);
             return Ok(true);
@@ -156,11 +190,13 @@ impl<'a> BatchBuilder<'a> {
     fn add_tombstone(&mut self, load: &RowLoader, tombstone: Tombstone) -> Result<bool, LoadError> {
         let types = self.feed.table().layouts.key_types();
         let is_stream = self.feed.ttl_seconds().is_some();
-        if !is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)? {
+        let key = key_encoding::decode_key(&tombstone.key, &types)?;
+        if !self.key_filter.allows(&key)
+            || (!is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)?)
+        {
             self.batch.last = Some(tombstone.seq);
             return Ok(true);
         }
-        let key = key_encoding::decode_key(&tombstone.key, &types)?;
         // A row that became hidden has no `old_seq`, and must look like one that was deleted (I16).
         let old_seq = (is_stream || !self.feed.can_hide_rows()).then_some(tombstone.old_seq);
         Ok(self.add_removed(tombstone.seq, old_seq, key))
