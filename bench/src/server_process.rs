@@ -25,6 +25,8 @@ pub struct Memory {
     pub resident_kib: f64,
     /// Resident memory without file-backed pages, such as the binary and memory-mapped files.
     pub anonymous_kib: f64,
+    /// The highest resident memory since the process started.
+    pub peak_kib: f64,
 }
 
 /// A child process that is killed on drop.
@@ -64,6 +66,7 @@ impl Process {
         Ok(Memory {
             resident_kib: kib("VmRSS:")?,
             anonymous_kib: kib("RssAnon:")?,
+            peak_kib: kib("VmHWM:")?,
         })
     }
 

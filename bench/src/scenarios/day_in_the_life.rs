@@ -80,6 +80,7 @@ impl Scale {
 /// The state of the server during one interval of the run.
 struct Sample {
     latency: Histogram<u64>,
+    slowest_resume_ms: f64,
     memory_mib: f64,
     disk_mib: f64,
 }
@@ -134,7 +135,8 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         .await?;
         let measurement = Measurement::new("X2", format!("{} accounts", scale.accounts))
             .rate(total, scale.duration)
-            .cpu(cpu);
+            .cpu(cpu)
+            .metric("RSS peak [MiB]", server.memory()?.peak_kib / 1_024.0);
         summarize(measurement, &samples, written.messages)
     };
     let measurement = tokio::select! {
@@ -161,6 +163,7 @@ async fn take_samples(
         let directory = directory.to_owned();
         samples.push(Sample {
             latency: deliveries.take_latency(),
+            slowest_resume_ms: deliveries.slowest_resume.swap(0, Ordering::Relaxed) as f64 / 1e3,
             memory_mib: server.memory_mib()?,
             disk_mib: tokio::task::spawn_blocking(move || bytes_in(&directory)).await?? as f64
                 / MIB,
@@ -222,12 +225,22 @@ fn summarize(
             "p99 [ms]".to_owned(),
             series(&|sample| p99_ms(&sample.latency)),
         ),
+        (
+            "slowest resume [ms]".to_owned(),
+            series(&|sample| sample.slowest_resume_ms),
+        ),
         ("RSS [MiB]".to_owned(), series(&|sample| sample.memory_mib)),
         ("disk [MiB]".to_owned(), series(&|sample| sample.disk_mib)),
     ]);
     Ok(measurement
         .latency(&merged(samples)?)
-        .metric("RSS peak [MiB]", memory(samples))
+        .metric(
+            "slowest resume [ms]",
+            samples
+                .iter()
+                .map(|sample| sample.slowest_resume_ms)
+                .fold(0.0, f64::max),
+        )
         .metric("RSS ratio", memory(last) / memory(second))
         .metric(
             "p99 ratio",

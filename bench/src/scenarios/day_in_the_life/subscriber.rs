@@ -29,6 +29,8 @@ pub(super) struct Deliveries {
     /// The number of writes that have reached their subscribers.
     pub count: AtomicU64,
     pub reconnects: AtomicU64,
+    /// The longest time that a reconnect has taken to resume all its subscriptions, in µs.
+    pub slowest_resume: AtomicU64,
     /// The time from the planned start of each message to its live delivery, in µs.
     latency: Mutex<Histogram<u64>>,
 }
@@ -38,6 +40,7 @@ impl Deliveries {
         Ok(Self {
             count: AtomicU64::new(0),
             reconnects: AtomicU64::new(0),
+            slowest_resume: AtomicU64::new(0),
             latency: Mutex::new(Histogram::new(3)?),
         })
     }
@@ -64,15 +67,7 @@ pub(super) async fn start_all(
             subscriptions: vec![Subscription::default(); scale.conversations + 1],
             deliveries: Arc::clone(deliveries),
         };
-        let mut connection = subscriber.connect().await?;
-        while subscriber
-            .subscriptions
-            .iter()
-            .any(|subscription| subscription.resume_point.is_none())
-        {
-            let message = connection.socket.receive().await?;
-            subscriber.handle(&mut connection, &message).await?;
-        }
+        let connection = subscriber.connect().await?;
         Ok::<_, Failure>((user, subscriber, connection))
     };
     let mut connected = stream::iter(0..scale.online)
@@ -99,6 +94,8 @@ struct Subscription {
 struct Connection {
     socket: Socket,
     deltas: DeltaDecoder,
+    /// The number of subscriptions that have not received their last batch.
+    loading: usize,
 }
 
 struct Subscriber {
@@ -123,9 +120,14 @@ impl Subscriber {
             }
             drop(connection);
             sleep(period / OFFLINE_SHARE).await;
+            let started = Instant::now();
             connection = self.connect().await?;
+            let micros = u64::try_from(started.elapsed().as_micros())?;
+            self.deliveries
+                .slowest_resume
+                .fetch_max(micros, Ordering::Relaxed);
             self.deliveries.reconnects.fetch_add(1, Ordering::Relaxed);
-            session_end = Instant::now() + period;
+            session_end = started + period;
         }
     }
 
@@ -133,7 +135,8 @@ impl Subscriber {
         id + 1 == self.subscriptions.len()
     }
 
-    async fn connect(&self) -> Result<Connection, Failure> {
+    /// Opens a socket, and waits until all subscriptions are live.
+    async fn connect(&mut self) -> Result<Connection, Failure> {
         let mut socket = Socket::connect(self.port, &self.authorization).await?;
         for (id, subscription) in self.subscriptions.iter().enumerate() {
             let (sql, params) = if self.is_for_answers(id) {
@@ -152,10 +155,16 @@ impl Subscriber {
             );
         }
         socket.flush().await?;
-        Ok(Connection {
+        let mut connection = Connection {
             socket,
             deltas: DeltaDecoder::default(),
-        })
+            loading: self.subscriptions.len(),
+        };
+        while connection.loading > 0 {
+            let message = connection.socket.receive().await?;
+            self.handle(&mut connection, &message).await?;
+        }
+        Ok(connection)
     }
 
     async fn handle(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<(), Failure> {
@@ -193,6 +202,8 @@ impl Subscriber {
             let request = json!({"type": "next_batch", "subscription_id": id.to_string()});
             connection.socket.enqueue_message(&request.to_string());
             connection.socket.flush().await?;
+        } else if control["has_more"] == false {
+            connection.loading -= 1;
         }
         Ok(())
     }
