@@ -25,11 +25,13 @@
 //! | `system_table_subscriptions` | Polls the system tables that have subscribers. |
 //! | `routing` | Routes each commit to the feeds that it may affect, and re-executes derived feeds. |
 //! | `feed` | One query on one slice: its rows, policies, LIMIT window, frames and subscribers' queues. |
+//! | `parse_cache` | The parsed SQL of recent subscriptions. |
 //! | `seq_gaps` | The sequence numbers that this database has never assigned, from which no client may resume. |
 
 mod connection;
 mod feed;
 mod load_job;
+mod parse_cache;
 mod routing;
 pub mod seq_gaps;
 mod service;

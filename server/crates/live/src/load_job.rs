@@ -2,7 +2,6 @@
 //! that it missed. A job runs outside the connection's task, and returns the encoded frames for the connection to send.
 
 mod encode_frames;
-pub(crate) mod parse_cache;
 mod read_batches;
 pub(crate) mod resume;
 mod subscribe;

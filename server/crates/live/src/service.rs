@@ -16,7 +16,7 @@ pub use system_table_rows::{LiveInfo, SessionInfo};
 
 use crate::feed::outbound_queue::{ConnQueue, Event};
 use crate::feed::{Feed, Subscriber};
-use crate::load_job::parse_cache::ParseCache;
+use crate::parse_cache::ParseCache;
 use crate::routing::derived::PrepareDerived;
 use crate::routing::router::{Router, Routing};
 use crate::routing::{CommitChanges, SubscriptionRegistry};

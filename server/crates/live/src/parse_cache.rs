@@ -18,7 +18,7 @@ impl ParseCache {
     }
 
     /// Parses a query that is evaluated one row at a time.
-    pub(super) fn parse(
+    pub(crate) fn parse(
         &self,
         sql: &str,
         public: PublicSchema,
