@@ -25,7 +25,8 @@ async fn depose_the_leader(world: &Arc<World>) {
     others.sort_by_key(|node| node.proposer.leading_term().is_some());
     let (leader, start) = (others.pop().unwrap(), now());
     let at = |ms| start + Duration::from_millis(ms);
-    let wait_until = async |ms| sleep(at(ms) - now()).await;
+    // The clock is virtual, so these times are exact on any machine.
+    let advance_to = async |ms| sleep(at(ms) - now()).await;
     let block = |from: &Node, to: &Node, ms| {
         world
             .network
@@ -35,28 +36,28 @@ async fn depose_the_leader(world: &Arc<World>) {
     // The followers store an entry and elect a successor. Their acknowledgements and their new term arrive together.
     others.iter().for_each(|node| block(node, &leader, 1_800));
     write(&leader);
-    wait_until(50).await;
+    advance_to(50).await;
     others.iter().for_each(|node| block(&leader, node, 1_200));
-    wait_until(1_100).await;
+    advance_to(1_100).await;
     others.sort_by_key(|node| node.proposer.leading_term().is_none());
     let successor = &others[0];
     for ms in [1_200, 1_300, 1_400] {
         write(successor);
-        wait_until(ms).await;
+        advance_to(ms).await;
     }
     drop(successor.run(|node| async move { node.cluster().purge_log().await }));
 
     // The appends that the successor has sent before its purge are lost.
     block(successor, &leader, 2_000);
-    wait_until(1_900).await;
+    advance_to(1_900).await;
     world.network.reset_connections(successor.process.host);
-    wait_until(2_800).await;
+    advance_to(2_800).await;
     let status = leader.cluster().status();
     if status.applied < status.committed {
         report::count(STALLED);
     }
     let target = successor.cluster().status().applied;
-    wait_until(10_000).await;
+    advance_to(10_000).await;
     assert!(leader.cluster().status().applied >= target);
 }
 
