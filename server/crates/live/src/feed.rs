@@ -184,7 +184,8 @@ pub(crate) struct FeedKey {
     /// Whether policies apply. It is separate from `text`, so that no query text can make a restricted caller share an
     /// unrestricted feed.
     pub(crate) has_policy: bool,
-    /// The SQL, the parameters and, if the query or its rows depend on it, the user.
+    /// The SQL, the parameters as a JSON array and, if the query or its rows depend on it, the user. NUL characters
+    /// separate them.
     pub(crate) text: Arc<str>,
 }
 
@@ -201,7 +202,6 @@ pub(crate) struct Feed {
     pub(crate) limit: Option<u16>,
     /// The length of the SQL at the start of the key's text.
     pub(crate) sql_bytes: u32,
-    pub(crate) params: Box<[serde_json::Value]>,
     pub(crate) subscribers: Mutex<Subscribers>,
 }
 
@@ -353,6 +353,13 @@ impl Feed {
 
     pub(crate) fn sql(&self) -> &str {
         &self.key.text[..self.sql_bytes as usize]
+    }
+
+    /// Decodes the parameters. This fails if they are nested more deeply than the JSON parser allows.
+    pub(crate) fn params(&self) -> serde_json::Result<Vec<serde_json::Value>> {
+        let after_sql = &self.key.text[self.sql_bytes as usize + 1..];
+        let (params, _) = after_sql.split_once('\0').unwrap_or((after_sql, ""));
+        serde_json::from_str(params)
     }
 
     /// Returns how a row change affects the query's result, if at all. An error comes from evaluating the query's

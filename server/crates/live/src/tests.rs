@@ -226,10 +226,11 @@ pub(super) struct Client {
 impl Client {
     /// Sends a subscribe message. Its load job is queued but not run.
     pub(super) fn subscribe(&mut self, sql: &str, options: serde_json::Value) {
-        let message = json!({
-            "type": "subscribe",
-            "subscription": {"id": "s", "sql": sql, "options": options},
-        });
+        self.request(json!({"id": "s", "sql": sql, "options": options}));
+    }
+
+    fn request(&mut self, subscription: serde_json::Value) {
+        let message = json!({"type": "subscribe", "subscription": subscription});
         let message: ClientMessage = serde_json::from_value(message).unwrap();
         self.conn.handle_message(message, START);
         self.drain();
@@ -315,6 +316,21 @@ fn i6_a_row_written_between_alter_and_the_resync_is_delivered() {
         client.settle();
         client.assert_sent(&["SchemaChanged", "ack", "2", "3"]);
     }
+}
+
+#[test]
+fn a_resync_keeps_the_parameters() {
+    let mut fixture = Fixture::new();
+    let mut client = fixture.client();
+    let sql = "SELECT * FROM notes WHERE id = ANY($1) AND CURRENT_USER() <> $2";
+    client.request(json!({"id": "s", "sql": sql, "params": [[1, 3], "\"]"]}));
+    client.settle();
+    client.assert_sent(&["ack"]);
+    fixture.alter();
+    client.take_events();
+    fixture.insert([1, 2, 3]);
+    client.settle();
+    client.assert_sent(&["SchemaChanged", "ack", "1", "3"]);
 }
 
 #[test]

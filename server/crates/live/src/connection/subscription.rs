@@ -367,10 +367,15 @@ impl Conn {
     fn take_request(&mut self, slot: Slot) -> Option<(SubscribeRequest, FeedRegistration)> {
         let sub = self.subscriptions.remove(slot)?;
         let registration = sub.registration?;
+        let Ok(params) = registration.feed.params() else {
+            let message = "a parameter has too many levels of nesting";
+            self.error(sub.id.as_str(), LiveErrorCode::InvalidSql, message);
+            return None;
+        };
         let request = SubscribeRequest {
             id: sub.id,
             sql: registration.feed.sql().into(),
-            params: registration.feed.params.to_vec(),
+            params,
             options: Some(registration.subscriber.options),
         };
         Some((request, registration))

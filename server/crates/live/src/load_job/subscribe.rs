@@ -106,7 +106,6 @@ impl JobContext<'_> {
             policy,
             limit,
             sql_bytes: u32::try_from(request.sql.len()).expect("a message is smaller than 4 GiB"),
-            params: request.params.clone().into(),
             subscribers: Default::default(),
         };
         let subscriber = Arc::clone(subscriber);
@@ -161,11 +160,8 @@ impl JobContext<'_> {
     /// Returns the text that decides whether two subscriptions share a feed. A query that may use `CURRENT_USER` is not
     /// shared between users, and a feed is not shared between different policy filters.
     fn feed_text(&self, request: &SubscribeRequest, policy: Option<&FeedPolicy>) -> Arc<str> {
-        let mut text = String::from(&*request.sql);
-        for param in &request.params {
-            text.push('\0');
-            text.push_str(&param.to_string());
-        }
+        let params = serde_json::to_string(&request.params).expect("parameters are plain data");
+        let mut text = [&*request.sql, "\0", &params].concat();
         if request.sql.to_ascii_lowercase().contains("current_user") {
             text.push('\0');
             text.push_str(self.client.caller.user.as_str());
