@@ -511,7 +511,7 @@ async fn run_housekeeping(
     let mut stored_at = Instant::now();
     loop {
         interval.tick().await;
-        auth.evict_expired();
+        auth.evict_expired(Timestamp::now());
         metrics.run_upkeep();
         sampler.sample(&metrics, &engine);
         if let Some(rate) = &rate {

@@ -42,6 +42,9 @@ pub use user_tokens::{Grantor, UserTokenRequest};
 /// The least capacity of a cache of verified tokens, which otherwise follows the account cache. An entry takes about 400 bytes.
 const VERIFIED_MIN: usize = 16_384;
 
+/// How long an unused token stays in the cache. Housekeeping visits every entry, so unused ones cost time as well as memory.
+const VERIFIED_IDLE_MS: u64 = 5 * 60_000;
+
 /// A token whose signature has been verified.
 struct VerifiedToken {
     claims: Claims,
@@ -331,16 +334,18 @@ impl Auth {
             .insert(family.to_owned(), until);
     }
 
-    /// Removes expired tokens from the cache, and revoked sessions that no cached token can refer to.
-    pub fn evict_expired(&self) {
-        let now = Timestamp::now();
+    /// Removes expired and unused tokens from the cache, and revoked sessions that no cached token can refer to.
+    pub fn evict_expired(&self, now: Timestamp) {
+        let used_since = now.minus_ms(VERIFIED_IDLE_MS);
         {
             // A token issued before a restart may have a longer lifetime than this process's tokens, and so outlive its
             // entry in `revoked_sessions`. Evicting it from `verified` forces its next use to check the database.
             let revoked = self.revoked_sessions.read();
             self.verified.retain(|_, verified| {
                 let claims = &verified.claims;
-                claims.check_expiry(now).is_ok() && !revoked.contains_key(claims.family())
+                verified.seen_until.load(Ordering::Relaxed) > used_since.0
+                    && claims.check_expiry(now).is_ok()
+                    && !revoked.contains_key(claims.family())
             });
         }
         self.revoked_sessions

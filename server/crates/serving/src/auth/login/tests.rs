@@ -52,9 +52,20 @@ async fn logout_revokes_tokens_issued_with_a_longer_lifetime() {
     today.logout(token).await.unwrap();
     assert!(today.authenticate_local_token(token).is_err());
     while !today.revoked_sessions.read().is_empty() {
-        today.evict_expired();
+        today.evict_expired(Timestamp::now());
     }
     assert!(today.authenticate_local_token(token).is_err());
+}
+
+#[tokio::test]
+async fn an_unused_token_leaves_the_cache_and_stays_valid() {
+    let (_dir, auth, session) = logged_in().await;
+    let (token, now) = (session.access.token.as_str(), Timestamp::now());
+    auth.evict_expired(now);
+    assert!(auth.verified.contains_key(token));
+    auth.evict_expired(now.plus_ms(10 * 60_000));
+    assert!(!auth.verified.contains_key(token));
+    assert!(auth.authenticate_local_token(token).is_ok());
 }
 
 fn is_revoked(auth: &Auth, token: &str) -> bool {
