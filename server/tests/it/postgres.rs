@@ -22,6 +22,7 @@ mod schema_changes;
 mod sessions;
 mod settings;
 mod statements;
+mod templates;
 mod text_search;
 mod transactions;
 

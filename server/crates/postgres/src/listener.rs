@@ -31,6 +31,7 @@ use kalam_serving::config::{Config, ConfigError, LimitsConfig};
 use kalam_serving::shutdown::Lifecycle;
 use kalam_serving::statement_runner::StatementRunner;
 use kalam_serving::tls::Tls;
+use quick_cache::sync::Cache;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -40,10 +41,13 @@ use advisory_locks::AdvisoryLocks;
 use cancellation::CancelKeys;
 use catalog::CatalogRunner;
 use startup::StartupOptions;
-use statement::StatementCache;
+use statement::{StatementCache, TemplateStatus};
 
 /// The idle time after which TCP probes a client. The protocol has no ping, and a vanished client would keep its locks.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+
+/// The number of templates whose status is remembered.
+const TEMPLATES_MAX: usize = 4_096;
 
 /// The bound port of `postgres.listen`.
 pub struct Listener {
@@ -62,6 +66,8 @@ pub struct Context {
     /// The time in which the rest of a message must arrive.
     message_timeout: Duration,
     statements: StatementCache,
+    /// The recent templates of simple queries, by a hash of their cache key and the catalog's version.
+    templates: Cache<u64, TemplateStatus>,
     cancel_keys: Arc<CancelKeys>,
     catalog: CatalogRunner,
     locks: Arc<AdvisoryLocks>,
@@ -85,6 +91,7 @@ impl Context {
             limits: config.limits.clone(),
             message_timeout: Duration::from_millis(config.server.body_timeout_ms),
             statements: StatementCache::new(config.limits.statement_cache_bytes),
+            templates: Cache::new(TEMPLATES_MAX),
             cancel_keys: Arc::default(),
             catalog: CatalogRunner::new(),
             locks: AdvisoryLocks::start(engine),

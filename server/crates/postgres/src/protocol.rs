@@ -11,6 +11,7 @@ pub(crate) mod rewrite;
 pub(crate) mod row_encoder;
 pub(crate) mod rows;
 pub(crate) mod settings;
+pub(crate) mod template;
 pub(crate) mod time_zone;
 pub(crate) mod types;
 pub(crate) mod values;

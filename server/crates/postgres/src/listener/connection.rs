@@ -1,4 +1,4 @@
-//! The message loop of an authenticated connection, and the simple query protocol.
+//! The message loop of an authenticated connection.
 
 mod call_executor;
 mod copy;
@@ -7,6 +7,7 @@ mod portals;
 mod prepare;
 mod run_statement;
 mod session_statements;
+mod simple_protocol;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -29,10 +30,9 @@ use crate::protocol::frontend::Message;
 use crate::protocol::messages::response::{EmptyQueryResponse, ReadyForQuery};
 use crate::protocol::messages::startup::ParameterStatus;
 use crate::protocol::settings::Settings;
-use crate::protocol::{Error, Formats, Severity};
+use crate::protocol::{Error, Severity};
 use extended_protocol::PreparedStatement;
 use portals::Portals;
-use run_statement::{Fetch, Position};
 use transaction::Transaction;
 
 /// The space for a typical response.
@@ -175,41 +175,6 @@ impl Connection {
                 .client
                 .close_on_error(Err(Error::protocol("unexpected message"))),
         }
-    }
-
-    async fn simple_query(&mut self, text: &str) -> Result<(), Error> {
-        let statements = self.split(text).await?;
-        if statements
-            .iter()
-            .any(|statement| statement.command.parameters > 0)
-        {
-            return Err(kalam_sql::Error::MissingParameter { index: 1 }.into());
-        }
-        let formats = Formats::default();
-        for (index, statement) in statements.iter().enumerate() {
-            let position = if index + 1 == statements.len() {
-                Position::Last
-            } else {
-                Position::BeforeOthers
-            };
-            let had_failed = self.transaction.has_failed;
-            let fetch = Fetch::All(&formats, None);
-            let mut rows = self.run(statement, &[], position, fetch).await?;
-            let columns = Arc::clone(&rows.columns);
-            if !columns.is_empty() {
-                self.client.output().describe(&columns, &formats)?;
-            }
-            let sent = rows
-                .send(&mut self.client, u64::MAX, |output, row| {
-                    output.data_row(row, &columns, &formats)
-                })
-                .await?;
-            if position == Position::Last {
-                self.commit_implicit().await?;
-            }
-            self.complete(statement, sent + rows.affected, had_failed)?;
-        }
-        Ok(())
     }
 
     /// Ends the response to a statement. `had_failed` describes the transaction before the statement.

@@ -228,6 +228,15 @@ pub(super) struct CacheKey {
     pub role: Role,
 }
 
+/// What is known about a [template](crate::protocol::template::Template) in one version of the catalog.
+#[derive(Clone, Copy)]
+pub(super) enum TemplateStatus {
+    /// One of its statements has succeeded.
+    Valid,
+    /// It cannot run with parameters.
+    NeedsLiterals,
+}
+
 /// A statement, and the catalog in which it was prepared.
 type CacheEntry = (Weak<Catalog>, Arc<Statement>);
 

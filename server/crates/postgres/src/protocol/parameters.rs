@@ -71,6 +71,11 @@ impl Parameter {
         }
     }
 
+    /// Returns the type that the statement determines, if it does.
+    pub(crate) const fn expected(&self) -> Option<&Type> {
+        self.expected.as_ref()
+    }
+
     /// Returns whether [`decode`] produces the executor's base64, which saves converting the bytes to hex and back.
     fn is_base64(&self) -> bool {
         self.pg_type == Type::BYTEA && self.expected == Some(Type::BYTEA)

@@ -15,6 +15,7 @@ use proptest::test_runner::RngSeed;
 use crate::protocol::command::Command;
 use crate::protocol::copy::{BinaryWriter, CopyReader, CopyValue};
 use crate::protocol::frontend::{Phase, decode};
+use crate::protocol::template::Template;
 use crate::protocol::values::{array, binary, time};
 use crate::protocol::{Error, Output, Type, parameters, rewrite, types};
 
@@ -236,6 +237,49 @@ fn rewrites_leave_names_and_strings_alone() {
         ),
     ] {
         assert_eq!(rewrite::postgres_syntax(sql), expected);
+    }
+}
+
+#[test]
+fn a_template_replaces_only_whole_operands_in_conditions() {
+    for (sql, expected) in [
+        (
+            "select a = 1 from t where a=12 and \"b\" = 'it''s' limit 3;",
+            "select a = 1 from t where a=$1 and \"b\" = $2 limit 3;",
+        ),
+        (
+            "UPDATE t SET a = 1, b = 2 + c WHERE (d IN (3, '4', -5, f(6, 7))) RETURNING a = 8",
+            "UPDATE t SET a = 1, b = 2 + c WHERE (d IN ($1, $2, -5, f(6, 7))) RETURNING a = 8",
+        ),
+        (
+            "SELECT count(*) FILTER (WHERE a = 1) FROM t WHERE b = 2 GROUP BY c = 3, d",
+            "SELECT count(*) FILTER (WHERE a = 1) FROM t WHERE b = $1 GROUP BY c = 3, d",
+        ),
+        (
+            "DELETE FROM t WHERE a = 1 /* b = 2 */ OR c IN (SELECT d = 3 FROM u)",
+            "DELETE FROM t WHERE a = $1 /* b = 2 */ OR c IN (SELECT d = 3 FROM u)",
+        ),
+    ] {
+        assert_eq!(Template::of(sql).unwrap().sql, expected);
+    }
+    for condition in [
+        "1 = 0",
+        "a = 1.5 OR a = 1e5 OR a = 1 2 OR a = 1AND b OR a >= 1",
+        "a = 'x'::text OR a = E'x' OR a = 'x' 'y' OR a = 'x'OR b",
+        "a = 'x''",
+        "a = '",
+        "a = 1 AND b = $1",
+        "a = 1; SELECT 1",
+    ] {
+        let template = Template::of(&format!("SELECT * FROM t WHERE {condition}"));
+        assert!(template.is_none(), "{template:?}");
+    }
+    for sql in [
+        "SELECT (SELECT 1 WHERE a = 1)",
+        "ALTER USER a SET b = 'c'",
+        "",
+    ] {
+        assert!(Template::of(sql).is_none(), "{sql}");
     }
 }
 

@@ -72,7 +72,8 @@ impl Connection {
                 format!("prepared statement \"{name}\" already exists"),
             ));
         }
-        let statement = self.prepare(parse.query, parse.type_oids).await?;
+        let key = self.cache_key(parse.query, parse.type_oids);
+        let statement = self.prepare(key).await?;
         if !name.is_empty() {
             let others = self
                 .statements

@@ -16,17 +16,16 @@ use crate::protocol::types::Column;
 use crate::protocol::{Error, Oid, rewrite};
 
 impl Connection {
-    pub(super) async fn prepare(
-        &mut self,
-        text: String,
-        declared: Vec<Oid>,
-    ) -> Result<Arc<Statement>, Error> {
-        let key = CacheKey {
+    pub(super) fn cache_key(&self, text: String, declared: Vec<Oid>) -> CacheKey {
+        CacheKey {
             text,
             declared,
             namespace: self.namespace(),
             role: self.caller.role,
-        };
+        }
+    }
+
+    pub(super) async fn prepare(&mut self, key: CacheKey) -> Result<Arc<Statement>, Error> {
         let catalog = self.context.engine.catalog();
         if let Some(statement) = self.context.statements.get(&key, &catalog) {
             return Ok(statement);
