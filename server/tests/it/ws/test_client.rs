@@ -164,6 +164,15 @@ impl Client {
         self.send_frame(frame).await;
     }
 
+    /// Sends JSON messages in one write, so that they reach the server together.
+    pub async fn send_together(&mut self, messages: impl Iterator<Item = Value>) {
+        for message in messages {
+            let frame = Message::text(message.to_string());
+            self.socket.feed(frame).await.unwrap();
+        }
+        self.socket.flush().await.unwrap();
+    }
+
     pub async fn send_frame(&mut self, frame: Message) {
         let _ = tokio::time::timeout(HANG_TIMEOUT, self.socket.send(frame))
             .await

@@ -348,10 +348,9 @@ async fn unread_responses_are_bounded() {
         code.is_null()
     };
     let mut lazy = Client::open(&node, "root").await;
-    for id in 0..QUERIES {
-        lazy.send(json!({"type": "query", "id": id.to_string(), "sql": LARGE}))
-            .await;
-    }
+    // The server stops reading a socket whose first response is not read, so a later query might never run.
+    let query = |id: usize| json!({"type": "query", "id": id.to_string(), "sql": LARGE});
+    lazy.send_together((0..QUERIES).map(query)).await;
     while large_query_succeeds().await {}
     node.sql_ok("root", "SELECT repeat('x', 10000)").await;
     let mut responded = 0;
