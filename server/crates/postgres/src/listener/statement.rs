@@ -228,7 +228,7 @@ pub(super) struct CacheKey {
     pub role: Role,
 }
 
-/// What is known about a [template](crate::protocol::template::Template) in one version of the catalog.
+/// The status of a [template](crate::protocol::template::Template) in one catalog version. It decides whether the template is prepared.
 #[derive(Clone, Copy)]
 pub(super) enum TemplateStatus {
     /// One of its statements has succeeded.

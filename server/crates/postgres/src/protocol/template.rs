@@ -12,7 +12,7 @@ use crate::protocol::parameters::Parameter;
 /// The longest text that gets a template. It is scanned before any memory is reserved for it.
 const SQL_BYTES_MAX: usize = 8 << 10;
 
-/// The pieces that can follow a whole operand of `=`.
+/// The tokens that end an operand. Any other token may continue the expression, as in `a = 1 + b`.
 const AFTER_OPERAND: [&str; 10] = [
     ")",
     ",",
@@ -26,11 +26,12 @@ const AFTER_OPERAND: [&str; 10] = [
     "RETURNING",
 ];
 
-/// The words after which no literal is replaced. In these clauses, an expression can name a result column or must match
+/// The keywords after which no literal is replaced. In these clauses, an expression can name a result column or must match
 /// another expression.
-const LAST_WORDS: [&str; 5] = ["SELECT", "GROUP", "HAVING", "ORDER", "RETURNING"];
+const STOP_KEYWORDS: [&str; 5] = ["SELECT", "GROUP", "HAVING", "ORDER", "RETURNING"];
 
-#[derive(Debug, PartialEq, Eq)]
+/// A constant that a template has replaced with a parameter.
+#[derive(Debug)]
 pub(crate) enum Literal {
     Integer(i64),
     String(String),
@@ -93,7 +94,7 @@ impl Template {
         })? + 1;
         let (mut text, mut literals) = (String::with_capacity(sql.len()), Vec::new());
         let (mut copied, mut is_in_list) = (0, false);
-        for at in (first + 1..code.len()).take_while(|at| !is_any(code[at - 1], &LAST_WORDS)) {
+        for at in (first + 1..code.len()).take_while(|at| !is_any(code[at - 1], &STOP_KEYWORDS)) {
             let (before, previous, piece) = (code[at - 2], code[at - 1], code[at]);
             if matches!(piece, "(" | ")" | "[") {
                 is_in_list = piece == "(" && is_any(previous, &["IN"]);
