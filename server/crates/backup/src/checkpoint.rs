@@ -10,16 +10,13 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, Cluster, Target, UserRows};
-use kalam_model::RaftGroup;
+use kalam_model::{Feature, RaftGroup};
 use kalam_segment::block_on;
 use kalam_store::{Checkpoint, Outbox, Snapshot, raft_groups};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::error::Error;
-
-/// The first cluster level at which every member can pause its relays.
-const PAUSE_LEVEL: u32 = 15;
 
 /// The time after which a pause ends by itself. It is below the five seconds for which a statement waits for a relay.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -74,7 +71,7 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
         if agrees_on_relays(&checkpoint.snapshot)? {
             return Ok(checkpoint);
         }
-        if engine.require_level(PAUSE_LEVEL, "pausing relays").is_err() {
+        if !engine.supports(Feature::RelayPause) {
             tracing::warn!(
                 "the backup's topics do not match its rows: repeat it once every node is upgraded"
             );

@@ -4,12 +4,9 @@
 
 use std::cell::RefCell;
 
-use kalam_model::{ApplyResult, AuditRecord, Command, GroupId, MetaCommand};
+use kalam_model::{ApplyResult, AuditRecord, Command, Feature, GroupId, MetaCommand};
 use kalam_state::{Error, Proposer, expect_done};
 use kalam_store::{Store, cluster_records};
-
-/// The cluster level of `Command::Audited`.
-const LEVEL: u32 = 9;
 
 tokio::task_local! {
     /// The record of the innermost [`audited`] call, until it is committed.
@@ -33,8 +30,8 @@ pub(crate) async fn propose(
         Ok(Some(record)) if command.is_auditable() => Box::new(record),
         _ => return proposer.propose(group, command).await,
     };
-    let level = cluster_records::level(&store.snapshot())?;
-    let result = if level < LEVEL {
+    let is_atomic = cluster_records::supports(&store.snapshot(), Feature::AuditedCommands)?;
+    let result = if !is_atomic {
         Box::pin(propose_separately(proposer, group, command, *record)).await?
     } else {
         let command = Box::new(command);

@@ -18,8 +18,8 @@ use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
 use kalam_live::{Live, seq_gaps};
 use kalam_model::{
-    ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator,
-    TableWrite, Timestamp, UserId, WriteCommand,
+    ApplyResult, Command, Feature, GroupId, GroupLayout, RaftGroup, RowKey, Scope,
+    SnowflakeGenerator, TableWrite, Timestamp, UserId, WriteCommand,
 };
 use kalam_state::cluster::{Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
@@ -228,12 +228,23 @@ impl Engine {
         self.state.purges.subscribe()
     }
 
-    /// Fails if a member of the cluster may still run a release below `level`, which does not support `feature`.
-    pub fn require_level(&self, level: u32, feature: &'static str) -> Result<(), Error> {
-        if cluster_records::level(&self.store.snapshot())? < level {
-            return Err(Error::UpgradeIncomplete { feature });
-        }
-        Ok(())
+    /// Fails if a member of the cluster may still run a release that does not support `feature`.
+    pub fn require(&self, feature: Feature) -> Result<(), Error> {
+        let is_supported = cluster_records::supports(&self.store.snapshot(), feature)?;
+        is_supported
+            .then_some(())
+            .ok_or(Error::UpgradeIncomplete { feature })
+    }
+
+    /// Calls [`require`](Self::require) for each feature.
+    pub fn require_all(&self, features: impl IntoIterator<Item = Feature>) -> Result<(), Error> {
+        features.into_iter().try_for_each(|own| self.require(own))
+    }
+
+    /// Returns whether [`require`](Self::require) succeeds.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.require(feature).is_ok()
     }
 
     /// Works like [`catch_up_with`](Self::catch_up_with), for an operation that reads no per-user table.

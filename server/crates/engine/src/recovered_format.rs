@@ -7,18 +7,6 @@ use kalam_store::{Store, Sync, system_records};
 pub fn raise_recovered_format(store: &Store) -> Result<(), kalam_store::Error> {
     let versions = system_records::TABLE_HISTORY.all(&store.snapshot())?;
     let mut batch = store.batch();
-    if versions.iter().any(kalam_sql::table_needs_level_18) {
-        batch.use_format(21)?;
-    } else if versions.iter().any(kalam_sql::table_needs_level_17) {
-        batch.use_format(20)?;
-    } else if versions.iter().any(kalam_sql::table_needs_revised_rules) {
-        batch.use_format(14)?;
-    } else if versions.iter().any(kalam_sql::table_calls_text_search) {
-        batch.use_format(10)?;
-    } else if versions.iter().any(kalam_sql::table_is_extended) {
-        batch.use_format(8)?;
-    } else {
-        return Ok(());
-    }
+    batch.use_features(versions.iter().flat_map(kalam_sql::table_features))?;
     batch.commit(Sync::Yes)
 }

@@ -250,9 +250,6 @@ fn is_zero(seq: &SeqId) -> bool {
 }
 
 impl WriteCommand {
-    /// The first cluster level that has [`packs_rows`](Self::packs_rows).
-    pub const PACKS_LEVEL: u32 = 10;
-
     /// Returns the number of mutations.
     #[must_use]
     pub fn row_count(&self) -> u64 {
@@ -435,11 +432,6 @@ pub struct RequestRecord {
 pub struct ExpiringAnswer {
     pub until: Timestamp,
     pub answer: Vec<u8>,
-}
-
-impl ExpiringAnswer {
-    /// The first cluster level that has such responses.
-    pub const LEVEL: u32 = 9;
 }
 
 /// A change to the catalog, users or settings.

@@ -40,10 +40,6 @@ pub struct ConnectorDef {
 impl ConnectorDef {
     /// The maximum number of sinks and sources.
     pub const COUNT_MAX: usize = 64;
-    /// The cluster level that connectors need.
-    pub const LEVEL: u32 = 8;
-    /// The cluster level from which a source's positions have a topic id and a leader epoch.
-    pub const LOG_IDENTITY_LEVEL: u32 = 9;
 
     /// Returns the topic that a sink or a schedule reads.
     #[must_use]
@@ -132,8 +128,6 @@ pub struct Schedule {
 impl Schedule {
     pub const COUNT_MAX: usize = 2_000;
     pub const STATEMENT_BYTES_MAX: usize = 16 << 10;
-    /// The cluster level that schedules need.
-    pub const LEVEL: u32 = 13;
     /// The name of the table in which a run finds its messages.
     pub const BATCH: &str = "batch";
 }

@@ -15,6 +15,7 @@ pub mod declared_index;
 mod declared_type;
 mod definition_change;
 mod enum_type;
+mod feature;
 mod generated_column;
 pub mod hidden_key;
 pub mod index;
@@ -72,6 +73,7 @@ pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
 pub use declared_type::{ColumnType, DeclaredType, Field, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
 pub use enum_type::EnumType;
+pub use feature::Feature;
 pub use index::{
     IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
     IndexValues,

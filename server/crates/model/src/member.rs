@@ -89,9 +89,6 @@ pub struct MemberSettings {
 }
 
 impl MemberSettings {
-    /// The first cluster level that has [`MemberCommand::Configure`].
-    pub const LEVEL: u32 = 19;
-
     fn is_default(&self) -> bool {
         *self == Self::default()
     }

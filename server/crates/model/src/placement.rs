@@ -114,8 +114,3 @@ pub enum PlacementChange {
     /// Makes one replica the only voter, under a new generation. The group loses the entries that this replica lacks.
     Recover { survivor: MemberId },
 }
-
-impl PlacementChange {
-    /// The first cluster level that has [`Recover`](Self::Recover).
-    pub const RECOVER_LEVEL: u32 = 12;
-}

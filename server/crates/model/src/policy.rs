@@ -121,12 +121,6 @@ impl Policy {
     pub fn member_queries(&self) -> impl Iterator<Item = &MemberQuery> {
         self.conditions().flat_map(Condition::member_queries)
     }
-
-    /// Returns whether a server without storage format 9 and cluster level 4 would misread the policy.
-    #[must_use]
-    pub fn needs_format_9(&self) -> bool {
-        self.is_restrictive || self.conditions().any(|condition| condition.needs_format_9)
-    }
 }
 
 impl TableDef {
@@ -166,29 +160,5 @@ impl TableDef {
         self.options.access_level == other.options.access_level
             && self.policies.is_some() == other.policies.is_some()
             && self.read_policies().eq(other.read_policies())
-    }
-
-    /// Returns whether a server without storage format 16 would ignore a trigger or an option, or leave a policy outdated.
-    #[must_use]
-    pub fn needs_format_16(&self) -> bool {
-        !self.triggers.is_empty()
-            || self.options.retention_seconds.is_some()
-            || self.options.owner_column.is_some()
-            || self
-                .each_policy()
-                .any(|policy| !policy.expansion.is_empty())
-    }
-
-    /// Returns whether a server without storage format 18 would give a policy another meaning when it recompiles it.
-    #[must_use]
-    pub fn has_auto_policy(&self) -> bool {
-        self.each_policy().any(|policy| policy.expansion.is_auto)
-    }
-
-    /// Returns whether a server without storage format 9 would misread the table's policies or column privileges.
-    #[must_use]
-    pub fn needs_format_9(&self) -> bool {
-        !self.options.updatable_columns.is_unrestricted()
-            || self.each_policy().any(Policy::needs_format_9)
     }
 }

@@ -85,9 +85,6 @@ pub struct GroupLayout {
 impl GroupLayout {
     pub const USER_GROUPS_MAX: u16 = 128;
 
-    /// The cluster level from which a cluster can be split.
-    pub const LEVEL: u32 = 7;
-
     /// Returns `None` unless `user_groups` is a power of two up to [`USER_GROUPS_MAX`](Self::USER_GROUPS_MAX).
     #[must_use]
     pub fn split_into(user_groups: u16) -> Option<Self> {

@@ -36,12 +36,6 @@ pub struct RoutineDef {
 }
 
 impl RoutineDef {
-    /// The first cluster level that has routines and triggers.
-    pub const LEVEL: u32 = 13;
-
-    /// The first cluster level and storage format that have [extended](Self::is_extended) routines.
-    pub const EXTENDED_LEVEL: u32 = 17;
-    pub const EXTENDED_FORMAT: u32 = 20;
     pub const BODY_BYTES_MAX: usize = 64 << 10;
 
     /// Returns the namespace in which the body's unqualified names resolve.

@@ -381,37 +381,6 @@ impl TableDef {
         }
     }
 
-    /// Returns whether a server without storage format 17 and cluster level 14 would ignore a field of the table.
-    #[must_use]
-    pub fn needs_format_17(&self) -> bool {
-        let mut names = self
-            .columns
-            .iter()
-            .map(|column| column.name.as_str())
-            .chain([&*self.id.name]);
-        names.any(|name| crate::check_identifier(name).is_err())
-            || self.has_hidden_key()
-            || self.columns.iter().any(|column| column.declared.is_some())
-            || !self.options.sequences.is_empty()
-            || self.foreign_keys().any(|(_, key)| key.on_update.is_some())
-    }
-
-    /// Returns whether a server without storage format 21 and cluster level 18 would misread the table's own definition.
-    #[must_use]
-    pub fn needs_format_21(&self) -> bool {
-        let owner = self.options.owner_column.and_then(|id| self.column(id));
-        self.options.replaces.is_some()
-            || !self.options.owner_check.is_caller()
-            || owner.is_some_and(|column| column.data_type == DataType::Uuid)
-            || self
-                .foreign_keys()
-                .any(|(_, key)| key.deferral.is_some() || !key.unique_columns.is_empty())
-            || self.columns.iter().any(|column| {
-                column.is_citext() || column.is_tsvector() || column.generation().is_some()
-            })
-            || self.has_email_policy()
-    }
-
     /// Returns whether a policy depends on the caller's e-mail address.
     #[must_use]
     pub fn has_email_policy(&self) -> bool {

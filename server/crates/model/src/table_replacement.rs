@@ -20,7 +20,6 @@ pub struct TableReplacement {
 }
 
 impl TableReplacement {
-    pub const LEVEL: u32 = 18;
     /// The setting that running rewrites keep changing. A staging table is abandoned if the value stays the same.
     pub const HEARTBEAT_SETTING: &str = "table_rewrite_heartbeat";
 }

@@ -36,10 +36,6 @@ pub struct TopicDef {
 }
 
 impl TopicDef {
-    /// The cluster level of ordering keys, attempt limits and failed messages.
-    pub const WORKERS_LEVEL: u32 = 16;
-    /// The storage format of the same features.
-    pub const WORKERS_FORMAT: u32 = 19;
     pub const PARTITIONS_MAX: u16 = 256;
     /// One week.
     pub const RETENTION_HOURS_DEFAULT: u32 = 168;

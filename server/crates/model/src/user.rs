@@ -46,9 +46,6 @@ pub struct UserRecord {
 }
 
 impl UserRecord {
-    /// The cluster level of guests, verified addresses and self-registered accounts.
-    pub const SELF_SERVICE_LEVEL: u32 = 13;
-
     #[must_use]
     pub fn verified_email(&self) -> Option<&str> {
         self.email.as_deref().filter(|_| self.is_email_verified)

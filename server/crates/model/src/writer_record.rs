@@ -32,9 +32,6 @@ pub struct WriterStep {
 }
 
 impl WriterStep {
-    /// The first cluster level that has writer records.
-    pub const LEVEL: u32 = 11;
-
     /// Estimates the encoded size, erring high.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {

@@ -16,7 +16,7 @@ use kalam_engine::users::{CredentialChange, random_account_name};
 use kalam_executor::{Executor, RequestMeta};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{AuditRecord, Caller, Role, Timestamp, UserId, UserRecord};
+use kalam_model::{AuditRecord, Caller, Feature, Role, Timestamp, UserId, UserRecord};
 use serde_json::json;
 
 use crate::auth::{Auth, Authenticated, Session, auth_failure};
@@ -180,7 +180,7 @@ impl Accounts {
         }
         let engine = &self.auth.engine;
         engine
-            .require_level(UserRecord::SELF_SERVICE_LEVEL, "a self-service account")
+            .require(Feature::SelfServiceAccounts)
             .map_err(auth_failure)
     }
 }

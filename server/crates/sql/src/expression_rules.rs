@@ -5,8 +5,8 @@ use kalam_model::{Policy, TableDef};
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, Expr, compile_stored};
-use crate::extended_functions::defaults_and_checks;
 use crate::parse::{parse_expr, parse_expr_with};
+use crate::stored_features::defaults_and_checks;
 
 /// Returns the oldest rules under which a condition on the rows of `table` means the same as in a query.
 #[must_use]
@@ -19,8 +19,7 @@ pub fn rules_of_condition(sql: &str, table: &TableDef) -> ExpressionRules {
 }
 
 /// Returns whether the original rules reject a default, a CHECK constraint or a top-level policy filter of the table.
-#[must_use]
-pub fn table_needs_revised_rules(table: &TableDef) -> bool {
+pub(crate) fn table_needs_revised_rules(table: &TableDef) -> bool {
     let conditions = table.each_policy().flat_map(Policy::conditions);
     let filters = conditions.filter_map(|condition| Some(&condition.root.filter.as_ref()?.sql));
     defaults_and_checks(table).chain(filters).any(|sql| {
@@ -29,7 +28,7 @@ pub fn table_needs_revised_rules(table: &TableDef) -> bool {
     })
 }
 
-fn compile(sql: &str, table: &TableDef, rules: ExpressionRules) -> Result<Expr, Error> {
+pub(crate) fn compile(sql: &str, table: &TableDef, rules: ExpressionRules) -> Result<Expr, Error> {
     let scope = ColumnScope::Table { table, alias: None };
     compile_stored(&parse_expr_with(sql, rules)?, &scope, rules)
 }

@@ -13,7 +13,7 @@ mod eval;
 mod expr;
 pub mod expr_tree;
 mod expression_rules;
-mod extended_functions;
+
 pub mod from_items;
 pub mod functions;
 mod index_mapping;
@@ -32,6 +32,7 @@ pub mod row_comparison;
 mod scalar_functions;
 pub mod set_function;
 pub mod statement;
+mod stored_features;
 mod subscribe;
 #[cfg(test)]
 mod testing;
@@ -50,11 +51,9 @@ pub use error::{Error, local_time_hint};
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
-pub use expression_rules::{rules_of_condition, table_needs_revised_rules};
-pub use extended_functions::table_needs_level_18;
-pub use extended_functions::{
-    calls_text_search, condition_is_extended, needs_level_14, policy_is_extended,
-    table_calls_text_search, table_is_extended, table_needs_level_14, table_needs_level_17,
+pub use expression_rules::rules_of_condition;
+pub use stored_features::{
+    condition_is_extended, policy_features, source_features, table_features,
 };
 
 pub use index_mapping::{ConflictTarget, declared_index, map_index};

@@ -22,9 +22,9 @@ use crate::expr::shared_call::compile_patterns;
 use crate::expr::{
     ColumnScope, Comparison, Expr, Node, RowValues, TypedNode, compile, compile_stored,
 };
-use crate::extended_functions::check_frozen_condition;
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
+use crate::stored_features::check_frozen_condition;
 
 /// A row filter whose parameters and CURRENT_USER() are bound.
 #[derive(Clone, Debug)]

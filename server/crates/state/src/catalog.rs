@@ -327,9 +327,9 @@ impl Catalog {
         self.rewrites.values().any(|replaced| *replaced == table)
     }
 
-    /// Returns whether a version of a table needs storage format 21 and cluster level 18.
+    /// Returns whether a policy of the table finds the user in a UUID column of another table.
     #[must_use]
-    pub fn needs_format_21(&self, table: &TableDef) -> bool {
+    pub fn has_uuid_memberships(&self, table: &TableDef) -> bool {
         let user_type = |query: &MemberQuery| {
             Some(
                 self.table_by_number(query.table)?
@@ -339,9 +339,7 @@ impl Catalog {
             )
         };
         let mut queries = table.each_policy().flat_map(Policy::member_queries);
-        table.needs_format_21()
-            || kalam_sql::table_needs_level_18(table)
-            || queries.any(|query| user_type(query) == Some(DataType::Uuid))
+        queries.any(|query| user_type(query) == Some(DataType::Uuid))
     }
 
     /// Returns whether the table still exists and is unchanged.

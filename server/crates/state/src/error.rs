@@ -4,8 +4,8 @@ use kalam_model::connector::{ConnectorDef, Schedule};
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
-    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList,
-    RaftGroup, Role, TableId, UserId,
+    ApiKey, ApplyResult, DataType, ErrorCode, Feature, MemberId, Namespace, ProviderLink,
+    QueryList, RaftGroup, Role, TableId, UserId,
 };
 
 /// An error from an engine operation.
@@ -101,8 +101,8 @@ pub enum Error {
          --recover-single if the majority of the cluster is lost"
     )]
     MemberDirectory(MemberId),
-    #[error("{feature} is not available until every node of the cluster has been upgraded")]
-    UpgradeIncomplete { feature: &'static str },
+    #[error("not available until every node of the cluster has been upgraded: {feature}")]
+    UpgradeIncomplete { feature: Feature },
 
     #[error(
         "the templates of storage '{storage}' could give two users, or a user and a shared table, the same directory, which \

@@ -2,7 +2,7 @@
 //! identify this node as a member. [`raft_records`](crate::raft_records) has the Raft log.
 
 use kalam_model::member::CLUSTER_LEVEL;
-use kalam_model::{ClusterDef, ClusterId, Member, MemberId, Timestamp};
+use kalam_model::{ClusterDef, ClusterId, Feature, Member, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cold_tier::storage_owner::DirectoryId;
@@ -29,27 +29,15 @@ pub fn level(reader: &impl Reader) -> Result<u32, Error> {
     Ok(cluster.map_or(CLUSTER_LEVEL, |cluster| cluster.level))
 }
 
+/// Returns whether every member supports a feature.
+pub fn supports(reader: &impl Reader, feature: Feature) -> Result<bool, Error> {
+    Ok(level(reader)? >= feature.level())
+}
+
 /// Raises the storage format to cover every record that the cluster's level allows. A member that installs a snapshot
 /// needs this, because it has not applied the commands that raise the format.
 pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
-    match level(batch)? {
-        ..=1 => batch.use_format(6),
-        2 => batch.use_format(7),
-        3 => batch.use_format(8),
-        4 => batch.use_format(9),
-        5 => batch.use_format(10),
-        6 => batch.use_format(11),
-        7 => batch.use_format(12),
-        8 => batch.use_format(13),
-        9 => batch.use_format(14),
-        10..=12 => batch.use_format(15),
-        13 => batch.use_format(16),
-        14 => batch.use_format(17),
-        15 => batch.use_format(18),
-        16 => batch.use_format(19),
-        17 => batch.use_format(20),
-        18.. => batch.use_format(21),
-    }
+    batch.use_features(Feature::up_to_level(level(batch)?))
 }
 
 /// The cluster member that a data directory belongs to.
@@ -85,7 +73,7 @@ impl Identity {
 
     /// Stores the identity, which turns the database into a member's.
     pub fn write(&self, batch: &mut Batch) -> Result<(), Error> {
-        batch.use_format(6)?;
+        batch.use_feature(Feature::Replication)?;
         IDENTITY.put(batch, &EmptyKey, self);
         AT_RISK.put(batch, &EmptyKey, &AtRisk::Applied);
         Ok(())

@@ -11,7 +11,7 @@ mod entry_values;
 use std::ops::{ControlFlow, Range};
 
 use kalam_model::{
-    AnalyzerVersion, IndexEntry, IndexNumber, IndexValues, RowKey, Scope, SeqId, SeqRange,
+    AnalyzerVersion, Feature, IndexEntry, IndexNumber, IndexValues, RowKey, Scope, SeqId, SeqRange,
     TableNumber,
 };
 
@@ -32,10 +32,12 @@ use crate::write_batch::Batch;
 
 /// Returns the newest analyzer version that every member of the cluster can apply.
 pub fn supported_analyzer(reader: &impl Reader) -> Result<AnalyzerVersion, Error> {
-    Ok(match cluster_records::level(reader)? {
-        ..9 => AnalyzerVersion::V1,
-        _ => AnalyzerVersion::V2,
-    })
+    Ok(
+        match cluster_records::supports(reader, Feature::RevisedAnalyzer)? {
+            false => AnalyzerVersion::V1,
+            true => AnalyzerVersion::V2,
+        },
+    )
 }
 
 /// Returns the range of a slice's rows that may lack their full-text entries.

@@ -7,9 +7,6 @@ use kalam_model::{RaftGroup, UserId};
 use crate::system_records::{Space, USERS};
 use crate::write_batch::Batch;
 
-/// The first cluster level that has these records, and those of the uploaders of shared files.
-pub const LEVEL: u32 = 13;
-
 /// The purged users who may still own rows of shared tables.
 pub const PENDING: Space<UserId, UserId> = Space::new(151, "pending purge");
 

@@ -3,8 +3,8 @@
 //! [`StorageUsage::measure`] states the rule.
 
 use kalam_model::{
-    Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload,
-    UserId,
+    Feature, Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp,
+    Upload, UserId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +21,6 @@ use crate::{cluster_records, owned_rows, row_codec, stream_table, system_records
 
 /// The allowance for the keys of a row, which RocksDB stores for both tiers.
 const KEY_BYTES: u64 = 32;
-
-/// The cluster level from which a node measures the rows of its groups for other nodes.
-const REMOTE_LEVEL: u32 = 12;
 
 /// The slices to measure.
 #[derive(Serialize, Deserialize)]
@@ -104,7 +101,7 @@ impl StorageUsage {
             tables: tables.collect(),
         };
         let mut usage: Self = match snapshot.remote_owner_of(user) {
-            Some((view, group)) if cluster_records::level(snapshot)? >= REMOTE_LEVEL => {
+            Some((view, group)) if cluster_records::supports(snapshot, Feature::RemoteUsage)? => {
                 let (_, usage) = view
                     .read(group, RemoteRead::Usage(request))?
                     .entries

@@ -12,6 +12,7 @@ use std::ops::{Bound, ControlFlow, Range};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use kalam_model::Feature;
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 pub use conflicts::{ReadSet, WrittenKeys};
@@ -266,9 +267,18 @@ impl Batch {
         Ok(())
     }
 
+    /// Calls [`use_feature`](Self::use_feature) for each feature.
+    pub fn use_features(
+        &mut self,
+        mut features: impl Iterator<Item = Feature>,
+    ) -> Result<(), Error> {
+        features.try_for_each(|feature| self.use_feature(feature))
+    }
+
     /// Raises the storage format with this commit, so that servers that know only earlier formats reject the directory (I11).
     /// Call it before storing a record that they would misread. `docs/internals/storage.md` lists the formats.
-    pub fn use_format(&mut self, version: u32) -> Result<(), Error> {
+    pub fn use_feature(&mut self, feature: Feature) -> Result<(), Error> {
+        let version = feature.format();
         debug_assert!(version <= FORMAT_VERSION);
         if self.over.is_some() {
             return Ok(());

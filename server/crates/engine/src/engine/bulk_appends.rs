@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kalam_model::{Mutation, TableKind, TableWrite, WriteCommand};
+use kalam_model::{Feature, Mutation, TableKind, TableWrite, WriteCommand};
 use kalam_state::Error;
 use kalam_store::cluster_records;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ impl Engine {
             }) && write.mutations.iter().all(is_insert)
         };
         Ok(command.writes.iter().all(appends)
-            && cluster_records::level(&self.store.snapshot())? >= WriteCommand::PACKS_LEVEL)
+            && cluster_records::supports(&self.store.snapshot(), Feature::Packs)?)
     }
 
     /// Waits until a bulk append of this many rows may be proposed.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use kalam_jobs::Job;
 use kalam_model::IndexOrigin;
 use kalam_model::{
-    ApplyResult, AuditRecord, Command, DefinitionChange, GroupId, IndexDef, IndexState,
-    MetaCommand, Namespace, QueryList, Rejection, RoutineDef, SavedQuery, StorageDef, TableDef,
-    TableId, Timestamp, UserId, ViewDef,
+    ApplyResult, AuditRecord, Command, DefinitionChange, Feature, GroupId, IndexDef, IndexState,
+    MetaCommand, Namespace, QueryList, Rejection, SavedQuery, StorageDef, TableDef, TableId,
+    Timestamp, UserId, ViewDef,
 };
 use kalam_state::{Error, Table, expect_done, unexpected};
 
@@ -77,6 +77,7 @@ impl Engine {
         indexes: Vec<IndexDef>,
     ) -> Result<Arc<Table>, Error> {
         self.check_level_of(&table)?;
+        self.require_all(indexes.iter().flat_map(IndexDef::features))?;
         let id = table.id.clone();
         let command = if indexes.is_empty() {
             MetaCommand::CreateTable { table }
@@ -113,13 +114,9 @@ impl Engine {
 
     /// Changes routines and tables atomically. Fails with `Conflict` if another statement changed a related definition first.
     pub async fn change_definitions(&self, change: DefinitionChange) -> Result<(), Error> {
-        self.require_level(
-            RoutineDef::LEVEL,
-            "a routine, a trigger or this form of policy",
-        )?;
+        self.require(Feature::Routines)?;
         if change.routines.iter().any(|routine| routine.is_extended) {
-            let feature = "a routine with an OUT argument, FOREACH, an array, an interval, a vector without a size or a call for each row";
-            self.require_level(RoutineDef::EXTENDED_LEVEL, feature)?;
+            self.require(Feature::ExtendedRoutines)?;
         }
         for table in &change.tables {
             self.check_level_of(table)?;
@@ -156,25 +153,10 @@ impl Engine {
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
-        if self.catalog().needs_format_21(table) {
-            self.require_level(18, "this table definition")?;
+        if self.catalog().has_uuid_memberships(table) {
+            self.require(Feature::UuidUsers)?;
         }
-        if kalam_sql::table_needs_level_17(table) {
-            self.require_level(17, "this expression in a table definition")?;
-        }
-        if kalam_sql::table_needs_level_14(table) {
-            self.require_level(14, "this table definition")?;
-        }
-        if kalam_sql::table_needs_revised_rules(table) {
-            self.require_level(9, "this expression in a table definition")?;
-        }
-        if kalam_sql::table_calls_text_search(table) {
-            self.require_level(5, "text search in a table definition")?;
-        }
-        if table.has_file_column() {
-            self.require_level(6, "the type FILE")?;
-        }
-        Ok(())
+        self.require_all(kalam_sql::table_features(table))
     }
 
     /// Stores the next version of a table under a new name. `views` has the stored and the new definition of each view
@@ -184,10 +166,8 @@ impl Engine {
         def: TableDef,
         views: Vec<(ViewDef, ViewDef)>,
     ) -> Result<Arc<Table>, Error> {
-        self.require_level(3, "RENAME TO")?;
-        if def.needs_format_17() {
-            self.require_level(14, "this table name")?;
-        }
+        self.require(Feature::Renames)?;
+        self.check_level_of(&def)?;
         match self
             .meta(MetaCommand::RenameTable { table: def, views })
             .await?
@@ -221,6 +201,7 @@ impl Engine {
     /// Creates an index, which a job then builds without blocking writes. Returns the index with its new number, and
     /// ignores `index.number`.
     pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<IndexDef, Error> {
+        self.require_all(index.features())?;
         match self.meta(MetaCommand::CreateIndex { index }).await? {
             ApplyResult::Indexes { indexes, .. } if !indexes.is_empty() => {
                 Ok(indexes[indexes.len() - 1].clone())
@@ -261,7 +242,7 @@ impl Engine {
         name: String,
         origin: IndexOrigin,
     ) -> Result<(), Error> {
-        self.require_level(18, "a change to an index")?;
+        self.require(Feature::IndexChanges)?;
         match self
             .meta(MetaCommand::AlterIndex {
                 table: index.table,
@@ -299,7 +280,7 @@ impl Engine {
 
     pub async fn put_view(&self, view: ViewDef, replace: bool) -> Result<(), Error> {
         if view.written.is_some() {
-            self.require_level(17, "a view that calls a stored function")?;
+            self.require(Feature::CallsPerRow)?;
         }
         let namespace = view.id.namespace.clone();
         match self.meta(MetaCommand::PutView { view, replace }).await? {

@@ -1,13 +1,10 @@
 //! Prepares the reads of a transaction for its commit.
 
-use kalam_model::Read;
+use kalam_model::{Feature, Read};
 use kalam_state::{Error, InjectedBug, Overlay};
 use kalam_store::{LastSeqs, Reader as _};
 
 use super::Engine;
-
-/// The cluster level from which `apply` validates reads.
-const VALIDATION_LEVEL: u32 = 3;
 
 impl Engine {
     /// Returns the snapshot's sequence numbers, and the reads that the overlay's commit must validate. Lookups of the keys that
@@ -28,7 +25,7 @@ impl Engine {
         if reads.is_empty() {
             return Ok(Default::default());
         }
-        match self.require_level(VALIDATION_LEVEL, "SERIALIZABLE") {
+        match self.require(Feature::ReadValidation) {
             Err(Error::UpgradeIncomplete { .. }) if !log.tracks_everything() => {
                 return Ok(Default::default());
             }

@@ -1,16 +1,16 @@
 //! Purges an account without the grace period. Its owned rows and its files follow in the background.
 
-use kalam_model::{ApplyResult, MetaCommand, Rejection, Timestamp, UserId};
+use kalam_model::{ApplyResult, Feature, MetaCommand, Rejection, Timestamp, UserId};
 use kalam_state::{Error, expect_done};
-use kalam_store::{cluster_records, purges};
+use kalam_store::cluster_records;
 
 use super::{ROOT, Users};
 
 impl Users {
     /// Drops the account if it is active, and purges it. Idempotent.
     pub async fn purge(&self, id: &UserId, now: Timestamp) -> Result<(), Error> {
-        if cluster_records::level(&self.store.snapshot())? < purges::LEVEL {
-            let feature = "an immediate purge";
+        let feature = Feature::Purges;
+        if !cluster_records::supports(&self.store.snapshot(), feature)? {
             return Err(Error::UpgradeIncomplete { feature });
         }
         if id.as_str() == ROOT {

@@ -6,14 +6,13 @@
 
 use std::sync::Arc;
 
-use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
+use kalam_model::{
+    ApplyResult, Feature, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord,
+};
 use kalam_state::{Error, expect_done, unexpected};
 use kalam_store::{cluster_records, system_records};
 
 use crate::users::{Users, random_hex};
-
-/// The first cluster level at which a family accepts a generation that is newer than its own.
-const NEWER_GENERATION_LEVEL: u32 = 15;
 
 /// The length of a family id. With 128 bits, it cannot be guessed.
 const FAMILY_BYTES: usize = 16;
@@ -54,7 +53,7 @@ impl Users {
         retry_key: Option<String>,
     ) -> Result<(Arc<UserRecord>, RefreshFamily), Error> {
         let accepts_newer =
-            cluster_records::level(&self.store.snapshot())? >= NEWER_GENERATION_LEVEL;
+            cluster_records::supports(&self.store.snapshot(), Feature::NewerRefreshTokens)?;
         // The stored expiry is that of the stored generation. The caller has checked the expiry of the token.
         let is_newer = |family: &RefreshFamily| accepts_newer && from > family.generation;
         let family = system_records::REFRESH_FAMILIES

@@ -7,8 +7,8 @@ mod route;
 use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
-use kalam_model::writer_record::{WriterKey, WriterStep};
-use kalam_model::{Caller, ServerError, UserId};
+use kalam_model::writer_record::WriterKey;
+use kalam_model::{Caller, Feature, ServerError, UserId};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus};
@@ -47,7 +47,7 @@ impl Executor {
     #[must_use]
     pub fn supports_write_batches(&self) -> bool {
         let engine = &self.state.engine;
-        engine.cluster().is_none() || engine.require_level(WriterStep::LEVEL, "").is_ok()
+        engine.cluster().is_none() || engine.supports(Feature::WriteBatches)
     }
 
     /// Runs the writes in order. It stops after a [`WriteStatus::Retry`], and when the results have become large.

@@ -10,8 +10,8 @@ use std::ops::ControlFlow;
 
 use kalam_engine::{Engine, JobStatus};
 use kalam_model::{
-    AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, GroupId, JobProgress, Rejection,
-    Role, Timestamp, UserId,
+    AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, Feature, GroupId, JobProgress,
+    Rejection, Role, Timestamp, UserId,
 };
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
@@ -44,7 +44,7 @@ pub(crate) async fn execute(
     users::require_admin(env, "execute for all users")?;
     prepared.check_params(env.params)?;
     let engine = &env.state.engine;
-    engine.require_level(4, "EXECUTE FOR ALL USERS")?;
+    engine.require(Feature::AllUsersJobs)?;
     let key = match key {
         Some(key) => key.clone(),
         None => RequestKey::random(env.caller)?,

@@ -28,7 +28,8 @@ use std::time::Duration;
 use kalam_engine::first_stale_read;
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, ErrorCode, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp, WriteCommand,
+    ApplyResult, ErrorCode, Feature, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp,
+    WriteCommand,
 };
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
@@ -269,7 +270,7 @@ impl Retries {
             && engine
                 .cluster()
                 .is_some_and(|cluster| cluster.leader_of(self.group) != Some(cluster.member()))
-            && has_level(env, unit.forwarding_level())
+            && engine.supports(unit.forwarding_feature())
     }
 
     /// Evaluates the unit. If that takes too long while locks are held, releases the locks and starts again. This
@@ -367,13 +368,10 @@ impl Retries {
     }
 }
 
-fn has_level(env: &StatementEnv<'_>, level: u32) -> bool {
-    env.state.engine.require_level(level, "forwarding").is_ok()
-}
-
 /// Returns whether a leader of the previous release may have rejected SQL that this node can run.
 fn is_unknown_to_leader(env: &StatementEnv<'_>, error: &Error) -> bool {
-    matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidSql) && !has_level(env, 3)
+    matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidSql)
+        && !env.state.engine.supports(Feature::ForwardedTransactions)
 }
 
 /// Proposes the command to the engine. No deadline applies: once the engine has accepted a write, the client must

@@ -6,7 +6,7 @@ use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{
     ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule,
 };
-use kalam_model::{Role, TableId, TableKind, UserId};
+use kalam_model::{Feature, Role, TableId, TableKind, UserId};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
@@ -117,9 +117,7 @@ async fn resolve(
             )
         }
         NewConnector::Schedule { timing, topic } => {
-            env.state
-                .engine
-                .require_level(Schedule::LEVEL, "a schedule")?;
+            env.state.engine.require(Feature::Schedules)?;
             let topic = topic
                 .as_ref()
                 .map(|name| topics::existing(env, name))

@@ -15,8 +15,8 @@ use kalam_engine::{
 use kalam_link_core::quote;
 use kalam_model::user_column;
 use kalam_model::{
-    ApplyResult, Caller, Command, ErrorCode, GroupId, OnPurge, Role, Scope, SeqId, TableDef,
-    TableNumber, Timestamp, UserId,
+    ApplyResult, Caller, Command, ErrorCode, Feature, GroupId, OnPurge, Role, Scope, SeqId,
+    TableDef, TableNumber, Timestamp, UserId,
 };
 use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -45,9 +45,6 @@ const PAUSE_PER_REWRITE: u32 = 4;
 /// The number of failed writes after which a round stops searching a table for the rows that nothing blocks. The next
 /// round continues the search.
 const FAILURES_MAX: usize = 256;
-
-/// The first cluster level at which the nodes erase their files while a purge is blocked.
-const PARTIAL_ERASURE_LEVEL: u32 = 15;
 
 const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -130,9 +127,7 @@ async fn run_round(state: &ExecutorState, progress: &mut Progress) -> Result<(),
     };
     progress.job.insert(unfinished).run_for_users(&users);
     engine.catch_up(Duration::ZERO).await?;
-    let erases_partly = engine
-        .require_level(PARTIAL_ERASURE_LEVEL, "ON_PURGE")
-        .is_ok();
+    let erases_partly = engine.supports(Feature::PartialErasure);
     let (mut outcome, mut advanced) = (Ok(()), BTreeMap::new());
     for user in users {
         if progress.cleared.contains(&user) {

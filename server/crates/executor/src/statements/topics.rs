@@ -8,7 +8,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{Action, ColumnId, TableDef, TableKind};
+use kalam_model::{Action, ColumnId, Feature, TableDef, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::{self, StatementResult};
@@ -163,7 +163,7 @@ async fn try_to_alter(
                 condition: condition.clone(),
                 payload: options.payload,
                 ordering_column: (options.ordering_key.as_deref())
-                    .map(|name| ordering_column(env, table, name))
+                    .map(|name| ordering_column(table, name))
                     .transpose()?,
                 rules: condition
                     .as_ref()
@@ -171,24 +171,7 @@ async fn try_to_alter(
                     .unwrap_or_default(),
             };
             check_new_source(def, table, &source)?;
-            if condition
-                .as_ref()
-                .is_some_and(|sql| kalam_sql::condition_is_extended(sql, table))
-            {
-                engine.require_level(3, "this function in the condition of a source")?;
-            }
-            if condition
-                .as_deref()
-                .is_some_and(kalam_sql::calls_text_search)
-            {
-                engine.require_level(5, "text search in the condition of a source")?;
-            }
-            if !source.rules.is_original() {
-                engine.require_level(9, "this expression in the condition of a source")?;
-            }
-            if condition.as_deref().is_some_and(kalam_sql::needs_level_14) {
-                engine.require_level(14, "this expression in the condition of a source")?;
-            }
+            engine.require_all(kalam_sql::source_features(&source, table))?;
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {
@@ -202,7 +185,7 @@ async fn try_to_alter(
         }
         AlterTopic::SetRetention { hours } => next.retention_hours = *hours,
         AlterTopic::SetAttemptsMax { group, attempts } => {
-            engine.require_level(TopicDef::WORKERS_LEVEL, "MAX_ATTEMPTS")?;
+            engine.require(Feature::TopicWorkers)?;
             next.attempts_max.remove(group);
             next.attempts_max
                 .extend(attempts.map(|max| (group.clone(), max)));
@@ -222,12 +205,7 @@ async fn try_to_alter(
     Ok(())
 }
 
-fn ordering_column(
-    env: &StatementEnv<'_>,
-    table: &TableDef,
-    name: &str,
-) -> Result<ColumnId, Error> {
-    (env.state.engine).require_level(TopicDef::WORKERS_LEVEL, "ORDERING_KEY")?;
+fn ordering_column(table: &TableDef, name: &str) -> Result<ColumnId, Error> {
     let index = table.column_index(name).ok_or_else(|| {
         Error::definition(&table.id, format!("ORDERING_KEY names no column: `{name}`"))
     })?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kalam_engine::AccountOptions;
 use kalam_engine::{Credential, NewUser};
-use kalam_model::{Action, Caller, Role, UserId, UserRecord};
+use kalam_model::{Action, Caller, Feature, Role, UserId, UserRecord};
 use kalam_planner::Error;
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_planner::output::result::StatementResult;
@@ -29,7 +29,7 @@ pub(crate) async fn create(
     let credential = match &statement.authentication {
         NewAuthentication::Password(password) => Credential::Password(password.clone()),
         NewAuthentication::PasswordHash(hash) => {
-            env.state.engine.require_level(18, "PASSWORD HASH")?;
+            env.state.engine.require(Feature::PasswordHashes)?;
             Credential::PasswordHash(hash.clone())
         }
         NewAuthentication::OAuth(identity) => Credential::OAuth(identity.clone()),
@@ -43,7 +43,7 @@ pub(crate) async fn create(
     };
     let users = env.state.engine.users();
     if statement.is_email_verified {
-        env.state.engine.require_level(13, "a verified address")?;
+        env.state.engine.require(Feature::SelfServiceAccounts)?;
     }
     let options = AccountOptions {
         impersonation: statement.impersonation,
@@ -71,8 +71,8 @@ pub(crate) async fn alter(
     let id = existing(env, user)?;
     match change {
         AlterUser::Role(role) => require_rank(env, *role)?,
-        AlterUser::Quota(_) => env.state.engine.require_level(2, "SET QUOTA")?,
-        AlterUser::TableType(_) => env.state.engine.require_level(14, "a default table type")?,
+        AlterUser::Quota(_) => env.state.engine.require(Feature::Quotas)?,
+        AlterUser::TableType(_) => env.state.engine.require(Feature::DefaultTableType)?,
         AlterUser::Storage(storage) => storages::require(env, storage)?,
         AlterUser::Password(_)
         | AlterUser::OAuth(_)

@@ -73,9 +73,6 @@ pub struct InputSize {
 }
 
 impl InputRows {
-    /// The first cluster level at which a leader can replay a transaction that has input rows.
-    pub const LEVEL: u32 = 10;
-
     /// Creates an empty list of rows. There must be at least one column.
     #[must_use]
     pub fn new(columns: Vec<String>) -> Self {

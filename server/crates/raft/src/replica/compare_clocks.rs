@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use kalam_model::{MemberId, Timestamp};
+use kalam_model::{Feature, MemberId, Timestamp};
 use kalam_state::clock_jumps::{JumpFilter, TOLERANCE_MS};
 use kalam_store::{LastSeqs, cluster_records};
 use parking_lot::Mutex;
@@ -18,9 +18,6 @@ use super::{ReplicaState, majority_time};
 use crate::environment::{Environment, sleep, timeout};
 use crate::transport::messages::Request;
 use crate::watched::Watched;
-
-/// The cluster level from which every member responds to [`Request::READ_CLOCK`] with a [`Reading`].
-const LEVEL: u32 = 9;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -131,7 +128,7 @@ impl<E: Environment> ReplicaState<E> {
         match time {
             Some(time) => self.set_clock(time, voters, &readings),
             None if cluster_records::level(&self.store.snapshot())
-                .is_ok_and(|level| level < LEVEL) =>
+                .is_ok_and(|level| level < Feature::ClockComparison.level()) =>
             {
                 self.environment.set_time(self.environment.system_time());
             }

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use kalam_model::{Command, MemberId, Timestamp};
+use kalam_model::{Command, Feature, MemberId, Timestamp};
 use kalam_state::{DraftTimes, Drafter};
 use kalam_store::cluster_records;
 use kalam_store::system_records::LAST_SEQ;
@@ -19,9 +19,6 @@ use crate::proposal::Commands;
 use crate::send_queue::PROPOSAL_BYTES_MAX;
 use crate::state_machine::ExpectedWrite;
 use crate::transport::messages::{DraftRequest, DraftSlot, Refusal, Request, Response};
-
-/// The cluster level from which every member understands a [`DraftRequest`].
-const DRAFT_LEVEL: u32 = 3;
 
 /// How long a reservation and a draft wait for their write, and a write for its reservation and for its own draft.
 const DRAFT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -51,9 +48,8 @@ impl<E: Environment> ReplicaState<E> {
         let Command::Write(write) = command else {
             return None;
         };
-        let is_supported = || {
-            cluster_records::level(&self.store.snapshot()).is_ok_and(|level| level >= DRAFT_LEVEL)
-        };
+        let is_supported =
+            || cluster_records::supports(&self.store.snapshot(), Feature::Drafts).unwrap_or(false);
         Drafter::rows_if_large(write).filter(|_| bytes > PROPOSAL_BYTES_MAX && is_supported())
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use kalam_model::MemberId;
+use kalam_model::{Feature, MemberId};
 use kalam_state::cluster::{PERMISSIONS_AGE_MAX, RaftRole};
 use parking_lot::Mutex;
 
@@ -15,9 +15,6 @@ use super::ReplicaState;
 use super::propose::RETRY_PAUSE;
 use crate::environment::{Environment, sleep, timeout};
 use crate::transport::messages::Request;
-
-/// The first cluster level that has [`Request::ExpiredReaders`].
-const EXPIRED_READERS_LEVEL: u32 = 19;
 
 /// The uptime at which each member last asked this replica for a read index.
 pub(super) type ReadIndexRequests = Mutex<BTreeMap<MemberId, Duration>>;
@@ -62,7 +59,7 @@ impl<E: Environment> ReplicaState<E> {
         }
         let peer = self
             .peer(leader)
-            .filter(|_| self.shared.level.get() >= EXPIRED_READERS_LEVEL)?;
+            .filter(|_| self.shared.level.get() >= Feature::ExpiredReaders.level())?;
         self.peers
             .request(&peer, &Request::ExpiredReaders { index })
             .await

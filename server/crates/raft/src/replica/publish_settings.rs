@@ -4,8 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::MemberCommand;
-use kalam_model::member::MemberSettings;
+use kalam_model::{Feature, MemberCommand};
 use kalam_store::cluster_records::MEMBERS;
 
 use super::ReplicaState;
@@ -17,7 +16,7 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn publish_settings(self: Arc<Self>) {
         self.shared
             .level
-            .wait_until(|level| *level >= MemberSettings::LEVEL)
+            .wait_until(|level| *level >= Feature::MemberSettings.level())
             .await;
         while let Err(error) = self.update_settings().await {
             tracing::debug!(%error, "recording the settings of this node will be retried");

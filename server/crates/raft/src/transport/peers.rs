@@ -6,7 +6,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{MemberId, RaftGroup};
+use kalam_model::{Feature, MemberId, RaftGroup};
 use openraft::BasicNode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -18,9 +18,6 @@ use super::proxy::open;
 use crate::environment::{Environment, timeout};
 use crate::state_machine::SharedState;
 use crate::types::{NodeId, generation_of, member_id};
-
-/// The cluster level from which every member accepts links. Below it, every connection is dedicated.
-const LINKS_LEVEL: u32 = 12;
 
 /// The maximum number of idle connections per member and traffic class. An idle channel costs much less than a dedicated connection.
 const IDLE_CHANNELS_MAX: usize = 256;
@@ -107,7 +104,7 @@ impl<E: Environment> Peers<E> {
             purpose,
             generation: NonZero::new(generation_of(peer.id)),
         };
-        let connected = match class.filter(|_| self.shared.level.get() >= LINKS_LEVEL) {
+        let connected = match class.filter(|_| self.shared.level.get() >= Feature::Links.level()) {
             Some(class) => self
                 .links
                 .open_channel(peer, class, &hello)
@@ -183,7 +180,7 @@ impl<E: Environment> Peers<E> {
     /// Pools a connection whose last exchange is complete.
     pub fn put_back(&self, peer: &Peer, class: TrafficClass, connection: Connection<E::Stream>) {
         let idle_max = match connection {
-            Connection::Dedicated(_) if self.shared.level.get() >= LINKS_LEVEL => 0,
+            Connection::Dedicated(_) if self.shared.level.get() >= Feature::Links.level() => 0,
             Connection::Dedicated(_) => IDLE_DEDICATED_MAX,
             Connection::Multiplexed(_) => IDLE_CHANNELS_MAX,
         };

@@ -13,11 +13,11 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, compile_stored};
-use crate::extended_functions::check_frozen_condition;
 use crate::parse::option_list::{self, HOURS_MAX};
 use crate::parse::{canonical, check_round_trip, parse_expr_with};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
+use crate::stored_features::check_frozen_condition;
 use crate::token_reader::TokenReader;
 
 pub const LIMIT_DEFAULT: usize = 100;

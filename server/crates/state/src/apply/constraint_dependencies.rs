@@ -3,15 +3,12 @@
 //! An owner column depends on its index too.
 
 use kalam_model::{
-    Constraint, ConstraintRule, IndexDef, IndexNumber, IndexState, Rejection, TableDef,
+    Constraint, ConstraintRule, Feature, IndexDef, IndexNumber, IndexState, Rejection, TableDef,
     TableOptions,
 };
 use kalam_store::{Batch, cluster_records};
 
 use crate::catalog::{Catalog, Table};
-
-/// The cluster level from which a foreign key can depend on an index that is being rebuilt.
-const REBUILDING_INDEX_LEVEL: u32 = 15;
 
 /// Returns a table's indexes for [`check_definition`]. A rebuild never drops its index, and may have to wait for a recovery that
 /// alters the table.
@@ -22,7 +19,7 @@ pub(super) fn dependable_indexes(
     let mut indexes = Vec::from_iter(table.indexes.iter().map(|index| IndexDef::clone(index)));
     for index in &mut indexes {
         if index.state == IndexState::Rebuilding
-            && cluster_records::level(batch)? >= REBUILDING_INDEX_LEVEL
+            && cluster_records::supports(batch, Feature::RebuildingParentIndexes)?
         {
             index.state = IndexState::Ready;
         }

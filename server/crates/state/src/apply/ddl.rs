@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_model::connector::ConnectorKind;
 use kalam_model::{
-    ApplyResult, ConstraintRule, DefinitionChange, IndexDef, Namespace, NamespaceDef, Rejection,
-    TableDef, TableId, TableKind, TableNumber, Timestamp, ViewDef,
+    ApplyResult, ConstraintRule, DefinitionChange, Feature, IndexDef, Namespace, NamespaceDef,
+    Rejection, TableDef, TableId, TableKind, TableNumber, Timestamp, ViewDef,
 };
 use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, system_records, widens};
@@ -174,10 +174,10 @@ impl Applier {
             add_primary_key::take_index(batch, stored, table)?;
         }
         if table.policies.is_some() {
-            batch.use_format(4)?;
+            batch.use_feature(Feature::Policies)?;
         }
-        if self.catalog.needs_format_21(table) {
-            batch.use_format(21)?;
+        if self.catalog.has_uuid_memberships(table) {
+            batch.use_feature(Feature::UuidUsers)?;
         }
         store_table(batch, table)
     }
@@ -222,10 +222,10 @@ impl Applier {
             .into());
         }
         if !view.bindings.is_empty() {
-            batch.use_format(5)?;
+            batch.use_feature(Feature::BoundViews)?;
         }
         if view.written.is_some() {
-            batch.use_format(20)?;
+            batch.use_feature(Feature::CallsPerRow)?;
         }
         system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
@@ -291,42 +291,7 @@ fn assign_number(table: &mut TableDef, number: TableNumber) {
 }
 
 pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), ApplyError> {
-    if table.has_serial_column()
-        || !table.constraints.is_empty()
-        || kalam_sql::table_is_extended(table)
-    {
-        batch.use_format(8)?;
-    }
-    if kalam_sql::table_needs_revised_rules(table) {
-        batch.use_format(14)?;
-    }
-    if kalam_sql::table_calls_text_search(table) {
-        batch.use_format(10)?;
-    }
-    if table.has_file_column() {
-        batch.use_format(11)?;
-    }
-    if table.needs_format_9() {
-        batch.use_format(9)?;
-    }
-    if table.has_auto_policy() {
-        batch.use_format(18)?;
-    }
-    if table.needs_format_16() {
-        batch.use_format(16)?;
-    }
-    if kalam_sql::table_needs_level_14(table) {
-        batch.use_format(17)?;
-    }
-    if table.has_char_column() {
-        batch.use_format(18)?;
-    }
-    if kalam_sql::table_needs_level_17(table) {
-        batch.use_format(20)?;
-    }
-    if table.needs_format_21() || kalam_sql::table_needs_level_18(table) {
-        batch.use_format(21)?;
-    }
+    batch.use_features(kalam_sql::table_features(table).into_iter())?;
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
     Ok(())

@@ -2,7 +2,7 @@
 //! differ between releases (I2). This module rejects a change that a concurrent one has made incomplete.
 
 use kalam_model::routine::{ResultRow, ReturnType};
-use kalam_model::{ApplyResult, DefinitionChange, Rejection, RoutineDef, TableId};
+use kalam_model::{ApplyResult, DefinitionChange, Feature, Rejection, RoutineDef, TableId};
 use kalam_store::Batch;
 use kalam_store::system_records::{NAMESPACES, ROUTINES};
 
@@ -25,10 +25,10 @@ impl Applier {
             ROUTINES.delete(batch, id);
         }
         for routine in &change.routines {
-            batch.use_format(if routine.is_extended {
-                RoutineDef::EXTENDED_FORMAT
+            batch.use_feature(if routine.is_extended {
+                Feature::ExtendedRoutines
             } else {
-                16
+                Feature::Routines
             })?;
             ROUTINES.put(batch, &routine.id, routine);
         }
@@ -39,11 +39,11 @@ impl Applier {
         }
         for one in &change.enums {
             let namespace = next.namespace(&one.id.namespace).ok_or(Rejection::Stale)?;
-            batch.use_format(17)?;
+            batch.use_feature(Feature::DeclaredTypes)?;
             NAMESPACES.put(batch, &namespace.name, namespace);
         }
         if !change.extensions.is_empty() {
-            batch.use_format(17)?;
+            batch.use_feature(Feature::Extensions)?;
             for namespace in next.namespaces() {
                 NAMESPACES.put(batch, &namespace.name, namespace);
             }

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use kalam_model::Analyzer;
 use kalam_model::{
-    AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState,
-    Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Value,
+    AnalyzerVersion, ApplyResult, Feature, IndexDef, IndexEntry, IndexNumber, IndexOrigin,
+    IndexState, Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber,
+    Value,
 };
 use kalam_store::index::{
     self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX,
@@ -74,7 +74,7 @@ impl Applier {
             .filter(|def| def.method.analyzer().is_some() && def.analyzer_version != version)
             .ok_or(Rejection::Stale)?;
         def.analyzer_version = version;
-        batch.use_format(14)?;
+        batch.use_feature(Feature::RevisedAnalyzer)?;
         system_records::INDEXES.put(batch, &(table, index), &def.unbuilt());
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -93,7 +93,7 @@ impl Applier {
             state: IndexState::Rebuilding,
             ..ready.ok_or(Rejection::Stale)?
         };
-        batch.use_format(14)?;
+        batch.use_feature(Feature::IndexRebuilds)?;
         system_records::INDEXES.put(batch, &(table, index), &def);
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -119,7 +119,7 @@ impl Applier {
         if name != def.name && self.catalog.index(&table.def.id.namespace, &name).is_some() {
             return Err(Rejection::Exists { name }.into());
         }
-        batch.use_format(8)?;
+        batch.use_feature(Feature::Constraints)?;
         system_records::INDEXES.put(
             batch,
             &key,
@@ -168,28 +168,7 @@ pub(super) fn store_new_index(
 ) -> Result<IndexDef, ApplyError> {
     let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
     index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
-    batch.use_format(3)?;
-    if !index.method.is_btree() {
-        batch.use_format(10)?;
-    }
-    if !index.analyzer_version.is_first() {
-        batch.use_format(14)?;
-    }
-    if !index.included.is_empty() {
-        batch.use_format(15)?;
-    }
-    if index.origin == IndexOrigin::OwnerColumn {
-        batch.use_format(16)?;
-    }
-    if index.declared.is_some() {
-        batch.use_format(17)?;
-    }
-    if index.method.analyzer().is_some_and(Analyzer::is_lexemes) {
-        batch.use_format(21)?;
-    }
-    if !index.origin.is_statement() {
-        batch.use_format(8)?;
-    }
+    batch.use_features(index.features())?;
     system_records::INDEXES.put(batch, &(index.table, index.number), &index);
     Ok(index)
 }

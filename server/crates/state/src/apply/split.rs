@@ -7,7 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, GroupId, GroupLayout, RaftGroup, Rejection, SLOTS, Scope, SeqId, TableNumber,
+    ApplyResult, Feature, GroupId, GroupLayout, RaftGroup, Rejection, SLOTS, Scope, SeqId,
+    TableNumber,
 };
 use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{
@@ -40,7 +41,7 @@ impl Applier {
         let layout = GroupLayout::split_into(user_groups).ok_or(Rejection::Stale)?;
         let buckets = self.cluster_buckets.as_ref().ok_or(Rejection::Stale)?;
         if self.layout.is_split()
-            || cluster_records::level(batch)? < GroupLayout::LEVEL
+            || !cluster_records::supports(batch, Feature::Split)?
             || !STORAGES
                 .all(batch)?
                 .iter()
@@ -48,7 +49,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_format(12)?;
+        batch.use_feature(Feature::Split)?;
         raft_groups::LAYOUT.put(batch, &EmptyKey, &layout);
         for group in layout.user_groups() {
             self.copy_state_to(batch, group.data())?;

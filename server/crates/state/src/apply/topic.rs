@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Message, Partition, Resolution, StartPosition,
-    TopicCommand, TopicDef, TopicNumber, TopicRejection, TopicSource,
+    TopicCommand, TopicDef, TopicNumber, TopicRejection,
 };
-use kalam_model::{ApplyResult, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
+use kalam_model::{
+    ApplyResult, Feature, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId,
+};
 use kalam_sql::parse::topic::bind_condition;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
 use kalam_store::{Batch, hot_tier, system_records, topic};
@@ -50,33 +52,19 @@ impl Applier {
         partition_of(&def, 0)?;
         self.check_sources(&def)?;
         self.check_upsert_sinks(batch, &def)?;
-        batch.use_format(4)?;
-        if def.sources.iter().any(|source| self.is_extended(source)) {
-            batch.use_format(8)?;
+        batch.use_feature(Feature::Topics)?;
+        for source in &def.sources {
+            let table = self
+                .catalog
+                .table_by_number(source.table)
+                .ok_or(Rejection::Stale)?;
+            batch.use_features(kalam_sql::source_features(source, &table.def))?;
         }
-        for condition in def.sources.iter().flat_map(|source| &source.condition) {
-            if kalam_sql::needs_level_14(condition) {
-                batch.use_format(17)?;
-            } else if kalam_sql::calls_text_search(condition) {
-                batch.use_format(10)?;
-            }
-        }
-        if def.sources.iter().any(|source| !source.rules.is_original()) {
-            batch.use_format(14)?;
-        }
-        let has_key = |source: &TopicSource| source.ordering_column.is_some();
-        if def.sources.iter().any(has_key) || !def.attempts_max.is_empty() {
-            batch.use_format(TopicDef::WORKERS_FORMAT)?;
+        if !def.attempts_max.is_empty() {
+            batch.use_feature(Feature::TopicWorkers)?;
         }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
-    }
-
-    /// Returns whether the condition of a source uses a function that servers without format 8 lack.
-    fn is_extended(&self, source: &TopicSource) -> bool {
-        let table = self.catalog.table_by_number(source.table);
-        let condition = source.condition.as_deref().zip(table);
-        condition.is_some_and(|(sql, table)| kalam_sql::condition_is_extended(sql, &table.def))
     }
 
     fn check_sources(&self, def: &TopicDef) -> Result<(), ApplyError> {

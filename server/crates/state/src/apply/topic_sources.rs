@@ -8,7 +8,9 @@ use kalam_model::topic::{
     Message, Operation, OrderingKey, Partition, Payload, TopicDef, TopicNumber, TopicRejection,
     TopicSource,
 };
-use kalam_model::{ChangeKind, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value};
+use kalam_model::{
+    ChangeKind, Feature, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
+};
 use kalam_sql::Predicate;
 use kalam_sql::parse::topic::bind_condition;
 use kalam_store::{Batch, Layouts, topic};
@@ -187,7 +189,7 @@ impl MessageWriter {
             };
             if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
                 // An older server would deliver an administrator's rows to every service.
-                batch.use_format(5)?;
+                batch.use_feature(Feature::PrivateMessages)?;
             }
             self.bytes += message.bytes();
             if message.payload.len() > TopicDef::MESSAGE_BYTES_MAX

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef,
-    TableNumber, Timestamp,
+    Feature, ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation,
+    TableDef, TableNumber, Timestamp,
 };
 use kalam_segment::manifest::{Increments, Manifest};
 use kalam_segment::{Storage, file_names};
@@ -154,11 +154,10 @@ pub async fn write_manifest(
     }
     match layouts.filter(|_| !listed.is_empty()) {
         Some(layouts) => {
-            // A leader of an older release would never remove the increments from a bucket.
-            let increments = if cluster_records::level(snapshot)? < 2 {
-                Increments::Forbidden
-            } else {
+            let increments = if cluster_records::supports(snapshot, Feature::ManifestIncrements)? {
                 Increments::Allowed
+            } else {
+                Increments::Forbidden
             };
             manifest(snapshot, &layouts, directory, segments)?
                 .store(storage, &location.folder, &files, increments)

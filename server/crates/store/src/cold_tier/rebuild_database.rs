@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, ConstraintRule, EnumType, FileTask, GroupId, NamespaceDef, ReplacedFile, Role,
-    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableId,
-    TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
+    Authentication, ConstraintRule, EnumType, Feature, FileTask, GroupId, NamespaceDef,
+    ReplacedFile, Role, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef,
+    TableId, TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -302,33 +302,13 @@ impl Recovery<'_> {
 
     fn put_tables(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_format(2)?;
+        batch.use_feature(Feature::ColdTier)?;
         let enums = self.newest_enums();
         for def in self.tables.values().flat_map(|found| &found.versions) {
             if def.policies.is_some() {
-                batch.use_format(4)?;
+                batch.use_feature(Feature::Policies)?;
             }
-            if def.has_file_column() {
-                batch.use_format(11)?;
-            }
-            if def.needs_format_21() {
-                batch.use_format(21)?;
-            }
-            if def.has_char_column() {
-                batch.use_format(18)?;
-            }
-            if def.needs_format_17() {
-                batch.use_format(17)?;
-            }
-            if def.needs_format_16() {
-                batch.use_format(16)?;
-            }
-            if def.has_auto_policy() {
-                batch.use_format(18)?;
-            }
-            if def.needs_format_9() {
-                batch.use_format(9)?;
-            }
+            batch.use_features(def.features())?;
             let types = def
                 .columns
                 .iter()
@@ -354,11 +334,8 @@ impl Recovery<'_> {
         }
         for found in self.tables.values() {
             let current = found.current();
-            let needs_format_8 = |def: &TableDef| {
-                def.has_serial_column() || !def.constraints.is_empty() || def.id != current.id
-            };
-            if found.versions.iter().any(needs_format_8) {
-                batch.use_format(8)?;
+            if found.versions.iter().any(|def| def.id != current.id) {
+                batch.use_feature(Feature::Renames)?;
             }
             // The rebuilt entries have the current key, so the data group must not replay its addition.
             if (found.versions.iter()).any(|old| current.replaces_hidden_key_of(old)) {

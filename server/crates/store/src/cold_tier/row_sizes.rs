@@ -4,7 +4,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::{RowSizes, Segment, SeqId, TableDef};
+use kalam_model::{Feature, RowSizes, Segment, SeqId, TableDef};
 
 use crate::cluster_records;
 use crate::db::{Family, Reader};
@@ -13,16 +13,14 @@ use crate::key_encoding::{self, Slice};
 use crate::system_records::{self, Space};
 use crate::write_batch::Batch;
 
-/// The first cluster level that has these records.
-const LEVEL: u32 = 15;
-
 /// The records by the name of their segment and the sequence number of their last row. Only shared slices have any, so they
 /// belong to the main group, in which segment names are unique.
 const ROW_SIZES: Space<(SeqId, SeqId), RowSizes> = Space::new(172, "row sizes");
 
 /// Returns whether a new segment of the table gets records.
 pub fn are_needed(reader: &impl Reader, table: &TableDef) -> Result<bool, Error> {
-    Ok(table.options.on_purge.is_some() && cluster_records::level(reader)? >= LEVEL)
+    Ok(table.options.on_purge.is_some()
+        && cluster_records::supports(reader, Feature::OwnedRowSizes)?)
 }
 
 /// Returns whether a segment lacks the records that rewriting it would add.

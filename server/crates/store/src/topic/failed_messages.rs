@@ -3,8 +3,8 @@
 
 use std::ops::{ControlFlow, Range};
 
-use kalam_model::topic::{GroupName, Partition, TopicDef, TopicNumber};
-use kalam_model::{Timestamp, UserId};
+use kalam_model::topic::{GroupName, Partition, TopicNumber};
+use kalam_model::{Feature, Timestamp, UserId};
 use serde::{Deserialize, Serialize};
 
 use super::consumer_progress::GroupPosition;
@@ -38,7 +38,7 @@ impl GroupPosition {
         attempts: &[(u64, u32)],
         (error, at): (&str, Timestamp),
     ) -> Result<(), Error> {
-        batch.use_format(TopicDef::WORKERS_FORMAT)?;
+        batch.use_feature(Feature::TopicWorkers)?;
         for &(offset, attempts) in attempts {
             if !self.has_acknowledged(batch, offset)?
                 && let Some(header) = header(batch, self.partition, offset)?

@@ -5,7 +5,7 @@ use kalam_model::connector::{
     Schedule, SourcePosition, SourceStep, Timing,
 };
 use kalam_model::topic::StartPosition;
-use kalam_model::{Command, TableKind, WriteCommand};
+use kalam_model::{Command, Feature, TableKind, WriteCommand};
 use kalam_store::cluster_records;
 use kalam_store::connectors::{CONNECTORS, source_position};
 use kalam_store::topic::TOPICS;
@@ -22,9 +22,10 @@ impl LogGenerator {
         .id;
         let snapshot = self.fixture.store.snapshot();
         let topic_id = (cluster_records::level(&snapshot).unwrap()
-            >= ConnectorDef::LOG_IDENTITY_LEVEL)
-            .then_some(KafkaTopicId(u64::MAX, 1));
-        let has_schedules = cluster_records::level(&snapshot).unwrap() >= Schedule::LEVEL;
+            >= Feature::KafkaLogIdentity.level())
+        .then_some(KafkaTopicId(u64::MAX, 1));
+        let has_schedules =
+            cluster_records::level(&snapshot).unwrap() >= Feature::Schedules.level();
         let def = match CONNECTORS.get(&snapshot, &id).unwrap() {
             Some(def) if self.one_in(8) => {
                 return Some(Command::Connector(ConnectorCommand::Drop {

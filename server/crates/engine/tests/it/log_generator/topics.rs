@@ -4,7 +4,7 @@ use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Operation, Payload, Resolution, StartPosition,
     TopicCommand, TopicDef, TopicNumber, TopicSource,
 };
-use kalam_model::{Command, MetaCommand, TableKind};
+use kalam_model::{Command, Feature, MetaCommand, TableKind};
 use kalam_store::cluster_records;
 use kalam_store::topic::TOPICS;
 
@@ -20,7 +20,8 @@ const CONDITIONS: [Option<&str>; 4] = [
 
 impl LogGenerator {
     fn has_workers_level(&self) -> bool {
-        cluster_records::level(&self.fixture.store.snapshot()).unwrap() >= TopicDef::WORKERS_LEVEL
+        cluster_records::level(&self.fixture.store.snapshot()).unwrap()
+            >= Feature::TopicWorkers.level()
     }
 
     /// Creates a topic, adds a source to it or drops it.

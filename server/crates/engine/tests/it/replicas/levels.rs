@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use kalam_model::connector::ConnectorDef;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
-use kalam_model::{AllUsersJob, ApiKey, Command, GroupLayout, QueryList};
+use kalam_model::{AllUsersJob, ApiKey, Command, Feature, QueryList};
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
 
@@ -40,7 +40,7 @@ fn checksums(level: u32, mut log: &[u8]) -> String {
             command.encode() == encoded,
             "the encoding has changed: {command:?}"
         );
-        if level >= GroupLayout::LEVEL && count == COMMANDS / 2 {
+        if level >= Feature::Split.level() && count == COMMANDS / 2 {
             node.split();
         }
         node.route(command);
@@ -110,4 +110,25 @@ fn i11_the_limits_of_apply_are_unchanged() {
         limits.map(|(limit, _)| limit),
         limits.map(|(_, pinned)| pinned)
     );
+}
+
+#[test]
+fn the_manual_lists_the_features_of_every_level() {
+    let mut table = String::from("| Level | Adds | Highest storage format |\n|---|---|---|\n");
+    for level in 1..=CLUSTER_LEVEL {
+        let added =
+            Feature::up_to_level(level).filter(|own| own.level() == level && own.is_documented());
+        let added = Vec::from_iter(added.map(|own| own.to_string())).join("; ");
+        let format = Feature::up_to_level(level)
+            .map(Feature::format)
+            .max()
+            .unwrap();
+        table += &format!("| {level} | {added} | {format} |\n");
+    }
+    let manual = include_str!("../../../../../../docs/operations/upgrades.md");
+    assert!(
+        manual.contains(&table),
+        "upgrades.md must contain:\n{table}"
+    );
+    assert!(Feature::up_to_level(u32::MAX).eq(Feature::up_to_level(CLUSTER_LEVEL)));
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kalam_engine::recovery_warnings;
-use kalam_model::{ApplyResult, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup};
+use kalam_model::{
+    ApplyResult, Feature, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup,
+};
 use kalam_planner::Error;
 use kalam_planner::cluster::overview::ClusterOverview;
 use kalam_planner::output::result::StatementResult;
@@ -18,7 +20,7 @@ pub(super) async fn run(
 ) -> Result<StatementResult, Error> {
     let engine = &env.state.engine;
     engine.cluster().ok_or(Error::SingleNode)?;
-    engine.require_level(PlacementChange::RECOVER_LEVEL, "CLUSTER RECOVER GROUP")?;
+    engine.require(Feature::GroupRecovery)?;
     // The CLUSTER LEAVE that precedes a recovery makes the leader change the group's placement too.
     loop {
         match attempt(env, group).await {

@@ -1,6 +1,6 @@
 //! CLUSTER SPLIT, which hands the users' rows to new Raft groups. Repeating it with the same number has no effect.
 
-use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
+use kalam_model::{ApplyResult, Feature, GroupLayout, MemberCommand};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
@@ -14,7 +14,7 @@ pub(super) async fn run(
 ) -> Result<StatementResult, Error> {
     let (engine, count) = (&env.state.engine, layout.user_groups().len());
     engine.cluster().ok_or(Error::SingleNode)?;
-    engine.require_level(GroupLayout::LEVEL, "CLUSTER SPLIT")?;
+    engine.require(Feature::Split)?;
     crate::statements::routines::check_split(env)?;
     let split = MemberCommand::Split {
         user_groups: count as u16,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp};
+use kalam_model::{ExpiringAnswer, Feature, RequestRecord, TableId, Timestamp};
 use kalam_planner::names::{table_lookup, visibility};
 use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use kalam_query::request::statement_env::StatementEnv;
@@ -27,9 +27,7 @@ pub(super) fn record(
     let ttls = Vec::from_iter(steps.map(|(step, result)| shortest_ttl_seconds(step, result)));
     let engine = &env.state.engine;
     if let Some(ttl_seconds) = ttls.iter().flatten().min()
-        && engine
-            .require_level(ExpiringAnswer::LEVEL, "an expiring response")
-            .is_ok()
+        && engine.supports(Feature::ExpiringResponses)
     {
         let lasting = Vec::from_iter(results.iter().zip(&ttls).map(|(result, ttl)| match ttl {
             Some(_) => without_rows(result),

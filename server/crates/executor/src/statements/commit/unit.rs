@@ -2,12 +2,11 @@
 
 use kalam_engine::ReadView;
 use kalam_model::connector::SourceStep;
-use kalam_model::{JobStep, Read, TableDef};
+use kalam_model::{Feature, JobStep, Read, TableDef};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::idempotency::WriteResult;
-use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::journal::Journal;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SealedWrites, WriteBudget, WriteSet};
@@ -96,23 +95,24 @@ impl<'a> CommitUnit<'a> {
         matches!(self, Self::Statement(_) | Self::Request { .. })
     }
 
-    /// Returns the cluster level from which the unit may be forwarded. A leader below level 3 cannot replay a journal,
-    /// and would ignore the isolation level.
-    pub(super) fn forwarding_level(self) -> u32 {
+    /// Returns the feature that the leader needs to run the unit.
+    pub(super) fn forwarding_feature(self) -> Feature {
         match self {
             Self::Request { modes, .. }
                 if modes.isolation == Some(IsolationLevel::Serializable) =>
             {
-                3
+                Feature::ForwardedTransactions
             }
-            Self::Session { journal, .. } if journal.has_input_rows() => InputRows::LEVEL,
-            Self::Session { .. } => 3,
+            Self::Session { journal, .. } if journal.has_input_rows() => {
+                Feature::ForwardedInputRows
+            }
+            Self::Session { .. } => Feature::ForwardedTransactions,
             Self::Statement(_)
             | Self::ForAllUsers { .. }
             | Self::Source { .. }
             | Self::Merged(_)
             | Self::Schedule { .. }
-            | Self::Request { .. } => 1,
+            | Self::Request { .. } => Feature::Replication,
         }
     }
 

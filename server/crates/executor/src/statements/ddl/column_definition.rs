@@ -5,7 +5,7 @@ use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::TableDef;
-use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, TableKind};
+use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, Feature, TableKind};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
@@ -51,14 +51,14 @@ pub(super) fn resolve_declared(
     declared: &mut Option<DeclaredType>,
 ) -> Result<(), Error> {
     if let Some(own) = declared
-        && env.state.engine.require_level(15, "this type").is_err()
+        && !env.state.engine.supports(Feature::CharColumns)
     {
         own.keep_trailing_spaces();
     }
     if matches!(
         declared,
         Some(DeclaredType::Jsonb | DeclaredType::Synonym(_))
-    ) && env.state.engine.require_level(14, "this type").is_err()
+    ) && !env.state.engine.supports(Feature::DeclaredTypes)
     {
         *declared = None;
     }
@@ -98,12 +98,9 @@ pub(crate) fn set_default(
     });
     let default = &default;
     column.default = Some(kalam_sql::canonical(default));
-    if column.is_serial() {
-        env.state.engine.require_level(3, "SERIAL")?;
-        if column.serial_max().is_none() {
-            let reason = "a serial column must be SMALLINT, INT or BIGINT";
-            return Err(Error::definition(&column.name, reason));
-        }
+    if column.is_serial() && column.serial_max().is_none() {
+        let reason = "a serial column must be SMALLINT, INT or BIGINT";
+        return Err(Error::definition(&column.name, reason));
     }
     let is_null = matches!(default, ast::Expr::Value(literal) if literal.value == ast::Value::Null);
     if column.data_type == DataType::File && !is_null {
@@ -116,11 +113,7 @@ pub(crate) fn set_default(
         column.default = Some(with_assignment_cast(env, column, default).ok_or(error)?);
         default_value(env, column)?;
     }
-    if kalam_sql::compile_default(column)?.is_some_and(|default| default.is_extended()) {
-        env.state
-            .engine
-            .require_level(3, "this function in a default")?;
-    }
+    kalam_sql::compile_default(column)?;
     Ok(())
 }
 

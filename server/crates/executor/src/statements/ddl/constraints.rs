@@ -37,9 +37,6 @@ use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;
 
-/// The cluster level at which every node enforces constraints.
-const CLUSTER_LEVEL: u32 = 3;
-
 /// Creates a table together with its constraints and their indexes.
 pub(super) async fn create_table(
     env: &StatementEnv<'_>,
@@ -47,11 +44,7 @@ pub(super) async fn create_table(
     constraints: &[NewConstraint],
 ) -> Result<Arc<Table>, Error> {
     let (def, indexes) = with_constraints(env, def, constraints)?;
-    let engine = &env.state.engine;
-    if !def.constraints.is_empty() || !indexes.is_empty() {
-        engine.require_level(CLUSTER_LEVEL, "a constraint")?;
-    }
-    Ok(engine.create_table(def, indexes).await?)
+    Ok(env.state.engine.create_table(def, indexes).await?)
 }
 
 /// Runs ADD, DROP, RENAME or VALIDATE CONSTRAINT.

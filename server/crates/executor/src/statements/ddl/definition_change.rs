@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use kalam_engine::Error::{Conflict, TableNotFound};
 use kalam_engine::{Catalog, Table};
-use kalam_model::{DefinitionChange, EnumChange, EnumType, Policy, RoutineDef, TableDef, TableId};
+use kalam_model::{
+    DefinitionChange, EnumChange, EnumType, Feature, Policy, RoutineDef, TableDef, TableId,
+};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 
@@ -102,8 +104,8 @@ impl<'a> ChangeBuilder<'a> {
         for new in &self.change.tables {
             let old = self.catalog.table_by_number(new.number);
             let old = old.filter(|old| old.def.schema_version + 1 == new.schema_version);
-            needs_atomic_command |=
-                old.ok_or(Conflict)?.def.needs_format_16() || new.needs_format_16();
+            let mut features = old.ok_or(Conflict)?.def.features().chain(new.features());
+            needs_atomic_command |= features.any(|own| own.level() == Feature::Routines.level());
         }
         let engine = &self.env.state.engine;
         self.add_dependents()?;

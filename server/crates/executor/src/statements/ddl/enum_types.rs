@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::routine::ValueType;
-use kalam_model::{Action, DeclaredType, EnumType, TableDef, TableId, TableKind, ViewDef};
+use kalam_model::{Action, DeclaredType, EnumType, Feature, TableDef, TableId, TableKind, ViewDef};
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
 use kalam_planner::output::result::StatementResult;
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     if !env.caller.may(permission) {
         return Err(Error::permission_denied("manage types"));
     }
-    env.state.engine.require_level(14, "an enum type")?;
+    env.state.engine.require(Feature::DeclaredTypes)?;
     let target = Vec::from_iter(names.iter().map(|name| full_name(env, name))).join(", ");
     let change = definition_change::run(env, |builder| match statement {
         TypeStatement::Create { name, labels } => create(env, builder, name, labels),

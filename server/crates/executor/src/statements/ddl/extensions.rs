@@ -1,7 +1,7 @@
 //! CREATE EXTENSION and DROP EXTENSION. The features are built in, so these statements change only what catalogs show.
 
 use kalam_link_core::diagnostics::Severity;
-use kalam_model::{Action, DefinitionChange, Namespace};
+use kalam_model::{Action, DefinitionChange, Feature, Namespace};
 use kalam_planner::Error;
 use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
@@ -76,7 +76,7 @@ async fn store(
     name: &str,
     namespace: Option<Namespace>,
 ) -> Result<(), Error> {
-    env.state.engine.require_level(14, "an extension")?;
+    env.state.engine.require(Feature::Extensions)?;
     let change = DefinitionChange {
         extensions: [(name.to_owned(), namespace)].into(),
         ..DefinitionChange::default()

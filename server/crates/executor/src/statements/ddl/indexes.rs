@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::Severity;
-use kalam_model::Analyzer;
 use kalam_model::constraint;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
@@ -52,15 +51,10 @@ pub(crate) async fn run(
 /// Creates an index and waits until it is ready, even if another statement started the build.
 async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
-    if !statement.method.is_btree() {
-        env.state.engine.require_level(5, "this index method")?;
-    }
-    if !statement.included.is_empty() {
-        env.state.engine.require_level(10, "INCLUDE")?;
-    }
+
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
-        let mut index = definition(&table, &mapped(env, &table, statement)?, env.now)?;
+        let mut index = definition(&table, &mapped(&table, statement)?, env.now)?;
         if index.method.analyzer().is_some() {
             index.analyzer_version = supported_analyzer(&env.state.engine.store().snapshot())?;
         }
@@ -142,26 +136,13 @@ pub(super) async fn create_for_policy(
     create(env, &statement).await.map(|_| name)
 }
 
-fn mapped(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    statement: &CreateIndex,
-) -> Result<CreateIndex, Error> {
+fn mapped(table: &Table, statement: &CreateIndex) -> Result<CreateIndex, Error> {
     let mapped = kalam_sql::map_index(statement, &table.def);
     if let Err(kalam_sql::Error::UnknownColumn { column }) = &mapped {
         // This error names the table and suggests a column.
         dml_plan::column(column, table)?;
     }
-    let mapped = mapped?;
-    if mapped.method.analyzer().is_some_and(Analyzer::is_lexemes) {
-        env.state.engine.require_level(18, "a GIN index")?;
-    }
-    if mapped.declared.is_some() {
-        env.state
-            .engine
-            .require_level(14, "this form of CREATE INDEX")?;
-    }
-    Ok(mapped)
+    Ok(mapped?)
 }
 
 /// Describes how an index is stored, if that differs from its definition.

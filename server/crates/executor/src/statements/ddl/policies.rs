@@ -231,9 +231,7 @@ async fn change_privilege(
         for column in &columns {
             privileges.change(statement.change, *column);
         }
-        if !privileges.is_unrestricted() {
-            env.state.engine.require_level(4, "a column privilege")?;
-        }
+
         Ok(*privileges != before)
     });
     let (action, verb) = match statement.change {

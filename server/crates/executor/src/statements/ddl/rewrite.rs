@@ -6,8 +6,7 @@ use std::sync::Arc;
 use kalam_engine::ForeignKeyLink;
 use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
 use kalam_model::{
-    IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, TableReplacement, Timestamp,
-    Value,
+    Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, Timestamp, Value,
 };
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
@@ -52,9 +51,7 @@ pub(super) fn obstacle(
             "a table with a view from before RENAME COLUMN",
         ),
         (
-            engine
-                .require_level(TableReplacement::LEVEL, "a rewrite")
-                .is_err(),
+            !engine.supports(Feature::TableRewrites),
             "a cluster that is not fully upgraded",
         ),
     ];

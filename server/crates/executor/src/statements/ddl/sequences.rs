@@ -1,6 +1,6 @@
 //! Gives the counters of columns the names and the starts of PostgreSQL's sequences.
 
-use kalam_model::{Sequence, SerialCounter, TableDef};
+use kalam_model::{Feature, Sequence, SerialCounter, TableDef};
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{NewColumn, NewIdentity, SequenceChange, TableRef};
@@ -16,7 +16,9 @@ pub(super) fn define(
 ) -> Result<(), Error> {
     match &new.identity {
         // During an upgrade, the column is a plain serial column.
-        Some(identity) if identity.start == 1 && require_level(env).is_err() => Ok(()),
+        Some(identity) if identity.start == 1 && !env.state.engine.supports(Feature::Sequences) => {
+            Ok(())
+        }
         Some(identity) => own(env, def, index, identity.sequence.as_ref(), Some(identity)),
         None => Ok(()),
     }
@@ -91,7 +93,6 @@ fn own(
     name: Option<&TableRef>,
     identity: Option<&NewIdentity>,
 ) -> Result<(), Error> {
-    require_level(env)?;
     let (column, start) = (&def.columns[index], identity.map_or(1, |one| one.start));
     if Some(start) > column.serial_max() {
         let reason = format!(
@@ -125,8 +126,4 @@ fn is_owner(def: &TableDef, index: usize, name: &str) -> bool {
 fn is_beside(env: &StatementEnv<'_>, def: &TableDef, name: &TableRef) -> bool {
     let namespace = name.namespace.as_deref().unwrap_or(env.namespace.as_str());
     env.catalog().public_schema().resolve(namespace) == def.id.namespace.as_str()
-}
-
-fn require_level(env: &StatementEnv<'_>) -> Result<(), Error> {
-    Ok(env.state.engine.require_level(14, "a sequence")?)
 }

@@ -139,9 +139,6 @@ fn definition(
         constraints: Vec::new(),
     };
     if def.primary_key.is_empty() && def.kind != TableKind::Stream {
-        env.state
-            .engine
-            .require_level(14, "a table without a primary key")?;
         def.add_hidden_key();
     }
     for (index, new) in statement.columns.iter().enumerate() {
@@ -227,10 +224,7 @@ pub(crate) fn options(
         .deleted_retention_hours
         .unwrap_or(current.deleted_retention_hours);
     options.ttl_seconds = new.ttl_seconds.or(current.ttl_seconds);
-    if let Some(seconds) = new.retention_seconds {
-        env.state.engine.require_level(13, "RETENTION_SECONDS")?;
-        options.retention_seconds = seconds;
-    }
+    options.retention_seconds = new.retention_seconds.unwrap_or(current.retention_seconds);
     options.access_level = new.access_level.unwrap_or(current.access_level);
     options.write_level = new.write_level.unwrap_or(current.write_level);
     options.deletes_on_disconnect |= new.deletes_on_disconnect;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ErrorCode, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
+    ErrorCode, Feature, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
 };
 use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
@@ -44,7 +44,7 @@ pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Resu
         program => program?,
     };
     if program.uses.dynamic_sql.is_some() {
-        env.state.engine.require_level(18, "EXECUTE in a routine")?;
+        env.state.engine.require(Feature::DynamicSql)?;
     }
     check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))?;
     Ok(def.has_extended_signature() || program.uses.is_extended)

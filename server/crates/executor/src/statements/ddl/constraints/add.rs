@@ -16,7 +16,8 @@ use kalam_engine::{Catalog, Engine, Table};
 use kalam_link_core::ErrorCode;
 use kalam_model::IndexOrigin;
 use kalam_model::{
-    Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
+    Constraint, ConstraintRule, ConstraintState, Feature, ForeignKey, IndexDef, IndexState,
+    TableNumber,
 };
 use kalam_planner::Error;
 use kalam_planner::error::constraint::ConstraintError;
@@ -26,8 +27,8 @@ use kalam_sql::statement::TableRef;
 
 use super::names::Names;
 use super::{
-    CLUSTER_LEVEL, check_count, check_index_count, definition, existing_rows, not_found,
-    primary_key, remove, unique_constraints,
+    check_count, check_index_count, definition, existing_rows, not_found, primary_key, remove,
+    unique_constraints,
 };
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
 use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
@@ -40,7 +41,7 @@ pub(super) async fn add(
     new: &NewConstraint,
 ) -> Result<String, Error> {
     let engine = &env.state.engine;
-    engine.require_level(CLUSTER_LEVEL, "a constraint")?;
+    engine.require(Feature::Constraints)?;
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
         let mut rollback = Rollback::default();

@@ -2,8 +2,8 @@
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
-    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete, TableDef,
-    TableKind,
+    ColumnId, ConstraintRule, Feature, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete,
+    TableDef, TableKind,
 };
 use kalam_planner::Error;
 use kalam_planner::names::table_lookup;
@@ -153,7 +153,7 @@ fn foreign_key(
         on_update: new
             .on_update
             .clone()
-            .filter(|_| env.state.engine.require_level(14, "ON UPDATE").is_ok()),
+            .filter(|_| env.state.engine.supports(Feature::UpdateActions)),
         columns,
         parent: parent.def.number,
         deferral: new.deferral,

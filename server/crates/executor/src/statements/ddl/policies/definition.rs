@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::TableId;
 use kalam_model::{
-    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, RoutineDef, TableDef,
+    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, TableDef,
 };
 use kalam_planner::Error;
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
@@ -221,16 +221,10 @@ fn expanded(
 fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<Policy, Error> {
     let (using, check) = (policy.using.as_ref(), policy.check.as_ref());
     check_clauses(policy.command, policy.is_restrictive, using, check)?;
-    let engine = &env.state.engine;
-    if policy.expansion.is_auto {
-        engine.require_level(15, "a policy with security_invoker = auto")?;
-    } else if !policy.expansion.is_empty() {
-        engine.require_level(RoutineDef::LEVEL, "this form of policy")?;
-    } else if policy.needs_format_9() {
-        engine.require_level(4, "this form of policy")?;
-    } else if kalam_sql::policy_is_extended(&policy, table) {
-        engine.require_level(3, "this function in a policy")?;
-    }
+    // The caller creates a missing index before it stores the policy.
+    env.state
+        .engine
+        .require_all(kalam_sql::policy_features(&policy, table))?;
     match missing_index(&env.catalog(), &policy, MemberLookup::CurrentUser) {
         Some((table, column)) => Err(Error::PolicyIndex {
             policy: policy.name,

@@ -1,0 +1,188 @@
+//! Finds the [features](Feature) that stored expressions use. An older server cannot evaluate such an expression.
+
+use kalam_functions::library::tsearch;
+use kalam_model::topic::{ExpressionRules, TopicSource};
+use kalam_model::{ConstraintRule, Feature, Policy, TableDef};
+use sqlparser::ast;
+
+use crate::column_defaults::{compile_default, default_calls};
+use crate::error::Error;
+use crate::expr::Expr;
+use crate::expr::compile::shorten;
+use crate::expression_rules::{self, table_needs_revised_rules};
+use crate::functions::text_search;
+use crate::parse::parse_expr;
+use crate::scalar_functions::simple_call;
+use crate::walk;
+
+/// Returns the features of a table's fields, defaults, CHECK constraints and policies.
+#[must_use]
+pub fn table_features(table: &TableDef) -> Vec<Feature> {
+    let defaults = Vec::from_iter(table.columns.iter().flat_map(compile_default).flatten());
+    let has_query_expression = defaults.iter().any(Expr::needs_level_17)
+        || checks(table).any(|sql| compile(sql, table).is_ok_and(|own| own.needs_level_17()));
+    let has_routine_default = (table.columns.iter()).any(|own| !default_calls(own).is_empty());
+    let is_postgres_function =
+        |name: &str| tsearch::is_function(name) || ["clock_timestamp", "unaccent"].contains(&name);
+    let has_postgres_function =
+        defaults_and_checks(table).any(|sql| calls(sql, is_postgres_function));
+    let own = Feature::used([
+        (
+            defaults.iter().any(Expr::is_extended),
+            Feature::ExtendedFunctions,
+        ),
+        (
+            table_needs_revised_rules(table),
+            Feature::RevisedExpressions,
+        ),
+        (has_query_expression, Feature::QueryExpressions),
+        (has_routine_default, Feature::GeneratedColumns),
+        (has_postgres_function, Feature::PostgresFunctions),
+    ]);
+    let policies = table
+        .each_policy()
+        .flat_map(|own| policy_features(own, table));
+    let written = defaults_and_checks(table).flat_map(|sql| syntax_features(sql));
+    table
+        .features()
+        .chain(own)
+        .chain(policies)
+        .chain(written)
+        .collect()
+}
+
+/// Returns the features of a policy's fields and conditions. Only its top-level filters are compiled: any other filter with an
+/// extended function makes it a general policy.
+pub fn policy_features(policy: &Policy, table: &TableDef) -> impl Iterator<Item = Feature> {
+    let mut filters = policy
+        .conditions()
+        .filter_map(|own| own.root.filter.as_ref());
+    let is_extended = filters.any(|filter| condition_is_extended(&filter.sql, table));
+    (policy.features())
+        .chain(is_extended.then_some(Feature::ExtendedFunctions))
+        .chain(
+            policy
+                .conditions()
+                .flat_map(|own| syntax_features(&own.sql)),
+        )
+}
+
+/// Returns the features of a topic's source on `table`.
+pub fn source_features(source: &TopicSource, table: &TableDef) -> impl Iterator<Item = Feature> {
+    let condition = source.condition.as_deref();
+    let own = Feature::used([
+        (
+            condition.is_some_and(|sql| condition_is_extended(sql, table)),
+            Feature::ExtendedFunctions,
+        ),
+        (!source.rules.is_original(), Feature::RevisedExpressions),
+        (source.ordering_column.is_some(), Feature::TopicWorkers),
+    ]);
+    own.chain(condition.into_iter().flat_map(syntax_features))
+}
+
+fn syntax_features(sql: &str) -> impl Iterator<Item = Feature> + use<> {
+    Feature::used([
+        (
+            calls(sql, text_search::is_function),
+            Feature::TextSearchExpressions,
+        ),
+        (has_declared_type(sql), Feature::DeclaredTypes),
+    ])
+}
+
+fn compile(sql: &str, table: &TableDef) -> Result<Expr, Error> {
+    expression_rules::compile(sql, table, ExpressionRules::Revised)
+}
+
+/// Returns whether a condition on the rows of `table` uses [`Feature::ExtendedFunctions`].
+#[must_use]
+pub fn condition_is_extended(condition: &str, table: &TableDef) -> bool {
+    compile(condition, table).is_ok_and(|expr| expr.is_extended())
+}
+
+/// Returns whether an expression calls a function whose name satisfies `is_wanted`.
+fn calls(sql: &str, is_wanted: impl Fn(&str) -> bool) -> bool {
+    let is_call = |expr: &ast::Expr| matches!(expr, ast::Expr::Function(call) if simple_call(call).is_some_and(|(name, _)| is_wanted(&name)));
+    parse_expr(sql).is_ok_and(|expr| walk::any_expression(&expr, is_call))
+}
+
+/// Returns whether an expression has a function or a cast that came with [`Feature::DeclaredTypes`].
+fn has_declared_type(sql: &str) -> bool {
+    // Older servers reject this escape in a regular expression.
+    let mentions = |word: &str| sql.to_ascii_lowercase().contains(word);
+    if sql.contains(r"\Z")
+        && ["~", "regexp_", "similar", "substring"]
+            .into_iter()
+            .any(mentions)
+    {
+        return true;
+    }
+    const FUNCTIONS: &[&str] = &["jsonb_path_match", "json_values_to_json"];
+    let find = |expr: &ast::Expr| match expr {
+        ast::Expr::Cast {
+            data_type: ast::DataType::Enum(..),
+            ..
+        } => true,
+        // The older names are unqualified and unquoted.
+        ast::Expr::Cast {
+            data_type: ast::DataType::Custom(name, _),
+            ..
+        } => !["vector", "embedding"].contains(&&*name.to_string().to_ascii_lowercase()),
+        ast::Expr::Function(function) => {
+            simple_call(function).is_some_and(|(name, _)| FUNCTIONS.contains(&&*name))
+        }
+        _ => false,
+    };
+    parse_expr(sql).is_ok_and(|expr| walk::any_expression(&expr, find) || has_array_value(expr))
+}
+
+/// Returns whether an expression creates an array, other than the list of an IN that is written with ANY.
+fn has_array_value(mut expr: ast::Expr) -> bool {
+    let _ = walk::expressions_mut(&mut expr, |part| {
+        if let Some(list) = crate::functions::syntax::array_comparison_as_list(part) {
+            *part = list;
+        }
+        std::ops::ControlFlow::<()>::Continue(())
+    });
+    let is_cast = |part: &ast::Expr| {
+        matches!(
+            part,
+            ast::Expr::Cast {
+                data_type: ast::DataType::Array(_),
+                ..
+            }
+        )
+    };
+    matches!(expr, ast::Expr::Array(_)) || walk::any_expression(&expr, is_cast)
+}
+
+/// Rejects a form of level 17 or 18 in the condition of a policy or of a topic's source, which every release must evaluate alike.
+pub(crate) fn check_frozen_condition(compiled: &Expr, written: &ast::Expr) -> Result<(), Error> {
+    match compiled.needs_level_17() {
+        true => Err(Error::unsupported_with_hint(
+            format!("`{}` in a policy or a topic's source", shorten(written)),
+            "cast each array to its type, or store the value in a column",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Returns the SQL of the column defaults and CHECK constraints.
+pub(crate) fn defaults_and_checks(table: &TableDef) -> impl Iterator<Item = &String> {
+    let defaults = table
+        .columns
+        .iter()
+        .filter_map(|column| column.default.as_ref());
+    defaults.chain(checks(table))
+}
+
+fn checks(table: &TableDef) -> impl Iterator<Item = &String> {
+    table
+        .constraints
+        .iter()
+        .filter_map(|constraint| match &constraint.rule {
+            ConstraintRule::Check { sql, .. } => Some(sql),
+            _ => None,
+        })
+}
