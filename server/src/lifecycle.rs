@@ -15,6 +15,7 @@ use kalam_connectors::Supervisor;
 use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
 use kalam_executor::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_model::Timestamp;
+use kalam_planner::DataFusionPlanner;
 use kalam_raft::Host;
 use kalam_serving::statement_runner::StatementRunner;
 use kalam_store::worker::{Worker, Workers};
@@ -155,7 +156,9 @@ impl Node {
             facts.metrics.clone(),
             config.data.dir.join(database::DATABASE_DIR),
         );
-        let executor = Executor::new(Arc::clone(&engine), limits(config), facts);
+        let limits = limits(config);
+        let planner = DataFusionPlanner::new(&limits);
+        let executor = Executor::new(Arc::clone(&engine), limits, facts, planner);
         let accounts = Arc::new(Accounts::new(Arc::clone(&auth), executor.clone(), config)?);
         let periodic_tasks =
             start_periodic_tasks(sampler, &engine, &auth, &accounts, rate.clone(), &metrics);

@@ -24,6 +24,12 @@ pub enum Error {
     Killed,
 }
 
+impl From<Error> for DataFusionError {
+    fn from(error: Error) -> Self {
+        error.external()
+    }
+}
+
 impl Error {
     /// Wraps the error so that it passes through DataFusion.
     pub(crate) fn external(self) -> DataFusionError {

@@ -29,15 +29,6 @@ use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{Caller, Field, Namespace, ServerError, UserId};
-use kalam_planner::cluster::overview::ClusterOverview;
-use kalam_planner::context::server_facts::ServerFacts;
-use kalam_planner::output::json_encoding;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::output::unsent_responses::{ResponseReservation, UnsentResponses};
-use kalam_planner::resources::ResourceUsage;
-use kalam_planner::resources::fair_budget::RequestReservation;
-use kalam_planner::resources::request_memory::RequestMemory;
-use kalam_planner::{Error, Limits, Planner, QueryStream};
 use kalam_query::prepared::statement_cache::{Script, StatementCache};
 use kalam_query::read;
 use kalam_query::request::arrow_input::ArrowInput;
@@ -55,6 +46,15 @@ use kalam_routines::cache::RoutineCache;
 use kalam_sql::ExpandedSql;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
+use kalam_statement::cluster::overview::ClusterOverview;
+use kalam_statement::context::server_facts::ServerFacts;
+use kalam_statement::output::json_encoding;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::output::unsent_responses::{ResponseReservation, UnsentResponses};
+use kalam_statement::resources::ResourceUsage;
+use kalam_statement::resources::fair_budget::RequestReservation;
+use kalam_statement::resources::request_memory::RequestMemory;
+use kalam_statement::{Error, Limits, Planner, QueryRunner, QueryStream};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -97,10 +97,14 @@ pub struct Executor {
 
 impl Executor {
     #[must_use]
-    pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
-        let planner = Planner::new(Arc::clone(&engine), limits.clone(), facts);
-        planner.serve_system_tables();
-        kalam_planner::cluster::node_tasks::serve(&engine, planner.facts());
+    pub fn new(
+        engine: Arc<Engine>,
+        limits: Limits,
+        facts: ServerFacts,
+        planner: Arc<dyn Planner>,
+    ) -> Self {
+        let runner = QueryRunner::new(Arc::clone(&engine), limits.clone(), facts, planner);
+        kalam_statement::cluster::node_tasks::serve(&engine, &runner.facts);
         let cache = StatementCache::new(limits.statement_cache_bytes);
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
@@ -114,7 +118,7 @@ impl Executor {
                 row_locks: Arc::default(),
                 new_writers: NewWriters::new(limits.writers_per_hour),
                 limits,
-                planner,
+                runner,
                 ids,
                 exports: OnceLock::new(),
                 routines: RoutineCache::default(),
@@ -251,7 +255,7 @@ impl Executor {
 
     #[must_use]
     pub fn resource_usage(&self) -> ResourceUsage {
-        self.state.planner.resource_usage()
+        self.state.runner.resource_usage()
     }
 
     #[must_use]
@@ -302,7 +306,7 @@ impl Executor {
 
     #[must_use]
     pub fn facts(&self) -> &ServerFacts {
-        self.state.planner.facts()
+        &self.state.runner.facts
     }
 
     /// Returns the backup jobs of this server.
@@ -313,8 +317,7 @@ impl Executor {
 
     /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.
     pub async fn cluster_overview(&self) -> Result<ClusterOverview, ServerError> {
-        let overview =
-            ClusterOverview::gather(&self.state.engine, self.state.planner.facts()).await;
+        let overview = ClusterOverview::gather(&self.state.engine, &self.state.runner.facts).await;
         overview.map_err(|error| error.to_server_error())
     }
 

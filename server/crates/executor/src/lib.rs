@@ -23,20 +23,6 @@ pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
 pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_backup::{Download, ExportOptions, Exports};
 pub use kalam_engine::TableRewrite;
-pub use kalam_planner::cluster::node_report::NodeReport;
-pub use kalam_planner::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
-pub use kalam_planner::context::server_facts::{
-    LogLine, MailStats, MetricsSample, RingBuffer, ServerFacts, SettingRow,
-};
-pub use kalam_planner::output::json_encoding::ndjson_rows;
-pub use kalam_planner::output::result::{EncodedColumns, EncodedRows, StatementResult};
-pub use kalam_planner::output::row_writer::DataRowEncoder;
-pub use kalam_planner::output::unsent_responses::ResponseReservation;
-pub use kalam_planner::resources::ResourceUsage;
-pub use kalam_planner::resources::fair_budget::RequestReservation;
-pub use kalam_planner::resources::request_memory::RequestMemory;
-pub use kalam_planner::resources::spill_directory::clear_spill_directory;
-pub use kalam_planner::{Error, Limits};
 pub use kalam_query::request::input_rows::{InputRows, InputSize};
 pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use kalam_query::request::routine_context::{CatalogQueries, WritingCalls};
@@ -49,5 +35,19 @@ pub use kalam_query::request::write_batch::{
 };
 pub use kalam_sql::RoundedParams;
 pub use kalam_sql::parse::transaction::IsolationLevel;
+pub use kalam_statement::cluster::node_report::NodeReport;
+pub use kalam_statement::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
+pub use kalam_statement::context::server_facts::{
+    LogLine, MailStats, MetricsSample, RingBuffer, ServerFacts, SettingRow,
+};
+pub use kalam_statement::output::json_encoding::ndjson_rows;
+pub use kalam_statement::output::result::{EncodedColumns, EncodedRows, StatementResult};
+pub use kalam_statement::output::row_writer::DataRowEncoder;
+pub use kalam_statement::output::unsent_responses::ResponseReservation;
+pub use kalam_statement::resources::ResourceUsage;
+pub use kalam_statement::resources::fair_budget::RequestReservation;
+pub use kalam_statement::resources::request_memory::RequestMemory;
+pub use kalam_statement::resources::spill_directory::clear_spill_directory;
+pub use kalam_statement::{Error, Limits};
 pub use session::{Autocommit, Session, TransactionStatus};
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_model::Caller;
-use kalam_planner::Error;
-use kalam_planner::error::transaction::TransactionError;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionControl, TransactionModes};
 use kalam_sql::statement::{Statement, StatementKind};
+use kalam_statement::Error;
+use kalam_statement::error::transaction::TransactionError;
+use kalam_statement::output::result::StatementResult;
 
 use interactive::InteractiveTransaction;
 pub(crate) use open_transactions::OpenTransactions;

@@ -1,126 +1,97 @@
-//! Divides the memory, threads and temporary disk space of queries between users, so that one user's queries cannot
-//! make another's fail.
-//!
-//! Inside EXECUTE AS USER, the impersonated user is charged. The users behind one backend service are then isolated
-//! from each other too. Request memory is reserved before a statement is parsed, so the authenticated user pays for it.
+//! Presents a query's memory account and spill files to DataFusion.
 
-mod eviction;
-pub mod fair_budget;
-pub(crate) mod memory_shares;
-pub mod request_memory;
-mod request_size;
-pub mod spill_directory;
-pub(crate) mod thread_shares;
+use kalam_statement::resources::memory_shares::QueryMemory;
+use kalam_statement::resources::spill_directory::{QuerySpill, TemporaryFile};
 
+use std::fmt;
+use std::io::{self, Write};
 use std::sync::Arc;
 
-use kalam_model::UserId;
-use kalam_store::Store;
-use tokio_util::sync::CancellationToken;
+use bytes::Bytes;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::memory_pool::{MemoryLimit, MemoryPool, MemoryReservation};
+use datafusion::execution::{SpillFile, SpillWriter, TempFileFactory};
+use futures::stream::{self, BoxStream};
 
-use crate::error::Error;
-use crate::limits::Limits;
-use memory_shares::{QueryMemory, SharedMemory};
-use spill_directory::{QuerySpill, SpillDirectory};
-use thread_shares::ThreadShares;
+/// The wrapper for which DataFusion's traits are implemented.
+#[derive(Debug)]
+pub(crate) struct Adapter<T>(pub T);
 
-/// How one run of a query trades speed for memory. A query that runs out of memory restarts in a slower mode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RunMode {
-    Parallel,
-    /// One partition. With several, the state of an aggregate exists twice while the partitions are merged.
-    Serial,
-    /// One partition, whose sorts and aggregates may write to the spill directory. A merge takes all the memory that it
-    /// can get, so a second partition would starve.
-    Spilling,
+pub(crate) fn memory_pool(account: &Arc<QueryMemory>) -> Arc<dyn MemoryPool> {
+    Arc::new(Adapter(Arc::clone(account)))
 }
 
-/// The resource usage of a server's queries, for its metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ResourceUsage {
-    pub memory_bytes: u64,
-    /// The number of queries that were evicted since startup.
-    pub evictions: u64,
-    pub spill_bytes: u64,
-    /// The bytes written to spill files since startup.
-    pub spill_written_bytes: u64,
-}
-
-/// The resources that all queries of a server share.
-pub(crate) struct SharedResources {
-    pub memory: Arc<SharedMemory>,
-    pub threads: ThreadShares,
-    /// `None` if spilling is turned off.
-    spill: Option<Arc<SpillDirectory>>,
-}
-
-impl SharedResources {
-    pub fn new(limits: &Limits, store: &Store) -> Self {
-        let directory = |path| SpillDirectory::new(path, limits.spill_bytes_max, store.clone());
-        let path = limits.spill_dir.clone();
-        Self {
-            memory: Arc::new(SharedMemory::new(limits.query_memory_bytes)),
-            threads: ThreadShares::default(),
-            spill: path
-                .filter(|_| limits.spill_bytes_max > 0)
-                .map(directory)
-                .map(Arc::new),
-        }
+impl MemoryPool for Adapter<Arc<QueryMemory>> {
+    fn name(&self) -> &str {
+        "query"
     }
 
-    pub const fn has_spill_directory(&self) -> bool {
-        self.spill.is_some()
+    fn grow(&self, _: &MemoryReservation, bytes: usize) {
+        self.0.grow(bytes);
     }
 
-    /// Opens the accounts for one run of a query. `killed` is the token that KILL QUERY cancels.
-    pub fn for_query(
-        &self,
-        user: &UserId,
-        killed: &CancellationToken,
-        mode: RunMode,
-    ) -> QueryResources {
-        let token = killed.child_token();
-        let directory = self.spill.as_ref().filter(|_| mode == RunMode::Spilling);
-        QueryResources {
-            memory: self.memory.for_query(user, token.clone(), mode),
-            spill: directory.map(|directory| directory.for_query(user, token.clone())),
-            token,
-            mode,
-        }
+    fn shrink(&self, _: &MemoryReservation, bytes: usize) {
+        self.0.shrink(bytes);
     }
 
-    pub fn usage(&self) -> ResourceUsage {
-        let (memory_bytes, evictions) = self.memory.usage();
-        let spill = self.spill.as_ref().map(|directory| directory.usage());
-        let (spill_bytes, spill_written_bytes) = spill.unwrap_or_default();
-        ResourceUsage {
-            memory_bytes,
-            evictions,
-            spill_bytes,
-            spill_written_bytes,
+    fn try_grow(&self, held: &MemoryReservation, bytes: usize) -> Result<()> {
+        let must_spill = held.consumer().can_spill() && self.0.must_spill(held.size(), bytes);
+        if must_spill || self.0.try_grow(bytes).is_err() {
+            return Err(DataFusionError::ResourcesExhausted(
+                "query memory".to_owned(),
+            ));
         }
+        Ok(())
+    }
+
+    fn reserved(&self) -> usize {
+        self.0.reserved()
+    }
+
+    fn memory_limit(&self) -> MemoryLimit {
+        MemoryLimit::Finite(self.0.bytes_max())
     }
 }
 
-/// The resources of one run of a query.
-#[derive(Clone)]
-pub(crate) struct QueryResources {
-    /// The token that stops this run.
-    pub token: CancellationToken,
-    pub mode: RunMode,
-    pub memory: Arc<QueryMemory>,
-    /// `None` if this run does not spill.
-    pub spill: Option<QuerySpill>,
+impl fmt::Display for Adapter<Arc<QueryMemory>> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
 }
 
-impl QueryResources {
-    /// Returns the cause of a failed run. After an eviction or a failed write to a spill file, the operators report
-    /// only that they were cancelled or had an I/O error.
-    pub fn cause_of(&self, error: Error) -> Error {
-        if self.memory.is_evicted() {
-            return Error::Evicted;
-        }
-        let failure = self.spill.as_ref().and_then(QuerySpill::take_failure);
-        failure.unwrap_or(error)
+impl TempFileFactory for Adapter<QuerySpill> {
+    fn create_temp_file(&self, _description: &str) -> Result<Arc<dyn SpillFile>> {
+        Ok(Arc::new(Adapter(Arc::new(self.0.new_file()))))
+    }
+}
+
+impl SpillFile for Adapter<Arc<TemporaryFile>> {
+    fn size(&self) -> Option<u64> {
+        Some(self.0.bytes())
+    }
+
+    fn read_stream(&self) -> Result<BoxStream<'static, Result<Bytes>>> {
+        let chunks = self.0.chunks()?.map(|chunk| Ok(chunk?.into()));
+        Ok(Box::pin(stream::iter(chunks)))
+    }
+
+    fn open_writer(&self) -> Result<Box<dyn SpillWriter>> {
+        Ok(Box::new(Adapter(self.0.writer()?)))
+    }
+}
+
+impl<W: Write> Write for Adapter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl<W: Write + Send + Sync> SpillWriter for Adapter<W> {
+    fn finish(&mut self) -> Result<()> {
+        Ok(self.flush()?)
     }
 }

@@ -14,9 +14,9 @@ use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, 
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::{Caller, Change, Namespace};
-use kalam_planner::Error;
-use kalam_planner::names::query_sources;
 use kalam_sql::{LiveSelect, ast};
+use kalam_statement::Error;
+use kalam_statement::names::query_sources;
 use kalam_store::Snapshot;
 use serde_json::Value as Json;
 

@@ -5,12 +5,12 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
 use kalam_model::{DataType, DeclaredType};
-use kalam_planner::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
 use kalam_sql::from_items::NamedItem;
 use kalam_sql::{
     ParameterType, cast_type, metric_of_function, metric_of_operator, parameter_index, walk,
 };
+use kalam_statement::Error;
 use serde_json::Value as Json;
 
 use crate::request::statement_env::StatementEnv;
@@ -86,7 +86,7 @@ impl ParameterTypes {
         .context();
         for (name, data_type) in env
             .state
-            .planner
+            .runner
             .parameter_types(env.caller, query, &context)
             .await?
         {

@@ -4,9 +4,9 @@ use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::{Field, Row, is_provisional};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::{Error, ResultBudget};
 use kalam_routines::values::{Column, Rows};
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::{Error, ResultBudget};
 use serde_json::value::RawValue;
 
 use crate::prepared::row_projection::{RowProjection, RowSeq};

@@ -13,15 +13,15 @@ pub mod source_rows;
 use std::sync::atomic::Ordering;
 
 use futures::{StreamExt as _, stream};
-use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
 use kalam_model::Field;
 use kalam_plain_query::PlainQuery;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::output::{arrow_conversion, json_encoding};
-use kalam_planner::{Error, QueryStream};
 use kalam_sql::statement::Statement;
 use kalam_sql::{ParameterType, ast};
+use kalam_statement::ResultConsumer;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::output::{arrow_conversion, json_encoding};
+use kalam_statement::{Error, QueryStream};
 
 use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
@@ -149,7 +149,7 @@ pub async fn collect(
     let QueryStream {
         fields, mut stream, ..
     } = query_stream;
-    let memory = env.state.planner.output_memory(env.caller);
+    let memory = env.state.runner.output_memory(env.caller);
     let mut encoded = Vec::new();
     let mut row_count = 0_u64;
     while let Some(batch) = stream.next().await {

@@ -21,7 +21,7 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
 };
-use kalam_planner::Error;
+use kalam_statement::Error;
 use kalam_store::index::IndexEntries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 

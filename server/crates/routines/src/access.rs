@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_model::routine::Security;
 use kalam_model::{OnDelete, RoutineDef, TableDef, TableId, TriggerEvent};
-use kalam_planner::names::visibility;
+use kalam_statement::names::visibility;
 
 use crate::program::DynamicSql;
 use crate::program::Uses;

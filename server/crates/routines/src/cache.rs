@@ -7,8 +7,8 @@ use kalam_model::ColumnDef;
 use kalam_model::{
     Namespace, RoutineDef, TableDef, TableId, TableNumber, TriggerDef, TriggerEvent,
 };
-use kalam_planner::Error;
 use kalam_sql::parse::call::Call;
+use kalam_statement::Error;
 use quick_cache::sync::Cache;
 
 use crate::access::Access;

@@ -19,9 +19,9 @@ use kalam_link_core::DataType;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::routine::{ArgumentMode, Language, ResultRow, ReturnType, ValueType};
 use kalam_model::{ColumnType, DeclaredType, Namespace, RoutineDef, TableDef, TableId, TriggerDef};
-use kalam_planner::Error;
 use kalam_sql::parse::call::{Call, CallForm};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
+use kalam_statement::Error;
 
 use crate::conditions::Failure;
 use crate::fragment::Slot;

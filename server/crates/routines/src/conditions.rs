@@ -2,7 +2,7 @@
 
 use kalam_link_core::diagnostics::ErrorKind;
 use kalam_model::{ErrorCode, ServerError, sqlstate};
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 /// The handler condition that matches every SQLSTATE except that of a failed ASSERT.
 pub(crate) const OTHERS: &str = "others";

@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 use kalam_functions::cast::to_text;
 use kalam_link_core::{DataType, Decimal, Value, quote};
 use kalam_model::{DeclaredType, TableId};
-use kalam_planner::Error;
 use kalam_sql::enum_names::inline_cast;
 use kalam_sql::statement::CteWrites;
 use kalam_sql::{Expr, InputType};
+use kalam_statement::Error;
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 

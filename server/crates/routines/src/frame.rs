@@ -5,8 +5,8 @@ mod arrays;
 use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
-use kalam_planner::Error;
 use kalam_sql::EvalContext;
+use kalam_statement::Error;
 
 use crate::conditions::{ambiguous, error};
 use crate::fragment::{Fragment, Hole, Inputs, Slot, Source};

@@ -1,7 +1,7 @@
 //! Builds the syntax trees of the queries that the server generates for writes and policies.
 
-use kalam_planner::Error;
 use kalam_sql::ast::{self, Expr, Ident, SelectItem};
+use kalam_statement::Error;
 
 /// Builds `WITH with SELECT projection FROM from`.
 pub fn select_from(

@@ -15,14 +15,14 @@ use kalam_engine::Catalog;
 use kalam_model::policy::Condition;
 use kalam_model::{AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId};
 use kalam_model::{Caller, Namespace};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
 use kalam_policy::{ConditionUse, not_allowed};
 use kalam_sql::ast::{
     self, BinaryOperator, Expr, FunctionArg, Ident, ObjectName, Query, SelectItem, SetExpr,
     VisitorMut,
 };
 use kalam_sql::from_items;
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
 
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
@@ -324,7 +324,11 @@ impl<'a> Rewriter<'a, '_> {
             return Err(not_allowed(format!("the subquery ({query})")).into());
         };
         let mut table = self.visible_table(reference, written_alias.clone())?;
-        let alias = from_items::point_to(&mut select.from[0].relation, object_name(&table.def.id));
+        let parts = from_items::table_parts(&mut select.from[0].relation);
+        let alias = parts.map(|(name, alias, arguments)| {
+            (*name, *arguments) = (object_name(&table.def.id), None);
+            alias
+        });
         if let Some(alias) = alias.filter(|_| self.mode != Mode::Qualify) {
             let aliases = &mut self.expander.aliases;
             while aliases.contains_key(&table.alias) {

@@ -11,9 +11,9 @@ use kalam_link_core::cell::append_cell;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
 use kalam_model::{ColumnType, DeclaredType, Field, TableDef};
-use kalam_planner::Error;
 use kalam_sql::array_operation::literal_of;
 use kalam_sql::{bytea, unconstrained_decimal};
+use kalam_statement::Error;
 
 use crate::conditions::error;
 

@@ -1,11 +1,11 @@
 //! Reads and builds the items of a FROM clause. Outside the parser and the binders, code uses these functions instead of
 //! sqlparser's nodes.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use sqlparser::ast::{
     Expr, FunctionArg, Ident, JoinConstraint, JoinOperator as J, ObjectName, Query, Select,
-    TableAlias, TableFactor, TableWithJoins,
+    TableAlias, TableFactor, TableFunctionArgs, TableWithJoins, VisitorMut,
 };
 
 use crate::query_shape::{JoinKind, plain_join};
@@ -165,14 +165,36 @@ pub fn only(relation: TableFactor) -> Vec<TableWithJoins> {
     }]
 }
 
-/// Turns a table or a call into a reference to the table `new_name`. Returns its alias for the caller to change.
-pub fn point_to(item: &mut TableFactor, new_name: ObjectName) -> Option<&mut Option<TableAlias>> {
-    let TableFactor::Table {
-        name, alias, args, ..
-    } = item
-    else {
-        return None;
-    };
-    (*name, *args) = (new_name, None);
-    Some(alias)
+/// The name, the alias and the arguments of a table or a call.
+type TableParts<'a> = (
+    &'a mut ObjectName,
+    &'a mut Option<TableAlias>,
+    &'a mut Option<TableFunctionArgs>,
+);
+
+pub const fn table_parts(item: &mut TableFactor) -> Option<TableParts<'_>> {
+    match item {
+        TableFactor::Table {
+            name, alias, args, ..
+        } => Some((name, alias, args)),
+        _ => None,
+    }
+}
+
+/// Gives an alias to every subquery in FROM that has none.
+pub fn name_subqueries(query: &mut Query) {
+    struct Names(usize);
+    impl VisitorMut for Names {
+        type Break = ();
+        fn post_visit_table_factor(&mut self, item: &mut TableFactor) -> ControlFlow<()> {
+            if let TableFactor::Derived { alias: own, .. } = item
+                && own.is_none()
+            {
+                self.0 += 1;
+                *own = Some(alias(Ident::new(format!("_subquery_{}", self.0))));
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let _ = crate::walk::visit_mut(query, &mut Names(0));
 }

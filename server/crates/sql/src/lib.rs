@@ -8,6 +8,7 @@ mod check_constraint;
 mod column_defaults;
 pub mod column_names;
 mod column_restrictions;
+pub mod cte_scopes;
 pub mod enum_names;
 mod eval;
 mod expr;

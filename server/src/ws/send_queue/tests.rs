@@ -56,7 +56,8 @@ async fn a_response_is_counted_only_until_its_own_frame_is_sent() {
         unsent_answers_bytes: 100_000,
         ..Limits::default()
     };
-    let executor = Executor::new(engine, limits, ServerFacts::default());
+    let planner = kalam_planner::DataFusionPlanner::new(&limits);
+    let executor = Executor::new(engine, limits, ServerFacts::default(), planner);
     let caller = Caller::new(UserId::new("alice").unwrap(), Role::User);
     let request = SqlRequest {
         sql: "SELECT repeat('x', 70000)".to_owned(),

@@ -6,8 +6,7 @@ use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use datafusion::common::ScalarValue;
 use kalam_link_core::cell::UuidText;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::{ColumnDef, ColumnType};
-use kalam_store::arrow_types::arrow_type;
+use kalam_segment::arrow_types::arrow_type;
 
 /// Converts a value of type `data_type` to a DataFusion literal of the corresponding Arrow type.
 pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
@@ -60,10 +59,4 @@ pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
     ScalarValue::FixedSizeList(Arc::new(arrow::array::FixedSizeListArray::new(
         item, length, items, None,
     )))
-}
-
-/// Returns a column definition without a name, so that a parameter can be converted by the same rules as a column
-/// value.
-pub fn unnamed_column(data_type: DataType) -> ColumnDef {
-    ColumnType::from(data_type).column("")
 }

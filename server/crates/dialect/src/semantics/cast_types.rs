@@ -4,9 +4,8 @@ use arrow::datatypes::{DataType as ArrowType, FieldRef, TimeUnit};
 use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
-use kalam_store::arrow_types;
-
-use crate::common::lists::list_field;
+use kalam_arrow_results::list_field;
+use kalam_segment::arrow_types;
 
 /// The field name that marks a cast to DECIMAL without a precision. Type resolution chooses its scale.
 pub(super) const UNCONSTRAINED_DECIMAL: &str = "unconstrained decimal";

@@ -9,13 +9,13 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursio
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable as _, LogicalPlan, lit};
+use kalam_arrow_results::declared_type;
 use kalam_model::DeclaredType;
 use kalam_sql::functions::named;
 
 use super::functions::shared::scalar_function;
 use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
-use crate::common::wire_types::declared_type;
 
 /// Rewrites a plan whose parameters are bound.
 pub fn trim_char_constants(plan: LogicalPlan) -> Result<LogicalPlan> {

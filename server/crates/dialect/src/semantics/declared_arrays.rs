@@ -14,19 +14,18 @@ use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
 };
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, GetFieldAccess, LogicalPlan, lit};
+use kalam_arrow_results::{declared_type, list_field, wire_type, wire_type_of};
 use kalam_model::{ColumnType, DataType, DeclaredType};
+use kalam_segment::arrow_types::{DECLARED_METADATA, arrow_type, typed_field};
 use kalam_sql::array_operation::ArrayOperation as Op;
 use kalam_sql::ast::{self, BinaryOperator};
 use kalam_sql::{cast_type, element_type, walk};
-use kalam_store::arrow_types::{DECLARED_METADATA, arrow_type, typed_field};
 
 use super::functions::array_call::ArrayCall;
 use super::functions::scalar_function::sql_error;
 use super::syntax::expression_builders::{binary, take as take_expr};
 use crate::common::identifiers::unqualified_name;
-use crate::common::lists::list_field;
 use crate::common::preserve_column_names::rewrite_expressions;
-use crate::common::wire_types::{declared_type, wire_type, wire_type_of};
 
 /// The marker. Its right operand is the comparison of an ALL, or an empty string.
 const MARKER: &str = "may use arrays";

@@ -20,10 +20,11 @@ use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
 use datafusion::logical_expr::{
     Distinct, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, lit,
 };
+use kalam_arrow_results::declared_type;
 use kalam_model::{DeclaredType, EnumType};
+use kalam_segment::arrow_types::DECLARED_METADATA;
 use kalam_sql::array_operation::ArrayOperation;
 use kalam_sql::functions::enums::{ENUM_LABEL, ENUM_POSITION, find_label};
-use kalam_store::arrow_types::DECLARED_METADATA;
 
 use super::functions::array_call::ArrayCall;
 use super::functions::scalar_function::{Kernel as _, sql_error};
@@ -32,7 +33,6 @@ use super::syntax::enum_casts::EnumCast;
 use super::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
-use crate::common::wire_types::declared_type;
 
 /// The enum type of a value, if it has one.
 type Enum = Option<Arc<EnumType>>;

@@ -9,13 +9,13 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable as _, cast, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_arrow_results::wire_type_of;
 use kalam_sql::functions::Type;
 use kalam_sql::functions::operators::is_interval_operand;
 
 use super::functions::date_time::INTERVAL;
 use super::functions::scalar_function::{Kernel, strict_cast};
 use crate::common::scalar_values::decimal_scalar;
-use crate::common::wire_types::wire_type_of;
 use crate::limits::cancellation;
 
 /// The expression planner that adds the casts. It must precede DataFusion's planners.

@@ -7,12 +7,12 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable as _, Operator};
+use kalam_arrow_results::wire_type;
 use kalam_link_core::DataType;
 
 use super::functions::scalar_function::{Kernel, as_strings, collect_strings, sql_error};
 use super::numeric_casts::OnCastFailure;
 use super::uuid_json_casts::validating_cast;
-use crate::common::wire_types::wire_type;
 
 /// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must hold JSON. The
 /// other may also be a literal or a bound parameter that holds valid JSON.

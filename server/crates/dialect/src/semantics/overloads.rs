@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable as _, WindowFunctionDefinition};
+use kalam_arrow_results::is_time_span;
 use kalam_sql::ast::{self, BinaryOperator};
 use kalam_sql::walk;
 
@@ -15,7 +16,6 @@ use super::functions::aggregates::correct_for_intervals;
 use super::functions::shared::resolve_call;
 use super::syntax::expression_builders::{binary, take};
 use crate::common::identifiers::unqualified_name;
-use crate::common::wire_types::is_time_span;
 
 const MARKER: &str = "may be overloaded";
 

@@ -8,8 +8,8 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::logical_expr::utils::disjunction;
 use datafusion::logical_expr::{Cast, Expr, lit, when};
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::typed_field;
 use kalam_sql::ast::BinaryOperator;
-use kalam_store::arrow_types::typed_field;
 
 use super::functions::shared::call_by_name;
 

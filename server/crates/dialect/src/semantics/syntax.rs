@@ -11,7 +11,6 @@
 //!
 //! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
-mod cte_scopes;
 pub(crate) mod enum_casts;
 pub(super) mod expression_builders;
 pub(crate) mod from_clause;
@@ -29,7 +28,6 @@ pub(crate) mod repeated_names;
 mod row_comparisons;
 mod series_in_select;
 mod set_functions;
-pub(crate) mod table_references;
 mod using_columns;
 mod whole_rows;
 mod wildcard_expansion;
@@ -40,10 +38,10 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
 };
 use kalam_model::hidden_key::ROW_ID;
+use kalam_segment::arrow_types::SEQ_COLUMN;
 use kalam_sql::column_names::contains_subquery;
 use kalam_sql::from_items::joins_by_name;
 use kalam_sql::{fold, walk};
-use kalam_store::arrow_types::SEQ_COLUMN;
 
 use crate::common::plan_inspection::contains_expr;
 use crate::error::Error;
@@ -51,9 +49,7 @@ use crate::limits::plan_size::CopyBudget;
 use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
 use crate::workarounds::values_with_subqueries::values_to_union;
-use cte_scopes::CteScopes;
 use from_clause::FromReader;
-use generated_names::name_subqueries;
 use ignored_clauses::FunctionKind;
 
 /// Whether a table exposes its `_seq` column. It does so only in statements that mention `_seq`, and their wildcards
@@ -86,7 +82,9 @@ pub fn rewrite_names<R: RelationLookup>(
     mut query: Query,
     relations: &R,
 ) -> Result<(Query, SeqColumn), R::Error> {
-    name_subqueries(&mut query);
+    // DataFusion 55 collapses identical consecutive projections, so `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM t)` would
+    // add 1 only once. An alias keeps them apart. Upstream: <https://github.com/apache/datafusion/pull/24686>
+    kalam_sql::from_items::name_subqueries(&mut query);
     repeated_names::number_repeated_aliases(&mut query.body, relations);
     repeated_names::distinguish_unnest_arguments(&mut query);
     generated_names::name_json_keys(&mut query);
@@ -109,6 +107,9 @@ pub fn rewrite_names<R: RelationLookup>(
     }
 }
 
+/// The CTEs in scope, each with its column names if they are known before planning.
+type CteScopes = kalam_sql::cte_scopes::CteScopes<Option<Vec<String>>>;
+
 /// The visitor that rewrites each SELECT, innermost first.
 struct SelectRewriter<'a, R> {
     relations: &'a R,
@@ -121,7 +122,9 @@ impl<R: RelationLookup> VisitorMut for SelectRewriter<'_, R> {
     type Break = R::Error;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
-        self.scopes.enter(query);
+        self.scopes.enter(query, |cte| {
+            from_sources::columns_of(&cte.query, Some(&cte.alias))
+        });
         ControlFlow::Continue(())
     }
 

@@ -5,15 +5,15 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, exec_datafusion_err};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, TryCast};
+use kalam_arrow_results::{wire_type, wire_type_of};
 use kalam_link_core::{DataType, Value};
+use kalam_segment::arrow_types::arrow_type;
+use kalam_segment::arrow_values::value_reader;
 use kalam_sql::array_operation::{literal_of, text_of};
-use kalam_store::arrow_types::arrow_type;
-use kalam_store::arrow_values::value_reader;
 
 use super::functions::scalar_function::{
     Kernel, as_strings, collect_strings, sql_error, strict_cast,
 };
-use crate::common::wire_types::{wire_type, wire_type_of};
 
 /// Replaces such a cast with a function call. Returns any other expression unchanged.
 pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {

@@ -5,9 +5,9 @@ use std::mem::take;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
+use kalam_segment::arrow_types::TSVECTOR_METADATA;
 use kalam_sql::functions::named;
 use kalam_sql::functions::tsearch::{CONCAT, LENGTH, VECTOR_FUNCTIONS};
-use kalam_store::arrow_types::TSVECTOR_METADATA;
 
 use super::functions::shared::scalar_function;
 use crate::common::preserve_column_names::rewrite_expressions;

@@ -24,7 +24,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
-use kalam_store::arrow_types::UNCONSTRAINED_METADATA;
+use kalam_arrow_results::ResultConsumer;
+use kalam_segment::arrow_types::UNCONSTRAINED_METADATA;
 
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
@@ -33,16 +34,6 @@ use crate::semantics::sort_keys::{correct_sort_keys, use_length};
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
 use operand::{Operand, Origin};
-
-/// The consumer of a query's rows, which determines the type of computed decimals.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResultConsumer {
-    /// A client. Decimals that are computed only from literals and integers are returned as DOUBLE, which is a number
-    /// in JSON.
-    Client,
-    /// An INSERT or UPDATE, which receives every digit.
-    Statement,
-}
 
 /// Resolves the types of all expressions in `plan`.
 pub fn resolve_types(plan: LogicalPlan, consumer: ResultConsumer) -> Result<LogicalPlan> {

@@ -12,6 +12,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Between, BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast,
 };
+use kalam_arrow_results::wire_type;
 use kalam_link_core::DataType;
 use kalam_link_core::Value;
 use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
@@ -23,7 +24,6 @@ use super::uuid_json_casts::validating_cast;
 use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::scalar_values::embedding_scalar;
-use crate::common::wire_types::wire_type;
 use crate::limits::cancellation;
 
 /// Functions that return one of their arguments.

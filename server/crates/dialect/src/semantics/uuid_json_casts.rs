@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 use kalam_link_core::DataType;
 use kalam_link_core::cell::{UuidText, parse_uuid};
-use kalam_store::arrow_types::typed_field;
+use kalam_segment::arrow_types::typed_field;
 
 use super::functions::scalar_function::sql_error;
 use super::numeric_casts::OnCastFailure;

@@ -4,10 +4,10 @@ use kalam_engine::TableRewrite;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
 use kalam_model::Caller;
-use kalam_planner::Error;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_sql::statement::Statement;
 use kalam_sql::statement::TableRef;
+use kalam_statement::Error;
 
 use super::Executor;
 use crate::statements::ddl::{rewrite, tables};

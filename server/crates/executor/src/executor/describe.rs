@@ -6,11 +6,11 @@ use kalam_engine::Table;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, DataType, Field, Namespace, NamespaceDef, ViewDef};
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::ParameterType;
 use kalam_sql::statement::ResultColumns;
+use kalam_statement::Error;
+use kalam_statement::names::visibility;
 use serde_json::Value as Json;
 
 use super::{Executor, dispatch};
@@ -149,7 +149,7 @@ impl Executor {
             for (view, fields) in &mut views {
                 *fields = self
                     .state
-                    .planner
+                    .runner
                     .view_fields(caller, Arc::clone(view), &context)
                     .await?;
             }

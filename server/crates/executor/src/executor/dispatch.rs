@@ -2,14 +2,14 @@
 
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::diagnostics::Severity;
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use crate::statements::{
     all_users, api_keys, backups, check_database, cluster, cold_tier, connectors, ddl, dml,

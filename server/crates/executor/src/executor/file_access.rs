@@ -7,12 +7,12 @@ use kalam_engine::NewUpload;
 use kalam_engine::cluster::UserRows;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, Namespace, Policy, PolicyCommand, Scope, TableDef, UploadId, UserId};
-use kalam_planner::Error;
-use kalam_planner::error::file::FileError;
-use kalam_planner::names::table_lookup;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_sql::statement::{Statement, TableRef};
+use kalam_statement::Error;
+use kalam_statement::error::file::FileError;
+use kalam_statement::names::table_lookup;
 use kalam_store::{Lookup, uploads};
 use serde_json::Value as Json;
 

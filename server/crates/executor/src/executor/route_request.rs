@@ -10,15 +10,15 @@ use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, RaftGroup, ServerError, TableId, UserId};
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result;
-use kalam_planner::{Error, system};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::forwarded_call::ForwardedResponse;
 use kalam_query::request::routine_context::WritingCalls;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::RoundedParams;
 use kalam_sql::statement::{Statement, Write};
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result;
+use kalam_statement::{Error, system};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 

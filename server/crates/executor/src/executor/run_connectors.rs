@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use kalam_connectors::{RowWrite, RunStatement, SourceBatch, Supervisor, WriteBatch};
 use kalam_model::{ErrorCode, ServerError, TableDef};
-use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
+use kalam_statement::Error;
 
 use super::Executor;
 use crate::statements::commit::{self, CommitUnit};

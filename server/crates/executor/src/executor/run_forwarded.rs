@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use kalam_engine::cluster::UserRows;
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };
 use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_sql::PublicSchema;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use tokio::runtime::Handle;
 
 use super::Executor;

@@ -2,13 +2,13 @@
 
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
-use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::output::result::{self, StatementResult};
 
 use super::slow_query_log::StatementTimer;
 use super::{Executor, Outcome, dispatch};

@@ -9,10 +9,10 @@ use std::time::Duration;
 use kalam_engine::cluster::UserRows;
 use kalam_model::writer_record::WriterKey;
 use kalam_model::{Caller, Feature, ServerError, UserId};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus};
 use kalam_sql::statement::{Statement, StatementKind};
+use kalam_statement::Error;
 
 use super::Executor;
 use crate::statements::routines::Reach;

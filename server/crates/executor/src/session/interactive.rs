@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use kalam_engine::DrawnIds;
 use kalam_link_core::{ErrorCode, Role, UserId};
-use kalam_planner::Error;
-use kalam_planner::error::transaction::TransactionError;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::journal::{Journal, StatementOutcome};
 use kalam_query::request::row_locks::{LockWait, RowLocks};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::error::transaction::TransactionError;
+use kalam_statement::output::result::StatementResult;
 
 use super::open_transactions::Registration;
 use crate::statements::commit::{self, CommitUnit};

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use kalam_engine::supervise;
 use kalam_link_core::UserId;
-use kalam_planner::Limits;
-use kalam_planner::error::transaction::TransactionError;
 use kalam_query::request::transaction_counters::TransactionUsage;
+use kalam_statement::Limits;
+use kalam_statement::error::transaction::TransactionError;
 use kalam_store::worker::Workers;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;

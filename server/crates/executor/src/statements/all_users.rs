@@ -13,9 +13,6 @@ use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, Feature, GroupId, JobProgress,
     Rejection, Role, Timestamp, UserId,
 };
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::routine_context::RoutineContext;
@@ -23,6 +20,9 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{WriteBudget, WriteSet};
 use kalam_sql::ast;
 use kalam_sql::statement::{Cell, InsertSource, Statement, Write};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::all_users_jobs::{self, JOBS};
 use kalam_store::system_records::{EmptyKey, USERS};
 use twox_hash::XxHash64;

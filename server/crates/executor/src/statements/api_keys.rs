@@ -6,11 +6,11 @@
 use kalam_engine::users::NewApiKey;
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::api_keys;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::api_key::ApiKeyStatement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::api_keys;
 
 use super::users::{manageable_account, require_admin, require_rank};
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use kalam_backup::{BackupInfo, BackupJob, Backups, ListedBackup};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupLocation, BackupSource};
-use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::system::unsigned;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::backup::BackupStatement;
+use kalam_statement::Error;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::system::unsigned;
 
 use super::users;
 

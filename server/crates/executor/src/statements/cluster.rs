@@ -9,12 +9,12 @@ mod split;
 use kalam_engine::Engine;
 use kalam_link_core::Value;
 use kalam_model::{Member, MemberId, MemberState};
-use kalam_planner::Error;
-use kalam_planner::cluster::overview::ClusterOverview;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::cluster::{COLUMNS, node_row};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cluster::ClusterStatement;
+use kalam_statement::Error;
+use kalam_statement::cluster::overview::ClusterOverview;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::cluster::{COLUMNS, node_row};
 use kalam_store::cluster_records::MEMBERS;
 
 use super::users::require_admin;
@@ -87,7 +87,7 @@ async fn list(
 }
 
 async fn overview(env: &StatementEnv<'_>) -> Result<ClusterOverview, Error> {
-    ClusterOverview::gather(&env.state.engine, env.state.planner.facts()).await
+    ClusterOverview::gather(&env.state.engine, &env.state.runner.facts).await
 }
 
 /// Returns the records of all members, including those that have left.

@@ -9,13 +9,13 @@ use futures::TryFutureExt as _;
 use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllUsersJob, TableKind};
-use kalam_planner::Error;
-use kalam_planner::output::json_encoding;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::system::{manifest, unsigned};
 use kalam_query::read;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
+use kalam_statement::output::json_encoding;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::system::{manifest, unsigned};
+use kalam_statement::{Error, PlanTarget, ResultConsumer};
 use serde_json::json;
 
 use super::ddl::{namespaces, storages, tables};
@@ -49,12 +49,12 @@ pub(crate) async fn run(
             read::collect(
                 env,
                 env.state
-                    .planner
-                    .select(
+                    .runner
+                    .run(
                         env.caller,
                         &query,
                         &env.context(),
-                        kalam_dialect::ResultConsumer::Client,
+                        PlanTarget::Rows(ResultConsumer::Client),
                     )
                     .await?,
             )

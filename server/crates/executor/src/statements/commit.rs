@@ -31,12 +31,12 @@ use kalam_model::{
     ApplyResult, ErrorCode, Feature, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp,
     WriteCommand,
 };
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::row_locks::RowLocks;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{KeyDependency, OldRows};
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::{LastSeqs, Slice};
 
 use super::forwarding;

@@ -7,15 +7,15 @@ use kalam_model::connector::{
     ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule,
 };
 use kalam_model::{Feature, Role, TableId, TableKind, UserId};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::connector::{
     AlterConnector, ConnectorAction, ConnectorOptions, ConnectorStatement, NewConnector,
     scheduled_text,
 };
 use kalam_sql::statement::IfExists;
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::connectors::CONNECTORS;
 
 use super::ddl::tables;

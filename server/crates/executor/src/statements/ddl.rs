@@ -26,10 +26,10 @@ mod triggers;
 pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::TableRef;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 pub(crate) fn no_effect(
     env: &StatementEnv<'_>,

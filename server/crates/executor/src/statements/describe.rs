@@ -3,11 +3,11 @@
 mod write_probe;
 
 use kalam_model::{DataType, Field};
-use kalam_planner::Error;
-use kalam_planner::context::statement_context::CteResult;
-use kalam_planner::output::result;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
+use kalam_statement::Error;
+use kalam_statement::context::statement_context::CteResult;
+use kalam_statement::output::result;
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
 pub(crate) use kalam_query::parameter_types::ParameterTypes;
@@ -73,7 +73,7 @@ pub(crate) async fn columns(
             Some(fields) => Ok(fields),
             None => {
                 env.state
-                    .planner
+                    .runner
                     .logical_fields(env.caller, query, &env.context())
                     .await
             }

@@ -17,15 +17,15 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::Scope;
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::dml_plan::{self, PlanKind, TablePlan};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::{Statement, TableRef, Write};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 
 use super::commit::{self, CommitUnit};
 pub(crate) use kalam_query::pending_result::PendingResult;

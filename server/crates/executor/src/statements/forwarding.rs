@@ -7,13 +7,13 @@ use std::time::Duration;
 use kalam_engine::Error::OutcomeUnknown;
 use kalam_engine::cluster::{Cluster, Target, UserRows};
 use kalam_model::{ErrorCode, IndexDef, RaftGroup, TableId};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
 };
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::cluster::group_actions::confirmed_leader;
 use super::commit::CommitUnit;

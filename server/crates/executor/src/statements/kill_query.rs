@@ -1,12 +1,12 @@
 //! KILL QUERY. Administrators can cancel any query, and other users only their own.
 
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 /// Cancels a query. A query that the caller cannot see is reported as not found.
 pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {
-    let visible = env.state.planner.queries().visible_to(env.caller);
+    let visible = env.state.runner.queries.visible_to(env.caller);
     let query = visible
         .into_iter()
         .find(|query| query.id == id)

@@ -10,13 +10,13 @@ use kalam_engine::live::check_limit;
 use kalam_link_core::message::SubscriptionRequest;
 use kalam_link_core::{DataType, SubscriptionId, Value};
 use kalam_model::Action;
-use kalam_planner::cluster::node_ids::public_id;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::{Error, system};
 use kalam_query::derived;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::{IdSource as _, LiveSelect, Subscription};
+use kalam_statement::cluster::node_ids::public_id;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::{Error, system};
 
 /// The path of the WebSocket endpoint.
 const PATH: &str = "/v1/ws";

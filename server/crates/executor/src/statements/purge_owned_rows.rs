@@ -18,11 +18,11 @@ use kalam_model::{
     ApplyResult, Caller, Command, ErrorCode, Feature, GroupId, OnPurge, Role, Scope, SeqId,
     TableDef, TableNumber, Timestamp, UserId,
 };
-use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::long_polls;
 use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
+use kalam_statement::Error;
 use kalam_store::cold_tier::ColdSummary;
 use kalam_store::system_records::{PENDING_SEGMENTS, SWEEPS};
 use kalam_store::{Slice, owned_rows, purges, raft_groups};

@@ -9,9 +9,6 @@ use std::time::Duration;
 use kalam_engine::Engine;
 use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
 use kalam_model::{Caller, Namespace, UserId};
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
-use kalam_planner::system::SYSTEM;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{Freshness, StatementEnv};
 use kalam_sql::ast;
@@ -19,6 +16,9 @@ use kalam_sql::statement::{
     Cell, Insert, InsertSource, ReadBarrier, ResultColumns, Statement, StatementKind, TableRef,
     Write,
 };
+use kalam_statement::Error;
+use kalam_statement::names::visibility;
+use kalam_statement::system::SYSTEM;
 
 use super::routines::Reach;
 use super::users;

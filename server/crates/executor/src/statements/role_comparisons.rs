@@ -3,7 +3,7 @@
 //! In Supabase, all users share the database role `authenticated`, and `current_user` returns that name. Here it returns the
 //! name of an account, so such a guard would never fire. The check reads words, because PL/pgSQL has no syntax tree.
 
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 const ROLES: [&str; 7] = [
     "anon",

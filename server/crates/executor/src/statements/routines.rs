@@ -16,11 +16,6 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use kalam_link_core::Role;
-use kalam_planner::error::transaction::TransactionError;
-use kalam_planner::names::visibility;
-use kalam_planner::output::json_encoding::append_value;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::{Error, QueryStream};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::routine_context::WritingCalls;
@@ -30,6 +25,11 @@ use kalam_routines::frame::Frame;
 use kalam_routines::program::Program;
 use kalam_routines::values::Rows;
 use kalam_sql::parse::call::{Call, CallForm};
+use kalam_statement::error::transaction::TransactionError;
+use kalam_statement::names::visibility;
+use kalam_statement::output::json_encoding::append_value;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::{Error, QueryStream};
 
 use super::dml::{self, PendingResult, Step};
 use super::transaction::Transaction;
@@ -121,7 +121,7 @@ pub(crate) async fn batches(
     let rows = run_program(env, &compiled.program, &mut Host::new(Writes::Forbidden)).await?;
     let (fields, batch) = evaluate::to_batch(rows)?;
     let schema = batch.schema();
-    let memory = env.state.planner.output_memory(env.caller);
+    let memory = env.state.runner.output_memory(env.caller);
     memory.try_grow(batch.get_array_memory_size())?;
     // The stream owns the reservation, because it may wait a long time for its reader.
     let stream = stream::iter((batch.num_rows() > 0).then_some(Ok(batch)))
@@ -204,7 +204,7 @@ async fn explain_unknown(env: &StatementEnv<'_>, call: &Call, name: String) -> E
             .map(|def| &def.id),
     );
     let own_name = name.rsplit('.').next().unwrap_or_default();
-    let similar = kalam_planner::error::name_suggestions::nearest(
+    let similar = kalam_statement::error::name_suggestions::nearest(
         own_name,
         callable.iter().map(|id| id.name.to_string()),
     );
@@ -216,7 +216,7 @@ async fn explain_unknown(env: &StatementEnv<'_>, call: &Call, name: String) -> E
         let planning = async {
             let query = kalam_sql::parse_query(&call.text)?;
             env.state
-                .planner
+                .runner
                 .logical_fields(env.caller, &query, &env.context())
                 .await
         };

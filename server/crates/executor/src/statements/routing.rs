@@ -3,10 +3,10 @@
 use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
 use kalam_model::AllUsersJob;
-use kalam_planner::Error;
-use kalam_planner::cluster::node_ids::node_of;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{RequiredNode, Statement};
+use kalam_statement::Error;
+use kalam_statement::cluster::node_ids::node_of;
 use kalam_store::cluster_records::MEMBERS;
 
 /// Returns the node to which a statement must be forwarded, or `None` if it runs here. A statement for a node that is

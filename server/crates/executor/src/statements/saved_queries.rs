@@ -1,10 +1,10 @@
 //! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY. Each account has its own saved queries and history.
 
 use kalam_model::{QueryList, SavedQuery};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::saved_query::SavedQueryStatement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,

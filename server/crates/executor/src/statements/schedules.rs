@@ -1,14 +1,9 @@
 //! Validates and runs the statement of a schedule. `kalam-connectors` decides when it runs.
 
 use kalam_connectors::{BatchRows, ScheduledRun};
-use kalam_dialect::visit_table_references;
 use kalam_link_core::statements::{parameter_number, pieces};
 use kalam_model::connector::{Schedule, Timing};
 use kalam_model::{Scope, TableId};
-use kalam_planner::Error;
-use kalam_planner::context::statement_context::CteResult;
-use kalam_planner::names::visibility;
-use kalam_planner::output::arrow_conversion::batch_of;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use kalam_routines::access::Access;
@@ -16,6 +11,11 @@ use kalam_routines::program::Uses;
 use kalam_sql::ast;
 use kalam_sql::statement::Write;
 use kalam_sql::text_search_call::searched_tables;
+use kalam_statement::Error;
+use kalam_statement::context::statement_context::CteResult;
+use kalam_statement::names::table_references::visit_table_references;
+use kalam_statement::names::visibility;
+use kalam_statement::output::arrow_conversion::batch_of;
 use serde_json::Value as Json;
 
 use super::all_users::notice::has_missed_rows;

@@ -9,13 +9,13 @@ use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
 use kalam_model::{Action, ColumnId, Feature, TableDef, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::system::{topics, unsigned};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::topic::{AlterTopic, ResolveFailed, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::system::{topics, unsigned};
 
 use super::ddl::tables;
 use super::users::require_admin;

@@ -15,9 +15,6 @@ use kalam_engine::cluster::BoxFuture;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay, ReadView};
 use kalam_link_core::{Role, SeqId};
 use kalam_model::{OnDelete, Policy, TableWrite};
-use kalam_planner::error::transaction::TransactionError;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::{Error, OutputMemory};
 use kalam_query::read;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::OldRows;
@@ -26,6 +23,9 @@ use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
 use kalam_sql::statement::Statement;
+use kalam_statement::error::transaction::TransactionError;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::{Error, OutputMemory};
 use kalam_store::LastSeqs;
 use kalam_store::read_log::LockKey;
 

@@ -6,11 +6,11 @@ use kalam_backup::{ExportFilter, ExportRecord, Exports, UserDataError, UserResto
 use kalam_engine::JobStatus;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupSource, UserId, UserRecord};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::unsigned;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::user_data::UserDataStatement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::unsigned;
 
 use super::users;
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use kalam_engine::AccountOptions;
 use kalam_engine::{Credential, NewUser};
 use kalam_model::{Action, Caller, Feature, Role, UserId, UserRecord};
-use kalam_planner::Error;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{
     AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement, Write,
 };
+use kalam_statement::Error;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
 
 use super::ddl::storages;
 

@@ -16,13 +16,13 @@ use kalam_model::{
     Timestamp,
 };
 use kalam_plain_query::{BoundQuery, JoinOrder};
-use kalam_planner::Error;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, SelectItem,
     SetExpr,
 };
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, ScanBudget};
+use kalam_statement::Error;
 use kalam_store::Lookup;
 use kalam_store::key_encoding::{encode_key, encode_tuple};
 use serde_json::Value as Json;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use futures::StreamExt as _;
-use kalam_dialect::ResultConsumer;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::{Change, DeclaredType, Field, Row};
-use kalam_planner::Error;
-use kalam_planner::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
+use kalam_statement::Error;
+use kalam_statement::ResultConsumer;
+use kalam_statement::output::{arrow_conversion, json_encoding};
 use kalam_store::arrow_types::SEQ_COLUMN;
 use kalam_store::key_encoding::encode_tuple;
 use serde_json::Value as Json;
@@ -184,24 +184,24 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
         );
         return Ok(described);
     }
-    let (planner, context) = (&env.state.planner, env.context());
-    let (schema, sorts_json) = planner
-        .schema(env.caller, &described.query, &context)
+    let (runner, context) = (&env.state.runner, env.context());
+    let planned = runner
+        .describe(env.caller, &described.query, &context)
         .await?;
-    for (column, field) in schema.fields().iter().enumerate() {
+    for (column, field) in planned.schema.fields().iter().enumerate() {
         let arrow = field.data_type();
         if arrow.is_nested() {
             described.nested.insert(column);
         }
         // The type of a column that holds JSON may be TEXT.
         if arrow.is_nested()
-            || (sorts_json && arrow.is_string())
+            || (planned.sorts_json && arrow.is_string())
             || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
         {
             described.unsortable.insert(column);
         }
     }
-    described.fields = json_encoding::fields_of(&schema);
+    described.fields = planned.fields;
     Ok(described)
 }
 
@@ -212,13 +212,7 @@ async fn identify(
     original: Described,
 ) -> Result<(Described, RowIdentity), Error> {
     let mut query = original.query.clone();
-    let identity = row_identity::add_columns(
-        &mut query,
-        &original.fields,
-        &original.direct,
-        &env.catalog(),
-        &env.namespace,
-    );
+    let identity = row_identity::add_columns(&mut query, &original.fields, &original.direct, env);
     let Some(identity) = identity else {
         return Ok((original, RowIdentity::by_position()));
     };

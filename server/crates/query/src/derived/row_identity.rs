@@ -7,37 +7,26 @@
 //! | Tables, joined or not | Their primary keys, or `_seq` for STREAM tables, whose keys can repeat |
 //! | Any other | All columns, and the number of the row among its duplicates |
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::sync::LazyLock;
 
-use kalam_dialect::{aggregate_functions, is_rewritten_scalar};
 use kalam_engine::Catalog;
 use kalam_model::{Field, Namespace, OrderColumn, TableKind};
-use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
     SetExpr, Visitor,
 };
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
+use kalam_sql::set_function::ROW_FUNCTIONS;
 use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::{fold, walk};
+use kalam_statement::Planner;
+use kalam_statement::names::visibility;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::result_columns::ResultColumns;
 use crate::prepared::direct_plan::DirectPlan;
-
-/// The names of DataFusion's aggregate functions. With another aggregate, adding the primary key makes the query
-/// invalid, and its row is identified by position.
-static AGGREGATES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let mut names = BTreeSet::new();
-    for function in aggregate_functions() {
-        names.insert(function.name().to_owned());
-        names.extend(function.aliases().iter().cloned());
-    }
-    names
-});
+use crate::request::statement_env::StatementEnv;
 
 /// The identity and the order of a result's rows.
 pub(super) struct RowIdentity {
@@ -65,8 +54,7 @@ pub(super) fn add_columns(
     query: &mut ast::Query,
     fields: &[Field],
     direct: &DirectPlan,
-    catalog: &Catalog,
-    namespace: &Namespace,
+    env: &StatementEnv<'_>,
 ) -> Option<RowIdentity> {
     let terms = match (query.order_by.as_ref().map(|by| &by.kind), &*query.body) {
         (Some(OrderByKind::Expressions(terms)), _) => terms.clone(),
@@ -80,7 +68,8 @@ pub(super) fn add_columns(
     } else {
         usize::MAX
     };
-    let primary_keys = primary_keys(query, keyed_tables, catalog, namespace);
+    let primary_keys = primary_keys(query, keyed_tables, &env.catalog(), &env.namespace);
+    let planner = &*env.state.runner.planner;
     let select = match &mut *query.body {
         SetExpr::Select(select) => Some(&mut **select),
         _ => None,
@@ -98,7 +87,7 @@ pub(super) fn add_columns(
             nulls_first: options.nulls_first.unwrap_or(is_descending),
         });
     }
-    let Some((key, is_numbered)) = key_columns(&mut columns, primary_keys) else {
+    let Some((key, is_numbered)) = key_columns(&mut columns, primary_keys, planner) else {
         return Some(RowIdentity {
             key: (0..fields.len()).collect(),
             is_numbered: true,
@@ -117,6 +106,7 @@ pub(super) fn add_columns(
 fn key_columns(
     columns: &mut ResultColumns<'_>,
     primary_keys: Option<Vec<Expr>>,
+    planner: &dyn Planner,
 ) -> Option<(Vec<usize>, bool)> {
     let select = columns.select()?;
     let GroupByExpr::Expressions(groups, modifiers) = &select.group_by else {
@@ -124,7 +114,9 @@ fn key_columns(
     };
     let calls = own_calls(select);
     let returns_rows = |name: &String| {
-        name.starts_with("unnest") || name == "generate_series" || is_rewritten_scalar(name)
+        name.starts_with("unnest")
+            || name == "generate_series"
+            || ROW_FUNCTIONS.contains(&name.as_str())
     };
     let is_set = |group: &Expr| {
         matches!(
@@ -139,8 +131,10 @@ fn key_columns(
     {
         return None;
     }
+    // With an aggregate that the planner rewrites, adding the primary key makes the query invalid. Its row is then identified by
+    // position.
     let is_aggregate =
-        select.having.is_some() || calls.iter().any(|name| AGGREGATES.contains(name));
+        select.having.is_some() || calls.iter().any(|name| planner.is_aggregate(name));
     let exprs = if is_aggregate || !groups.is_empty() {
         groups.clone()
     } else {

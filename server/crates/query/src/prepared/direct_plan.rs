@@ -6,9 +6,9 @@ use std::sync::atomic::AtomicBool;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Caller, Field, Namespace, TableId, ViewDef};
 use kalam_plain_query::{JoinOrder, Obstacle, PlainQuery, PlainRelation, PlainTable};
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::EncodedColumns;
 use kalam_sql::ast;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::EncodedColumns;
 use kalam_store::{Probes, RowCaching};
 
 /// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).

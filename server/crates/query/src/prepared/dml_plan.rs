@@ -7,13 +7,13 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_model::ColumnDef;
 use kalam_model::{TableDef, TableKind};
-use kalam_planner::Error;
-use kalam_planner::error::name_suggestions::nearest;
 use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{
     self, Assignment, Cell, ConflictAction, InsertSource, OnConflict, WriteSources,
 };
 use kalam_sql::{ColumnScope, Expr, Limit, walk};
+use kalam_statement::Error;
+use kalam_statement::error::name_suggestions::nearest;
 
 use super::on_conflict::Arbiters;
 use super::primary_key_filter::KeyFilter;

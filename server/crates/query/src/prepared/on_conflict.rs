@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{IndexDef, IndexState, IndexValues, Row, RowKey};
-use kalam_planner::Error;
 use kalam_sql::ConflictTarget;
 use kalam_sql::statement::OnConflict;
+use kalam_statement::Error;
 use kalam_store::index::values_of;
 
 use crate::write_set::{SliceId, WriteSet};

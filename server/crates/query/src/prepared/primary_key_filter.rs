@@ -3,9 +3,9 @@
 use kalam_engine::Table;
 use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey};
-use kalam_planner::Error;
 use kalam_sql::ast;
 use kalam_sql::{ColumnScope, EvalContext, Expr, PointFilter, RowValues};
+use kalam_statement::Error;
 use kalam_store::key_encoding;
 
 use super::row_projection::mentions_seq;

@@ -6,13 +6,13 @@ use std::sync::OnceLock;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Field, Row, TableDef};
-use kalam_planner::Error;
-use kalam_planner::output::arrow_conversion::row_bytes;
-use kalam_planner::output::json_encoding::append_value;
-use kalam_planner::output::result::EncodedColumns;
-use kalam_planner::output::row_writer::RowWriter;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, fold, walk};
+use kalam_statement::Error;
+use kalam_statement::output::arrow_conversion::row_bytes;
+use kalam_statement::output::json_encoding::append_value;
+use kalam_statement::output::result::EncodedColumns;
+use kalam_statement::output::row_writer::RowWriter;
 
 use crate::request::idempotency::SEQ_PLACEHOLDER;
 use crate::request::statement_env::StatementEnv;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::Namespace;
-use kalam_planner::Error;
 use kalam_sql::ast;
+use kalam_statement::Error;
 use parking_lot::RwLock;
 
 use super::direct_plan::DirectPlan;

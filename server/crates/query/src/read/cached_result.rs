@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use kalam_engine::ReadView;
 use kalam_engine::live::QuerySources;
-use kalam_planner::context::result_cache::Key;
-use kalam_planner::output::result::{self, StatementResult};
-use kalam_planner::{CACHED_SQL_BYTES_MAX, Error};
 use kalam_sql::ast;
+use kalam_statement::context::result_cache::Key;
+use kalam_statement::output::result::{self, StatementResult};
+use kalam_statement::{CACHED_SQL_BYTES_MAX, Error};
 
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
@@ -59,12 +59,7 @@ impl CacheableQuery {
         env: &StatementEnv<'_>,
         view: &ReadView,
     ) -> Result<Option<StatementResult>, Error> {
-        let Some(cached) = env
-            .state
-            .planner
-            .results()
-            .get(&self.key, env.caller, view)?
-        else {
+        let Some(cached) = env.state.runner.results.get(&self.key, env.caller, view)? else {
             return Ok(None);
         };
         let bytes = cached.rows.as_ref().map_or(0, |rows| rows.checked_bytes());
@@ -78,7 +73,7 @@ impl CacheableQuery {
         view: &ReadView,
         result: &StatementResult,
     ) -> Result<(), Error> {
-        let cache = env.state.planner.results();
+        let cache = &env.state.runner.results;
         cache.insert(self.key, env.caller, &view.snapshot, self.sources, result)
     }
 }

@@ -17,8 +17,8 @@ use futures::FutureExt as _;
 use kalam_engine::ReadView;
 use kalam_link_core::Value;
 use kalam_plain_query::{BoundQuery, PlainQuery, Rows};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::{NearestSearch, SliceReader};
 
 use super::fallback::Fallback;

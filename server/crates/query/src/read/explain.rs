@@ -4,9 +4,9 @@
 use futures::{StreamExt as _, stream};
 use kalam_engine::ReadView;
 use kalam_link_core::{DataType, Value};
-use kalam_planner::output::{arrow_conversion, result};
-use kalam_planner::{Error, ExplainMode, QueryStream};
 use kalam_sql::statement::Statement;
+use kalam_statement::output::{arrow_conversion, result};
+use kalam_statement::{Error, ExplainMode, PlanTarget, QueryStream};
 
 use super::direct_query::FetchError;
 use super::fallback::Fallback;
@@ -30,18 +30,13 @@ pub async fn run(
     let Statement::Explain {
         analyze,
         verbose,
-        query,
-    } = statement
+        ref query,
+    } = *statement
     else {
         return Err(Error::internal("expected an EXPLAIN statement"));
     };
     pending_seqs::check(env, query)?;
-    let mode = match (analyze, verbose) {
-        (true, true) => ExplainMode::AnalyzeVerbose,
-        (true, false) => ExplainMode::Analyze,
-        (false, true) => ExplainMode::Verbose,
-        (false, false) => ExplainMode::Plan,
-    };
+    let target = PlanTarget::Explanation(ExplainMode { analyze, verbose });
     let read_view = env.read_view();
     let context = env.context_at(read_view.clone());
     let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
@@ -52,12 +47,12 @@ pub async fn run(
     };
     let (plans, last) = match env
         .state
-        .planner
-        .explain(env.caller, query, mode, &context)
+        .runner
+        .run(env.caller, query, &context, target)
         .await
     {
         Ok(plans) => (Some(plans), last_row(env, &read_view, &plan, planned).await),
-        Err(rejection) if *analyze => {
+        Err(rejection) if analyze => {
             let read = plan.run_rejected(env, &read_view, rejection).await?;
             (None, Some((DIRECT_PLAN, read.explanation)))
         }

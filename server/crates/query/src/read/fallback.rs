@@ -7,12 +7,12 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
 use kalam_link_core::ErrorCode;
 use kalam_plain_query::Obstacle;
-use kalam_planner::{Error, QueryStream};
 use kalam_sql::ast;
+use kalam_statement::ResultConsumer;
+use kalam_statement::{Error, PlanTarget, QueryStream};
 
 use super::direct_query::{FetchError, LongRead, RowLimit};
 use crate::prepared::direct_plan::DirectPlan;
@@ -100,8 +100,8 @@ impl DirectPlan {
         let context = env.context_at(read_view.clone());
         let mut rows = match env
             .state
-            .planner
-            .select(env.caller, query, &context, consumer)
+            .runner
+            .run(env.caller, query, &context, PlanTarget::Rows(consumer))
             .await
         {
             Ok(rows) => rows,

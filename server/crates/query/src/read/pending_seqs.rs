@@ -6,11 +6,11 @@
 use std::ops::ControlFlow;
 
 use kalam_model::TableId;
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
 use kalam_sql::ast::{self, Visitor};
 use kalam_sql::from_items::has_join;
 use kalam_sql::{fold, walk};
+use kalam_statement::Error;
+use kalam_statement::names::visibility;
 use kalam_store::Slice;
 use sqlparser::tokenizer::Span;
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, RowKey, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::{EncodedColumns, StatementResult};
 use kalam_sql::ast::{self, SetExpr};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::{EncodedColumns, StatementResult};
 use kalam_store::RowCaching;
 
 use crate::prepared::dml_plan::{PlanKind, PointSelect, TablePlan};

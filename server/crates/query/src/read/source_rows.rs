@@ -3,14 +3,14 @@
 
 use arrow::array::RecordBatch;
 use futures::StreamExt as _;
-use kalam_dialect::ResultConsumer;
 use kalam_engine::ReadView;
 use kalam_link_core::Value;
 use kalam_model::Field;
-use kalam_planner::output::result::EncodedColumns;
-use kalam_planner::output::{arrow_conversion, json_encoding};
-use kalam_planner::{Error, OutputMemory, QueryStream};
 use kalam_sql::ast;
+use kalam_statement::ResultConsumer;
+use kalam_statement::output::result::EncodedColumns;
+use kalam_statement::output::{arrow_conversion, json_encoding};
+use kalam_statement::{Error, OutputMemory, QueryStream};
 
 use super::{pending_seqs, point_lookup};
 use crate::prepared::direct_plan::DirectPlan;
@@ -131,7 +131,7 @@ impl PlannedRows {
         Self {
             query,
             parts: Vec::new().into_iter(),
-            memory: env.state.planner.output_memory(env.caller),
+            memory: env.state.runner.output_memory(env.caller),
         }
     }
 

@@ -17,7 +17,7 @@ use arrow::error::ArrowError;
 use arrow::temporal_conversions::MICROSECONDS_IN_DAY;
 use kalam_link_core::{DataType, Value};
 use kalam_model::TableDef;
-use kalam_planner::Error;
+use kalam_statement::Error;
 use kalam_store::arrow_types::{arrow_type, data_type_of};
 use kalam_store::arrow_values::value_reader;
 use twox_hash::XxHash64;

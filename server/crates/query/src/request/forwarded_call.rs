@@ -7,10 +7,10 @@ use kalam_engine::cluster::Call;
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::diagnostics::Notice;
 use kalam_model::{Caller, Field, IndexDef, Namespace, ServerError, TableId, Timestamp};
-use kalam_planner::output::result::{EncodedRows, StatementResult};
-use kalam_planner::{Error, ResultBudget};
 use kalam_sql::RoundedParams;
 use kalam_sql::parse::transaction::TransactionModes;
+use kalam_statement::output::result::{EncodedRows, StatementResult};
+use kalam_statement::{Error, ResultBudget};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
@@ -175,7 +175,7 @@ mod tests {
     use kalam_model::versioned_msgpack;
 
     use super::*;
-    use kalam_planner::output::result;
+    use kalam_statement::output::result;
 
     fn transfer(
         outcome: Result<Vec<StatementResult>, Error>,

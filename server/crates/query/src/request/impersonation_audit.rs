@@ -8,7 +8,7 @@
 //! response is sent before the record is committed.
 
 use kalam_model::{AuditRecord, Timestamp, UserId};
-use kalam_planner::Error;
+use kalam_statement::Error;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 

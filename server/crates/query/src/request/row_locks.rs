@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kalam_model::TableNumber;
-use kalam_planner::error::transaction::TransactionError;
+use kalam_statement::error::transaction::TransactionError;
 use kalam_store::read_log::LockKey;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

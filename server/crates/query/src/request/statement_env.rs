@@ -17,17 +17,17 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, DataType, Value};
 use kalam_model::writer_record::WriterKey;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
-use kalam_planner::context::running_queries::SQL_CHARS_MAX;
-use kalam_planner::context::statement_context::{CteResult, StatementContext};
-use kalam_planner::output::result::{self, EncodedColumns, StatementResult};
-use kalam_planner::output::row_writer::{DataRowEncoder, RowFormat, RowWriter};
-use kalam_planner::output::unsent_responses::UnsentResponses;
-use kalam_planner::resources::fair_budget::RequestReservation;
-use kalam_planner::{Error, Limits, Planner, ResultBudget};
 use kalam_routines::cache::RoutineCache;
 use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::IfExists;
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
+use kalam_statement::context::running_queries::SQL_CHARS_MAX;
+use kalam_statement::context::statement_context::{CteResult, StatementContext};
+use kalam_statement::output::result::{self, EncodedColumns, StatementResult};
+use kalam_statement::output::row_writer::{DataRowEncoder, RowFormat, RowWriter};
+use kalam_statement::output::unsent_responses::UnsentResponses;
+use kalam_statement::resources::fair_budget::RequestReservation;
+use kalam_statement::{Error, Limits, QueryRunner, ResultBudget};
 use serde_json::Value as Json;
 use tokio_util::task::TaskTracker;
 
@@ -150,7 +150,7 @@ pub struct ExecutorState {
     pub engine: Arc<Engine>,
     pub backups: Arc<Backups>,
     pub limits: Limits,
-    pub planner: Planner,
+    pub runner: Arc<QueryRunner>,
     pub ids: IdGenerator,
     /// Unset until the server has supplied a directory.
     pub exports: OnceLock<Arc<Exports>>,

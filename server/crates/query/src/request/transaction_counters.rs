@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_link_core::ErrorCode;
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 /// The transactions of this node since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::writer_record::{WriteId, WriterKey};
 use kalam_model::{ErrorCode, ServerError, UserId};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_sql::RoundedParams;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 

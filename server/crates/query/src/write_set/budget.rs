@@ -2,7 +2,7 @@
 
 use kalam_engine::COMMAND_BYTES_MAX;
 use kalam_model::Mutation;
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 /// The number of bytes that a delete counts as row data: its sequence number.
 const SEQ_BYTES: usize = 10;

@@ -3,8 +3,8 @@
 
 use kalam_engine::Table;
 use kalam_model::{ForeignKeyViolation, Row, TableNumber};
-use kalam_planner::Error;
-use kalam_planner::error::constraint::ConstraintError;
+use kalam_statement::Error;
+use kalam_statement::error::constraint::ConstraintError;
 
 use crate::request::statement_env::StatementEnv;
 

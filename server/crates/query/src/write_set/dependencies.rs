@@ -1,7 +1,7 @@
 //! Lists and checks the row versions that a write set replaces, before the write set is proposed (I10).
 
 use kalam_model::RowKey;
-use kalam_planner::Error;
+use kalam_statement::Error;
 use kalam_store::{Slice, Snapshot};
 
 use super::{Entry, SliceWrites, WriteSet};

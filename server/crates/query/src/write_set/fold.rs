@@ -7,7 +7,7 @@ use kalam_engine::{Catalog, ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::topic::Author;
 use kalam_model::{Mutation, RowKey, Scope, TableKind, TableNumber, TableWrite, is_provisional};
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use super::{Entry, PendingRowId, SliceId, WriteBudget, WriteSet, key_of};
 

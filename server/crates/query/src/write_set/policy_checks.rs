@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use crate::request::statement_env::StatementEnv;
 

@@ -2,7 +2,7 @@
 
 use kalam_model::topic::{TopicDef, TopicRejection};
 use kalam_model::{Mutation, Row, TableWrite};
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use super::{PendingRowId, WriteSet};
 

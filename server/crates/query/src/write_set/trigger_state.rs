@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_link_core::diagnostics::Notice;
 use kalam_model::{Row, TableNumber, TriggerEvent};
-use kalam_planner::OutputMemory;
 use kalam_routines::cache::TableTriggers;
+use kalam_statement::OutputMemory;
 
 /// The state of the triggers of one statement.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use kalam_link_core::DataType;
 use kalam_model::routine::ValueType;
-use kalam_planner::Error;
 use kalam_sql::ast;
 use kalam_sql::enum_names::written_name;
 use kalam_sql::parse::routine::value_type_of;
+use kalam_statement::Error;
 
 use super::{Compiler, Scope, VariableConflict};
 use crate::conditions::{OTHERS, error, sqlstate_of};

@@ -1,7 +1,7 @@
 //! Recognizes the calls that return a property of the caller: Supabase's claims, and the settings of a connection.
 
 use kalam_model::Caller;
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use super::cursor::Cursor;
 use crate::fragment::{Claim, Source};

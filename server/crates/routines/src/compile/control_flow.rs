@@ -1,7 +1,7 @@
 //! Compiles conditions and loops to jumps.
 
 use kalam_link_core::DataType;
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use super::{Compiler, Scope};
 use crate::program::{Address, Destination, Instruction, Target};

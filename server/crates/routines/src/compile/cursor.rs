@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use kalam_planner::Error;
 use kalam_sql::code_pieces;
+use kalam_statement::Error;
 
 /// A position among the lexical pieces of a text. Each digit and each operator character is a piece.
 pub(super) struct Cursor<'a> {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use kalam_link_core::Value;
 use kalam_model::{TableId, TriggerEvent};
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::{Error, system};
 use kalam_sql::functions::VOLATILE_FUNCTIONS;
 use kalam_sql::parse::call::{parse_unchecked, parse_unchecked_query};
 use kalam_sql::statement::Statement;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::{Error, system};
 
 use super::caller_properties;
 use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};

@@ -2,7 +2,7 @@
 
 use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::quote;
-use kalam_planner::Error;
+use kalam_statement::Error;
 
 use super::Compiler;
 use crate::program::{HANDLER_VARIABLES, Instruction, Level, Raise};

@@ -12,7 +12,6 @@ use kalam_engine::Catalog;
 use kalam_link_core::{DataType, quote};
 use kalam_model::routine::{ReturnType, ValueType};
 use kalam_model::{Namespace, TableId};
-use kalam_planner::Error;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SelectItem, TableFactor,
     VisitorMut,
@@ -23,6 +22,7 @@ use kalam_sql::functions::routine_arguments;
 use kalam_sql::parse::call::{is_plain, parse_unchecked_query, routine_name};
 use kalam_sql::routine_results::LOOKUP;
 use kalam_sql::{PublicSchema, canonical, fold, walk};
+use kalam_statement::Error;
 
 use super::cursor::Cursor;
 use super::holes::{CALLS_MAX, calls_volatile_function};

@@ -1,8 +1,8 @@
 //! Dispatches the statements of PL/pgSQL, and compiles assignments, RETURN and SQL with INTO.
 
-use kalam_planner::Error;
 use kalam_sql::functions::VOLATILE_FUNCTIONS;
 use kalam_sql::parse::call::is_definition;
+use kalam_statement::Error;
 
 use super::{Compiler, Origin, Scope};
 use crate::conditions::error;

@@ -5,8 +5,8 @@
 
 use kalam_functions::array;
 use kalam_link_core::Value;
-use kalam_planner::Error;
 use kalam_sql::{EvalContext, RowValues};
+use kalam_statement::Error;
 
 use super::Frame;
 use crate::conditions::error;

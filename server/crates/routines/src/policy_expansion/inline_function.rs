@@ -2,9 +2,9 @@
 
 use kalam_model::routine::{Language, ResultRow, ReturnType, Security, ValueType};
 use kalam_model::{ColumnDef, DataType, Namespace, RoutineDef, TableDef, TableId};
-use kalam_planner::Error;
 use kalam_sql::ast::{self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments};
 use kalam_sql::{canonical, fold, parse_expr};
+use kalam_statement::Error;
 
 use super::{Expander, Mode, Rewriter, nested, object_name};
 use crate::compile::InlineBody;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
-use kalam_planner::Error;
 use kalam_policy::not_allowed;
 use kalam_sql::ast::{self, BinaryOperator, Expr, Query, Select, SelectItem, SetExpr, TableFactor};
+use kalam_statement::Error;
 
 use kalam_sql::query_shape::plain_table;
 use kalam_sql::{balanced, conjuncts, fold, from_items, walk};

@@ -32,14 +32,16 @@ engine       | link-core model sql segment store state live jobs | futures tokio
 raft         | model store state live | futures openraft tokio
 connectors   | link-core model segment store engine | futures kafka-protocol reqwest tokio
 backup       | model sql segment store engine | arrow futures tokio
-dialect      | link-core search model sql store | arrow datafusion futures
-planner      | link-core search model sql segment store engine connectors backup dialect | arrow datafusion futures tokio
-routines     | link-core model functions sql policy engine planner |
-query        | link-core search model sql plain-query store engine backup dialect planner routines | arrow futures sqlparser tokio
-executor     | link-core model sql policy segment store engine connectors backup dialect planner routines query | arrow futures tokio
+arrow-results | link-core model functions segment | arrow
+statement    | link-core model sql segment arrow-results store engine connectors backup | arrow futures tokio
+dialect      | link-core search model sql segment arrow-results | arrow datafusion futures
+planner      | link-core search model sql segment arrow-results store engine statement dialect | arrow datafusion futures tokio
+routines     | link-core model functions sql policy engine statement |
+query        | link-core search model sql plain-query store engine backup statement routines | arrow futures sqlparser tokio
+executor     | link-core model sql policy segment store engine connectors backup statement routines query | arrow futures tokio
 serving      | link-core model segment store engine raft backup executor | axum futures reqwest tokio
 postgres     | link-core model sql engine executor serving | futures sqlparser tokio
-server       | link-core model segment store engine raft connectors backup executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http
+server       | link-core model segment store engine raft connectors backup planner executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http
 testkit      | |
 tidy         | |
 ";
@@ -154,6 +156,7 @@ fn i14_queries_and_live_loads_do_not_depend_on_the_tier_of_a_row() {
             "server/crates/executor/src",
             "server/crates/dialect/src",
             "server/crates/planner/src",
+            "server/crates/statement/src",
             "server/crates/live/src",
         ],
         &[

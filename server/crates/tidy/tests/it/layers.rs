@@ -16,13 +16,13 @@ const LAYERED_CRATES: [&str; 14] = [
     "executor",
     "jobs",
     "live",
-    "planner",
     "postgres",
     "query",
     "raft",
     "routines",
     "serving",
     "state",
+    "statement",
 ];
 
 #[test]

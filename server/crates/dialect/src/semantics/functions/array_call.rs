@@ -9,15 +9,14 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
+use kalam_arrow_results::{collect_lists, collect_values, list_field, planned_field, wire_type_of};
 use kalam_model::{ColumnDef, ColumnType, DataType, Value};
+use kalam_segment::arrow_types::arrow_type;
+use kalam_segment::arrow_values::value_reader;
 use kalam_sql::array_operation::{ArrayOperand, ArrayOperation};
-use kalam_store::arrow_types::arrow_type;
-use kalam_store::arrow_values::value_reader;
 
 use super::scalar_function::{sql_error, strict_cast};
-use crate::common::lists::{collect_lists, collect_values, list_field, planned_field};
 use crate::common::udf::{all_scalars, shaped_like};
-use crate::common::wire_types::wire_type_of;
 use crate::limits::{VALUES_BYTES_MAX, cancellation, memory};
 
 /// The function for one operation and element type.
@@ -182,12 +181,12 @@ impl ScalarUDFImpl for ArrayCall {
             Ok(Some(values))
         });
         let column = if self.operation.returns_array() {
-            collect_lists(&mut results, &self.element)?
+            collect_lists(&mut results, &self.element, sql_error)?
         } else {
             let values =
                 results.map(|row| Ok(row?.and_then(|mut one| one.pop()).unwrap_or(Value::Null)));
             let values: Vec<_> = values.collect::<Result<_>>()?;
-            collect_values(&mut values.into_iter(), self.result_type())?
+            collect_values(values.iter(), self.result_type()).map_err(sql_error)?
         };
         memory::track_result(shaped_like(&args.args, column)?, args.number_rows)
     }

@@ -15,9 +15,9 @@ use arrow::datatypes::{
 };
 use datafusion::common::{Result, ScalarValue};
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::functions::Interval;
 use kalam_sql::functions::calendar::Bins;
-use kalam_store::arrow_types::arrow_type;
 
 use super::scalar_function::{Kernel, LastParsed, as_strings, sql_error, strict_cast};
 

@@ -14,12 +14,12 @@ use datafusion::common::{DFSchema, Result, plan_datafusion_err};
 use datafusion::logical_expr::ExprSchemable as _;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_arrow_results::wire_type_of;
 use kalam_link_core::Decimal;
+use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::decimal_arithmetic::{self, Arithmetic, PrecisionScale};
-use kalam_store::arrow_types::arrow_type;
 
 use super::scalar_function::{Kernel, strict_cast};
-use crate::common::wire_types::wire_type_of;
 
 /// Returns the decimal type that can hold every value of an integer or decimal type.
 pub(crate) fn digits_of(data_type: &ArrowType) -> Option<PrecisionScale> {

@@ -14,8 +14,8 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::{data_type_of, typed_field};
 use kalam_sql::{JsonKey, json_text, json_value};
-use kalam_store::arrow_types::{data_type_of, typed_field};
 
 use super::scalar_function::sql_error;
 use crate::common::udf::{all_scalars, shaped_like};

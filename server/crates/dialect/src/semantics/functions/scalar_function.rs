@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
     Volatility,
 };
 use kalam_model::DeclaredType;
-use kalam_store::arrow_types::with_declared;
+use kalam_segment::arrow_types::with_declared;
 
 use crate::common::udf::shaped_like;
 use crate::error::Error;

@@ -18,15 +18,15 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use kalam_arrow_results::is_time_span;
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::typed_field;
 use kalam_sql::ScanBudget;
 use kalam_sql::functions::{self, Argument, Datum, Function, PatternCache, Resources, Type};
-use kalam_store::arrow_types::typed_field;
 
 use super::date_time::INTERVAL;
 use super::scalar_function::sql_error;
 use crate::common::udf::shaped_like;
-use crate::common::wire_types::is_time_span;
 use crate::error::Error;
 use crate::limits::{cancellation, function_result_size, memory, regex_search_time};
 use crate::semantics::declared_arrays::element_of;
@@ -286,7 +286,7 @@ impl ScalarUDFImpl for SharedFunction {
             Type::Of(DataType::Json) => {
                 return Ok(typed_field(self.name(), DataType::Json, true).into());
             }
-            Type::Of(data_type) => kalam_store::arrow_types::arrow_type(data_type),
+            Type::Of(data_type) => kalam_segment::arrow_types::arrow_type(data_type),
             Type::Interval => INTERVAL,
             Type::Unknown => ArrowType::Null,
         };

@@ -7,8 +7,8 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{Result, plan_err};
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::functions::time_zones::Zone;
-use kalam_store::arrow_types::arrow_type;
 
 use super::date_time::{TIMESTAMP, as_timestamps, collect_timestamps};
 use super::scalar_function::{Kernel, LastParsed, as_strings};

@@ -10,10 +10,10 @@ use datafusion::functions_nested::expr_fn::cosine_distance;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_arrow_results::declared_type;
 use kalam_model::DeclaredType;
 
 use super::scalar_function::{Kernel, as_strings, sql_error};
-use crate::common::wire_types::declared_type;
 
 /// The expression planner for `<=>` when an operand is a vector. For other operands, `<=>` remains DataFusion's
 /// null-safe equality.

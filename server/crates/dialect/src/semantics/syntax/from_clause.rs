@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::fold;
 
-use super::cte_scopes::CteScopes;
+use super::CteScopes;
 use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
 use super::wildcard_expansion::exposes_seq;
 use super::{RelationLookup, using_columns};
@@ -191,7 +191,7 @@ impl<R: RelationLookup> FromReader<'_, R> {
             _ => &[],
         };
         let mut columns = match cte {
-            Some(cte) => cte.columns.clone(),
+            Some(columns) => columns.clone(),
             None if self.by_name => self.relations.columns(name)?,
             None => None,
         };

@@ -9,8 +9,8 @@ use kalam_sql::ast::{Expr, OrderBy, Select, TableAliasColumnDef, TableFactor, Vi
 use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::{fold, walk};
 
+use super::CteScopes;
 use super::RelationLookup;
-use super::cte_scopes::CteScopes;
 use super::from_clause::factors;
 use super::from_sources::{columns_of, name_of};
 use super::group_by_key::{Reference, reference};
@@ -54,7 +54,7 @@ pub(super) fn name_function_columns<R: RelationLookup>(
             TableFactor::Table {
                 name, args: None, ..
             } => match scopes.find(name) {
-                Some(cte) => cte.columns.clone(),
+                Some(columns) => columns.clone(),
                 None => relations.columns(name)?,
             },
             TableFactor::Derived {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
-    TableFactor, VisitorMut,
+    Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableFactor,
+    VisitorMut,
 };
 use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
 use kalam_sql::from_items::joins_by_name;
@@ -17,36 +17,6 @@ use super::order_by_names::resolve_unnamed_columns;
 use super::whole_rows::json_row_names;
 use crate::common::identifiers::unqualified_name;
 use crate::common::plan_inspection::contains_expr;
-
-/// Gives an alias to every subquery in FROM that has none.
-///
-/// This works around a DataFusion 55 bug that collapses identical consecutive projections into one:
-/// `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM t)` adds 1 only once. An alias keeps the projections apart.
-///
-/// Upstream: <https://github.com/apache/datafusion/pull/24686>
-pub fn name_subqueries(query: &mut Query) {
-    struct Names(usize);
-    impl VisitorMut for Names {
-        type Break = ();
-        fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-            if let TableFactor::Derived {
-                alias: alias @ None,
-                ..
-            } = factor
-            {
-                self.0 += 1;
-                *alias = Some(TableAlias {
-                    explicit: true,
-                    name: Ident::new(format!("_subquery_{}", self.0)),
-                    columns: Vec::new(),
-                    at: None,
-                });
-            }
-            ControlFlow::Continue(())
-        }
-    }
-    let _ = walk::visit_mut(query, &mut Names(0));
-}
 
 /// Names the result columns that would otherwise get duplicate names, which DataFusion rejects. It also does so in
 /// subqueries.

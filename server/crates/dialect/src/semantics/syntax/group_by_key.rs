@@ -10,8 +10,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::{fold, walk};
 
+use super::CteScopes;
 use super::RelationLookup;
-use super::cte_scopes::CteScopes;
 use super::from_sources::quoted;
 use super::ignored_clauses::FunctionKind;
 use crate::common::identifiers::unqualified_name;

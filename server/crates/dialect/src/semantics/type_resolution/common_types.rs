@@ -3,14 +3,15 @@
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
+use kalam_arrow_results::{is_time_span, wire_type_of};
 use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::ColumnType;
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
 
 use super::json_values;
 use super::operand::Operand;
-use crate::common::scalar_values::{decimal_scalar, unnamed_column};
-use crate::common::wire_types::{is_time_span, wire_type_of};
+use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::{Kernel as _, sql_error};
@@ -216,7 +217,7 @@ fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {
             (Some(text), _) => {
                 if let Ok(Value::DateTime(micros)) = kalam_sql::coerce(
                     Value::Text(text.to_owned()),
-                    &unnamed_column(DataType::DateTime),
+                    &ColumnType::from(DataType::DateTime).column(""),
                 ) {
                     operand.replace(ScalarValue::TimestampMicrosecond(Some(micros), None));
                     operand.cast(&target);

@@ -11,19 +11,19 @@ use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
 };
+use kalam_arrow_results::wire_type_of;
 use kalam_link_core::{DataType, Value};
+use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::functions;
 use kalam_sql::functions::casts::ROUND_JSON;
 use kalam_sql::functions::is_fractional_in_postgres;
-use kalam_store::arrow_types::arrow_type;
 
 use super::common_types::{CoercionContext, as_interval, unify};
 use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values};
 use crate::common::plan_inspection::is_comparison;
-use crate::common::wire_types::wire_type_of;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
 use crate::semantics::functions::aggregates::correct_in_groups;

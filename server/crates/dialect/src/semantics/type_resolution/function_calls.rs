@@ -12,6 +12,7 @@ use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
 use datafusion::logical_expr::{
     AggregateUDF, Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
 };
+use kalam_arrow_results::{is_time_span, wire_type_of};
 use kalam_link_core::Decimal;
 use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, with_exponent};
 use kalam_sql::functions::casts::{INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
@@ -21,7 +22,6 @@ use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATC
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
-use crate::common::wire_types::{is_time_span, wire_type_of};
 use crate::semantics::functions::aggregates::{correct_for_intervals, correct_in_window};
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::semantics::functions::decimal_arithmetic::{

@@ -10,12 +10,12 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
+use kalam_arrow_results::wire_type;
 use kalam_link_core::DataType;
 use kalam_sql::functions::enums::ENUM_POSITION;
 use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
 use super::operand::{Operand, Origin, TypeInfo};
-use crate::common::wire_types::wire_type;
 use crate::semantics::functions::shared::{holds_json, scalar_function};
 use crate::semantics::interval_comparison::length_of;
 use crate::semantics::numeric_casts::OnCastFailure;

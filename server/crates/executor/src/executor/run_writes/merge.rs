@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use kalam_model::{Caller, ErrorCode, Scope};
-use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
 use kalam_query::prepared::statement_cache::Script;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::{FallbackNote, StatementEnv};
 use kalam_query::request::write_batch::{NumberedWrite, WriteStatus};
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::output::result::{self, StatementResult};
 
 use super::BatchRun;
 use crate::statements::commit::{self, CommitUnit};

@@ -9,11 +9,11 @@ use kalam_model::{
     ApplyResult, Caller, RequestRecord, ServerError, Slot, Timestamp, WriteCommand,
     versioned_msgpack,
 };
-use kalam_planner::Error;
-use kalam_planner::output::result::{self, StatementResult};
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::statement_env::ExecutorState;
 use kalam_query::request::write_batch::WriteStatus;
+use kalam_statement::Error;
+use kalam_statement::output::result::{self, StatementResult};
 use kalam_store::Snapshot;
 use kalam_store::idempotent_requests::{self, writer_records};
 

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target};
 use kalam_link_core::BytesEncoding;
 use kalam_model::{Caller, RaftGroup, ServerError};
-use kalam_planner::Error;
-use kalam_planner::output::result;
 use kalam_query::request::forwarded_call::ForwardedResponse;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query::request::write_batch::{BatchOutcome, WriteBatch};
+use kalam_statement::Error;
+use kalam_statement::output::result;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, ReadView};
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Namespace, Scope, TableId, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{
     Cell, ColumnSource, InsertSource, Statement, TableRef, Write, WriteSources,
 };
 use kalam_sql::{ast, primary_key_lookup, walk};
+use kalam_statement::Error;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader, stream_table};

@@ -12,11 +12,11 @@ use kalam_engine::{ReadView, Table};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
-use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 
 use super::propose;

@@ -1,9 +1,9 @@
 //! The statement of an unfinished EXECUTE FOR ALL USERS, with everything that any node needs to continue it.
 
 use kalam_model::{Namespace, Role, TableNumber, Timestamp, versioned_msgpack};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::RoundedParams;
+use kalam_statement::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 

@@ -8,7 +8,7 @@ use kalam_engine::{ReadView, Table};
 use kalam_model::{
     ConstraintRule, ConstraintState, Row, RowKey, Scope, TableKind, TableNumber, Timestamp, UserId,
 };
-use kalam_planner::Error;
+use kalam_statement::Error;
 use kalam_store::system_records::USERS;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot, owned_rows, purges};
 

@@ -3,12 +3,12 @@
 use futures::future::join_all;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{MemberCommand, MemberId, RaftGroup};
-use kalam_planner::Error;
-use kalam_planner::cluster::node_ids::own_id;
-use kalam_planner::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::{optional_text, unsigned};
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::cluster::node_ids::own_id;
+use kalam_statement::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::{optional_text, unsigned};
 use kalam_store::raft_groups;
 
 use super::membership::propose;

@@ -8,12 +8,12 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::Cluster;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AuditRecord, MemberId, Placement, RaftGroup};
-use kalam_planner::Error;
-use kalam_planner::cluster::node_ids::own_id;
-use kalam_planner::cluster::node_tasks::{HandOver, PurgeLog, run_on};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::optional_text;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::cluster::node_ids::own_id;
+use kalam_statement::cluster::node_tasks::{HandOver, PurgeLog, run_on};
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::optional_text;
 use kalam_store::raft_groups;
 
 use super::{has_left, members, node_not_found};

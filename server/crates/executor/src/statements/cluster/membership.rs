@@ -8,12 +8,12 @@ use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
 use kalam_model::{
     ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCommand, RaftGroup, Rejection,
 };
-use kalam_planner::Error;
-use kalam_planner::cluster::node_ids::own_id;
-use kalam_planner::cluster::overview::{ClusterOverview, NodeStatus};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::optional_text;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::cluster::node_ids::own_id;
+use kalam_statement::cluster::overview::{ClusterOverview, NodeStatus};
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::optional_text;
 
 use super::group_actions::{confirmed_leader, hand_over};
 use super::{members, node_not_found, overview};

@@ -6,10 +6,10 @@ use kalam_engine::recovery_warnings;
 use kalam_model::{
     ApplyResult, Feature, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup,
 };
-use kalam_planner::Error;
-use kalam_planner::cluster::overview::ClusterOverview;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::cluster::overview::ClusterOverview;
+use kalam_statement::output::result::StatementResult;
 
 use super::membership::{propose, wait_for_leader};
 use super::overview;

@@ -1,9 +1,9 @@
 //! CLUSTER SPLIT, which hands the users' rows to new Raft groups. Repeating it with the same number has no effect.
 
 use kalam_model::{ApplyResult, Feature, GroupLayout, MemberCommand};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::system_records::STORAGES;
 
 use super::membership::{propose, wait_for_leader};

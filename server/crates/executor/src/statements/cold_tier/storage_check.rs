@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use kalam_engine::JobRequest;
 use kalam_link_core::{DataType, Value};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::{optional_text, unsigned};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cold_tier::Tables;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::{optional_text, unsigned};
 
 use super::run_job;
 use crate::statements::ddl::storages;

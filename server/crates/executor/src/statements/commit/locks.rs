@@ -6,9 +6,9 @@ use std::pin::pin;
 use futures::future::poll_immediate;
 use kalam_engine::{KeyGuard, Preview, ReadView};
 use kalam_model::RowKey;
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::KeyDependency;
+use kalam_statement::Error;
 use kalam_store::Slice;
 
 use crate::statements::dml::{Step, target};

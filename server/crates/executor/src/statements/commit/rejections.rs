@@ -1,11 +1,11 @@
 //! Decides whether a rejected write is retried, and which error the client receives otherwise.
 
 use kalam_model::{ApplyResult, Rejection};
-use kalam_planner::Error;
-use kalam_planner::error::file::FileError;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::foreign_key_rejection;
+use kalam_statement::Error;
+use kalam_statement::error::file::FileError;
 
 /// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
 pub(crate) fn check_retryable(

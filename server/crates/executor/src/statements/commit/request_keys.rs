@@ -1,10 +1,10 @@
 //! Chooses the idempotency key of a write, and the slots in which its response is stored.
 
 use kalam_model::Scope;
-use kalam_planner::Error;
 use kalam_query::request::idempotency::{RequestKey, RequestSlots};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
 
 use super::CommitUnit;
 use crate::statements::dml::{Step, target};

@@ -4,8 +4,8 @@
 //! hash to the same group.
 
 use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
 use kalam_store::LastSeqs;
 
 use super::CommitUnit;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{ExpiringAnswer, Feature, RequestRecord, TableId, Timestamp};
-use kalam_planner::names::{table_lookup, visibility};
 use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{Statement, Write};
+use kalam_statement::names::{table_lookup, visibility};
 
 use super::CommitUnit;
 use crate::statements::dml::Step;

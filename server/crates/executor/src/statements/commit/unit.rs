@@ -3,8 +3,6 @@
 use kalam_engine::ReadView;
 use kalam_model::connector::SourceStep;
 use kalam_model::{Feature, JobStep, Read, TableDef};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::idempotency::WriteResult;
 use kalam_query::request::journal::Journal;
@@ -12,6 +10,8 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SealedWrites, WriteBudget, WriteSet};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::LastSeqs;
 
 use crate::statements::dml::{self, PendingResult, Step};

@@ -11,12 +11,12 @@ use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::stream_table;
 
 use self::not_null::NullCheck;

@@ -6,15 +6,15 @@ use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::TableDef;
 use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, Feature, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::parse::call::routine_name;
 use kalam_sql::statement::NewColumn;
 use kalam_sql::{CheckCondition, walk};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 use std::ops::ControlFlow;
 
 /// Returns the definition of a new column, after validating its default.

@@ -23,10 +23,10 @@ use kalam_model::constraint::CONSTRAINTS_MAX;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, IndexDef, IndexOrigin, IndexState, TableDef,
 };
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
 
 pub(super) use self::add::replace_foreign_key_index;
 pub(super) use self::column_changes::{check_drop_column, follow_column_changes};

@@ -9,15 +9,15 @@ use kalam_engine::{Engine, Table};
 use kalam_link_core::quote;
 use kalam_model::object_name::{check_identifier, check_new_identifier};
 use kalam_model::{Action, DeclaredType, Field, TableDef, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr};
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
+use kalam_statement::Error;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
 
 use super::rollback::Rollback;
 use super::{require_permission, tables};
@@ -107,9 +107,10 @@ async fn derive_columns(
         Some(fields) => fields,
         None => {
             env.state
-                .planner
-                .fields(env.caller, query, &env.context())
+                .runner
+                .describe(env.caller, query, &env.context())
                 .await?
+                .fields
         }
     };
     if names.len() > fields.len() {

@@ -8,8 +8,8 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{
     DefinitionChange, EnumChange, EnumType, Feature, Policy, RoutineDef, TableDef, TableId,
 };
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::policies::definition::recompiled;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Action, RoutineDef, TableDef, TableId, TableKind};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 
 use super::views::dependents;
 use super::{constraints, policies, require_permission, routines, tables};

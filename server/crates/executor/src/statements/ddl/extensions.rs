@@ -2,11 +2,11 @@
 
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Action, DefinitionChange, Feature, Namespace};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::extension::{EXTENSIONS, ExtensionStatement, PLPGSQL};
 use kalam_sql::statement::IfExists;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::{namespaces, require_permission};
 

@@ -10,14 +10,14 @@ use kalam_model::{
     Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
     IndexOrigin, IndexState, TableId, TableKind, Timestamp,
 };
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::indexes;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::index::{CreateIndex, IndexStatement, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::indexes;
 use kalam_store::index::supported_analyzer;
 
 use super::alter_table::ATTEMPTS_MAX;

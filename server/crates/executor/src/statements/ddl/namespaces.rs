@@ -5,11 +5,11 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Action, Caller, Namespace, TableId};
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::IfExists;
+use kalam_statement::Error;
+use kalam_statement::names::visibility;
+use kalam_statement::output::result::StatementResult;
 
 use super::views::dependents;
 use super::{definition_change, enum_types, require_permission};

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::system::policies;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::policy::{
     AlterPolicy, CreatePolicy, PolicyStatement, SubqueryMode, UpdatePrivilege,
 };
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::system::policies;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::{definition_change, indexes, tables};

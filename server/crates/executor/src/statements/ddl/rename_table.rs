@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 
 use kalam_engine::Table;
 use kalam_model::{IndexState, TableDef, TableId};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Ident, Query, VisitorMut};
 use kalam_sql::fold;
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
 use kalam_sql::walk;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;

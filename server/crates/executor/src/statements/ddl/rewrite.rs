@@ -8,10 +8,10 @@ use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
 use kalam_model::{
     Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, Timestamp, Value,
 };
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
 use kalam_sql::{Expr, IdSource, RowValues};
+use kalam_statement::Error;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::constraints::existing_rows;

@@ -7,15 +7,15 @@ use kalam_engine::Catalog;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::routine::{ResultRow, ReturnType, ValueType};
 use kalam_model::{Action, Policy, PrivilegeChange, Role, RoutineDef, TableId};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::conditions::error;
 use kalam_sql::PublicSchema;
 use kalam_sql::parse::routine::RoutineChange;
 use kalam_sql::parse::routine::{CreateRoutine, RoutineList, RoutineStatement, WrittenReturn};
 use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 
 use super::definition_change::{self, ChangeBuilder};
 use super::{enum_types, tables, triggers};

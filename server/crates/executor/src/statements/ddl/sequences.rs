@@ -1,9 +1,9 @@
 //! Gives the counters of columns the names and the starts of PostgreSQL's sequences.
 
 use kalam_model::{Feature, Sequence, SerialCounter, TableDef};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{NewColumn, NewIdentity, SequenceChange, TableRef};
+use kalam_statement::Error;
 
 use super::column_definition;
 

@@ -19,11 +19,11 @@ use kalam_model::{
     AccessLevel, Action, EnumType, Namespace, NamespaceDef, TableDef, TableId, TableOptions,
     ViewDef,
 };
-use kalam_planner::Error;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{ShowCreate, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
 
 use super::policies::definition::check_stored;
 use super::views::dependents;

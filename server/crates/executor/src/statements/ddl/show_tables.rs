@@ -4,12 +4,12 @@ use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, Field, TableDef, TableId, Timestamp};
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::{Error, system};
 use kalam_query::read::source_rows::single_row;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::TableRef;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::{Error, system};
 use kalam_store::Slice;
 use kalam_store::cold_tier::ColdSummary;
 

@@ -2,11 +2,11 @@
 
 use futures::TryFutureExt as _;
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, TableOptions};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::cold_tier::{Clause, Clauses};
 use kalam_sql::statement::IfExists;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 use kalam_store::system_records::STORAGES;
 use serde_json::{Map, Value as Json};
 

@@ -9,12 +9,12 @@ use kalam_model::object_name::check_new_identifier;
 use kalam_model::{
     Action, ColumnDef, ColumnId, DataType, TableDef, TableId, TableKind, TableNumber, TableOptions,
 };
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
+use kalam_statement::output::result::StatementResult;
 
 use super::constraints::owner_column;
 use super::{column_definition, constraints, require_permission, sequences, storages};

@@ -4,14 +4,14 @@ use std::ops::ControlFlow;
 
 use kalam_model::routine::ReturnType;
 use kalam_model::{TableDef, TriggerDef};
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Ident};
 use kalam_sql::parse::routine::CreateTrigger;
 use kalam_sql::statement::{IfExists, TableRef};
 use kalam_sql::{fold, walk};
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::definition_change::ChangeBuilder;
 use super::{routines, tables};

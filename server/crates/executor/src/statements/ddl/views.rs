@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef, WrittenQuery};
-use kalam_planner::Error;
-use kalam_planner::context::statement_context::StatementContext;
-use kalam_planner::names::{table_lookup, visibility};
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::Query;
 use kalam_sql::statement::CreateView;
+use kalam_statement::Error;
+use kalam_statement::context::statement_context::StatementContext;
+use kalam_statement::names::{table_lookup, visibility};
+use kalam_statement::output::result::StatementResult;
 
 use super::require_permission;
 
@@ -67,9 +67,10 @@ pub(crate) async fn create(
     let query = kalam_sql::parse_query(&text)?;
     let fields = env
         .state
-        .planner
-        .fields(env.caller, &query, &context)
-        .await?;
+        .runner
+        .describe(env.caller, &query, &context)
+        .await?
+        .fields;
     let names: Vec<&str> = if statement.columns.is_empty() {
         fields.iter().map(|field| field.name.as_str()).collect()
     } else {

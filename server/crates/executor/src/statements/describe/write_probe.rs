@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_model::{DataType, Field};
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{self, Expr, SelectItem};
 use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
 use kalam_sql::{Limit, ParameterType, fold, highest_parameter, walk};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
 
 use super::ParameterTypes;
 use kalam_routines::generated_query::{numbered, quoted, select_of};
@@ -74,8 +74,8 @@ impl<'a> WriteProbe<'a> {
             Statement::Delete(delete) => self.select(null(), delete.filter.as_ref())?,
             _ => return Ok(()),
         };
-        let planner = &env.state.planner;
-        planner
+        env.state
+            .runner
             .logical_fields(env.caller, &query, &env.context())
             .await
             .map(drop)
@@ -92,7 +92,7 @@ impl<'a> WriteProbe<'a> {
         }
         let query = self.select(self.returning.to_vec(), None)?;
         env.state
-            .planner
+            .runner
             .logical_fields(env.caller, &query, &env.context())
             .await
     }

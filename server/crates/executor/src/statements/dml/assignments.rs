@@ -3,12 +3,12 @@
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, Row, TriggerEvent};
-use kalam_planner::Error;
-use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_query::prepared::dml_plan::ValueSource;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{WriteBudget, WriteSet, constraint_checks};
 use kalam_sql::{Expr, RowValues};
+use kalam_statement::Error;
+use kalam_statement::output::arrow_conversion::coerce_computed;
 
 use super::{file_values, late_defaults, update_delete};
 use crate::statements::routines::triggers::{RowTriggers, can_fire};

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{ColumnId, OnDelete, OnPurge, Row, RowKey, Scope, TableNumber, TriggerEvent};
-use kalam_planner::Error;
-use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
 use kalam_query::write_set::constraint_checks::generate_columns;
 use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet};
+use kalam_statement::Error;
+use kalam_statement::error::constraint::ConstraintError;
 use kalam_store::{Slice, owned_rows, purges};
 
 use super::assignments::fire_update;

@@ -10,13 +10,13 @@ use arrow::array::RecordBatch;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::BytesEncoding;
 use kalam_model::{Scope, TableNumber};
-use kalam_planner::context::statement_context::CteResult;
-use kalam_planner::output::arrow_conversion::batch_of;
-use kalam_planner::{Error, OutputMemory};
 use kalam_query::read;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::WriteSet;
 use kalam_sql::statement::Statement;
+use kalam_statement::context::statement_context::CteResult;
+use kalam_statement::output::arrow_conversion::batch_of;
+use kalam_statement::{Error, OutputMemory};
 use serde_json::value::RawValue;
 
 use super::{PendingResult, Step, cascade, evaluate_write, target};
@@ -47,7 +47,7 @@ pub(super) async fn evaluate(
         tables.extend(written_table(&Step::new(env.clone(), part))?);
     }
     check_disjoint(&env.catalog(), &tables)?;
-    let memory = env.state.planner.output_memory(env.caller);
+    let memory = env.state.runner.output_memory(env.caller);
     let (mut returned, mut budget) = (Vec::new(), env.result_budget);
     for write in writes {
         let mut part = Step::new(env.clone(), write);

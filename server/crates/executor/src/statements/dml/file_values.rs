@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
 use kalam_model::{ColumnDef, DataType, Row, TableDef, UploadId, UploadState, Value, upload};
-use kalam_planner::Error;
-use kalam_planner::error::file::FileError;
 use kalam_query::prepared::dml_plan::ValueSource;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::error::file::FileError;
 use kalam_store::{Slice, uploads};
 
 /// Resolves the files of the rows of an INSERT.

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
 use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row, TriggerEvent};
-use kalam_planner::Error;
-use kalam_planner::output::arrow_conversion::coerce_computed;
 use kalam_query::prepared::dml_plan::check_not_generated;
 use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use kalam_query::prepared::on_conflict::ConflictDetector;
@@ -23,6 +21,8 @@ use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
+use kalam_statement::Error;
+use kalam_statement::output::arrow_conversion::coerce_computed;
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::owner_column::OwnerColumn;

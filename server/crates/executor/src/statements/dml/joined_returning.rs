@@ -6,9 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use kalam_dialect::unnamed_column;
-use kalam_model::{ColumnDef, ColumnId, Field, TableDef};
-use kalam_planner::{Error, QualifiedColumn};
+use kalam_model::{ColumnDef, ColumnId, ColumnType, Field, TableDef};
 use kalam_query::prepared::dml_plan;
 use kalam_query::prepared::row_projection::{RowProjection, SEQ};
 use kalam_query::request::statement_env::StatementEnv;
@@ -16,6 +14,7 @@ use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, Vi
 use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
 use kalam_sql::{fold, walk};
+use kalam_statement::{Error, QualifiedColumn};
 
 use kalam_routines::generated_query::{column, quoted, select_from};
 
@@ -76,7 +75,7 @@ impl<'a> JoinedReturning<'a> {
                 id: ColumnId(u32::MAX),
                 name: joined_name(position),
                 declared: field.declared.clone(),
-                ..unnamed_column(field.data_type)
+                ..ColumnType::from(field.data_type).column("")
             });
         }
         dml_plan::returning(&self.items, &table, self.alias)
@@ -128,8 +127,8 @@ impl<'a> JoinedReturning<'a> {
             vec![wildcard.clone()],
             sources.from.clone(),
         )?;
-        let (planner, context) = (&env.state.planner, env.context());
-        for found in planner.columns(env.caller, &query, &context).await? {
+        let (runner, context) = (&env.state.runner, env.context());
+        for found in runner.describe(env.caller, &query, &context).await?.columns {
             self.push(reference_to(&found), found.name);
         }
         Ok(())

@@ -4,13 +4,13 @@
 
 use crate::statements::routines;
 use kalam_engine::Table;
-use kalam_planner::output::arrow_conversion::coerce_computed;
+use kalam_statement::output::arrow_conversion::coerce_computed;
 
 use kalam_link_core::Value;
 use kalam_model::{ColumnDef, Row};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan::{Insert, ValueSource};
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
 
 /// Fills each such column in the rows for which the statement has no value. The source has at most `width` columns.
 pub(super) async fn fill(

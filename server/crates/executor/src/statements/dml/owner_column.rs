@@ -1,9 +1,9 @@
 //! Checks the values that a statement writes to an owner column, as the table's OWNER_CHECK demands.
 
 use kalam_model::{OwnerCheck, Role, Row, TableDef, TableOptions, Value, user_column};
-use kalam_planner::Error;
-use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
+use kalam_statement::error::constraint::ConstraintError;
 
 /// The owner column of a table, for a caller who may not choose its value freely.
 #[derive(Clone, Copy)]

@@ -7,7 +7,6 @@ use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, TableKind};
-use kalam_planner::Error;
 use kalam_query::prepared::row_projection::{RowProjection, SEQ};
 use kalam_query::prepared::target_cache::{TargetCache, TargetKey};
 use kalam_query::read::source_rows::SourceRows;
@@ -15,6 +14,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::policy_checks::RequiredPolicies;
 use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
+use kalam_statement::Error;
 
 use super::joined_returning::JoinedReturning;
 use kalam_routines::generated_query::{column, numbered, select_of};

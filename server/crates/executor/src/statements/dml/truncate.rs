@@ -2,9 +2,9 @@
 
 use kalam_engine::Table;
 use kalam_model::{Feature, TriggerEvent};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SliceId, WriteSet};
+use kalam_statement::Error;
 
 use super::PendingResult;
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, TriggerEvent, is_provisional};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan::{Delete, Update, ValueSource};
 use kalam_query::prepared::primary_key_filter::KeyFilter;
 use kalam_query::prepared::row_projection::RowProjection;
@@ -17,6 +16,7 @@ use kalam_query::write_set::policy_checks::{
 use kalam_query::write_set::{FoundRow, PendingRowId, SliceId, WriteSet, key_of};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
+use kalam_statement::Error;
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::column_reads::reads_columns;

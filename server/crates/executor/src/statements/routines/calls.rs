@@ -6,7 +6,6 @@ use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::{DataType, Value, quote};
 use kalam_model::routine::{ArgumentMode, ReturnType, RoutineKind, ValueType};
 use kalam_model::{Caller, RoutineDef};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::cache::Routine;
 use kalam_routines::conditions::error;
@@ -16,6 +15,7 @@ use kalam_routines::fragment::{
 use kalam_routines::frame::Frame;
 use kalam_routines::program::{FIRST_ARGUMENT, Program, Target};
 use kalam_routines::values::{Column, Columns, Datum, Rows, row_bytes};
+use kalam_statement::Error;
 
 use super::evaluate::{Output, single_value};
 use super::host::Wanted;

@@ -3,10 +3,10 @@
 use kalam_link_core::Value;
 use kalam_model::routine::Security;
 use kalam_model::{ColumnDef, TableDef};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::cache::CompiledCall;
 use kalam_routines::frame::Frame;
+use kalam_statement::Error;
 
 use super::calls::body_env;
 use super::host::{Host, Wanted, Writes};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use kalam_model::{
     ErrorCode, Feature, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
 };
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::access::Access;
 use kalam_routines::compile;
@@ -13,6 +12,7 @@ use kalam_routines::conditions::error;
 use kalam_routines::frame::Frame;
 use kalam_routines::program::{Instruction, NEW, OLD, Uses};
 use kalam_routines::values::Column;
+use kalam_statement::Error;
 
 use super::host::{Host, Writes};
 use super::interpreter::Interpreter;

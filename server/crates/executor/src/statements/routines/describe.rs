@@ -3,8 +3,6 @@
 use kalam_model::routine::RoutineDef;
 use kalam_model::routine::ValueType;
 use kalam_model::{DataType, DeclaredType, Field};
-use kalam_planner::Error;
-use kalam_planner::context::statement_context::CteResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::conditions::{Failure, sqlstate_of};
 use kalam_routines::fragment::{CallSite, Fragment, FragmentKind, RoutineCall};
@@ -15,6 +13,8 @@ use kalam_routines::values::Rows;
 use kalam_sql::ParameterType;
 use kalam_sql::parse::call::Call;
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::context::statement_context::CteResult;
 
 use super::calls::body_env;
 use super::calls::{find, match_arguments, result_columns};

@@ -2,7 +2,6 @@
 
 use futures::future::BoxFuture;
 use kalam_model::DeclaredType;
-use kalam_planner::Error;
 use kalam_routines::compile;
 use kalam_routines::conditions::error;
 use kalam_routines::fragment::Fragment;
@@ -11,6 +10,7 @@ use kalam_routines::program::{Destination, DynamicSql, FIRST_ARGUMENT, FOUND};
 use kalam_routines::values::{Column, Datum, Rows};
 use kalam_sql::code_pieces;
 use kalam_sql::parse::call::is_definition;
+use kalam_statement::Error;
 
 use super::host::{Wanted, Writes};
 use super::interpreter::Interpreter;

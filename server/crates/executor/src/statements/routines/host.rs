@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::diagnostics::{Notice, Severity};
-use kalam_planner::output::result::StatementResult;
-use kalam_planner::{Error, OutputMemory};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read::source_rows::SourceRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::values::{Column, Rows};
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
+use kalam_statement::output::result::StatementResult;
+use kalam_statement::{Error, OutputMemory};
 use kalam_store::Reader as _;
 
 use crate::statements::all_users;
@@ -180,7 +180,7 @@ pub(super) fn reserve(
         return Ok(());
     }
     memory
-        .get_or_insert_with(|| env.state.planner.output_memory(env.caller))
+        .get_or_insert_with(|| env.state.runner.output_memory(env.caller))
         .try_resize(bytes)
 }
 

@@ -10,7 +10,6 @@ use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{DataType, Value};
 use kalam_model::routine::ValueType;
 use kalam_model::{ErrorCode, ServerError};
-use kalam_planner::{Error, OutputMemory};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::conditions::{Failure, error, raised, sqlstate_of};
 use kalam_routines::fragment::{Fragment, Slot};
@@ -19,6 +18,7 @@ use kalam_routines::program::{
     Address, Destination, ExpectedRows, FOUND, Handler, Instruction, Level, Raise, Target,
 };
 use kalam_routines::values::{Column, Columns, Datum, Rows, convert_row, row_bytes, text_of};
+use kalam_statement::{Error, OutputMemory};
 
 use super::evaluate::Output;
 use super::host::{Host, UNRESERVED_BYTES_MAX, Wanted, Writes, add_notice, reserve};

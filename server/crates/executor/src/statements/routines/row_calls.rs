@@ -5,7 +5,6 @@ use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
 use kalam_link_core::Value;
-use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::compile;
@@ -15,6 +14,7 @@ use kalam_routines::program::{FIRST_ARGUMENT, Program};
 use kalam_routines::values::{Datum, Rows};
 use kalam_sql::functions::routine_arguments;
 use kalam_sql::routine_results::{CallOutcome, RoutineResults};
+use kalam_statement::Error;
 use serde_json::Value as Json;
 
 use super::host::{Wanted, reserve};

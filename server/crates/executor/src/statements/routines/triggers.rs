@@ -9,13 +9,13 @@ use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Notice;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{ColumnId, Row, TriggerEvent, TriggerTiming};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{QueuedRow, TriggerState, WriteSet};
 use kalam_routines::cache::{TableTriggers, Trigger};
 use kalam_routines::frame::Frame;
 use kalam_routines::program::{NEW, OLD, Program};
 use kalam_routines::values::{Datum, row_bytes};
+use kalam_statement::Error;
 use kalam_store::Reader as _;
 
 use super::calls::body_env;

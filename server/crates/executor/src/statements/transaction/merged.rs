@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use kalam_engine::ConstraintChecks;
 use kalam_model::{Mutation, TableWrite, is_provisional};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::transaction::TransactionModes;
+use kalam_statement::Error;
 
 use super::{StepResult, Transaction};
 use crate::statements::dml::{PendingResult, Step};

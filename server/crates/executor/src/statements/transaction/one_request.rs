@@ -5,13 +5,13 @@ use kalam_engine::{ConstraintChecks, ReadView};
 use kalam_link_core::SeqId;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::SealedWrites;
 use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::{StepResult, Transaction, check_kind};
 use crate::statements::commit::{self, CommitUnit};

@@ -6,14 +6,14 @@
 use kalam_engine::InjectedBug;
 use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
-use kalam_planner::Error;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::journal::{Journal, StatementOutcome};
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query::write_set::SealedWrites;
 use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
+use kalam_statement::Error;
+use kalam_statement::output::result::StatementResult;
 
 use super::{StepResult, Transaction};
 use crate::statements::dml::Step;

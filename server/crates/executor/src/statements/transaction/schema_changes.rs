@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::{TableId, TriggerEvent};
-use kalam_planner::names::visibility;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::program::Uses;
+use kalam_statement::names::visibility;
 
 /// Returns whether a statement may use a table, view or routine that was created, changed or dropped between the two
 /// catalogs. Every word of the text counts as a name, so that no clause can be overlooked.

@@ -1,4 +1,4 @@
-//! Tests the direct reads that continue on the planner's threads: correlated queries that are large, or that the planner
+//! Tests the direct reads that continue on the query threads: correlated queries that are large, or that the planner
 //! cannot run.
 
 use kalam_executor::Limits;
@@ -58,6 +58,22 @@ async fn a_correlated_query_above_the_limit_still_uses_its_index() {
         path.starts_with("direct_plan: LongRun: ") && path.ends_with("rows_read=80"),
         "{path}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_planned_query_starts_datafusion() {
+    let chat = chat().await;
+    let db = chat.with_direct_rows(10);
+    for sql in [
+        "SELECT * FROM rooms WHERE id = 1",
+        "SELECT id, rank() OVER (ORDER BY id) FROM rooms WHERE id IN (1, 2)",
+        "SELECT sum(last) FROM (SELECT (SELECT max(id) FROM posts p WHERE p.room = r.id) AS last FROM rooms r) s",
+    ] {
+        db.run(&root(), sql).await;
+        assert!(!db.planner.has_started(), "{sql}");
+    }
+    db.run(&root(), "SELECT stddev(id) FROM posts").await;
+    assert!(db.planner.has_started());
 }
 
 #[tokio::test(flavor = "multi_thread")]

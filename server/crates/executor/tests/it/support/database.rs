@@ -7,6 +7,7 @@ use kalam_executor::{Executor, Limits, RequestMeta, ServerFacts, SettingRow};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Role, UserId};
 use kalam_model::{Caller, ClusterDef, ClusterId, ServerError, Timestamp};
+use kalam_planner::DataFusionPlanner;
 use kalam_segment::FileOptions;
 use kalam_store::cluster_records::CLUSTER;
 use kalam_store::system_records::EmptyKey;
@@ -17,6 +18,7 @@ use tempfile::TempDir;
 /// A test database with its executor.
 pub struct Db {
     pub executor: Executor,
+    pub planner: Arc<DataFusionPlanner>,
     pub engine: Arc<Engine>,
     directory: Option<TempDir>,
 }
@@ -118,9 +120,11 @@ impl Db {
             }],
             ..ServerFacts::default()
         };
-        let executor = Executor::new(Arc::clone(&engine), limits, facts);
+        let planner = DataFusionPlanner::new(&limits);
+        let executor = Executor::new(Arc::clone(&engine), limits, facts, planner.clone());
         Self {
             executor,
+            planner,
             engine,
             directory: None,
         }

@@ -2,7 +2,7 @@
 //!
 //! An execution needs its user's turn, and then a slot. A user has one turn, so each user has at most one execution
 //! that holds or waits for a slot, and the slots go to users in rotation. A slow execution gives up its slot and
-//! continues on the planner's threads, where it shares the CPU with other users' queries.
+//! continues on the query threads, where it shares the CPU with other users' queries.
 
 use std::collections::HashMap;
 use std::pin::pin;

@@ -8,7 +8,7 @@ use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{AllowedValues, Restriction, Row};
 use kalam_plain_query::{BoundQuery, PlainQuery, Relation, Rows, Stage};
-use kalam_planner::Error;
+use kalam_statement::Error;
 use kalam_store::{AccessMethod, IndexSelector, RowRef, SliceReader};
 
 use super::Fallback;

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use kalam_plain_query::BoundQuery;
-use kalam_planner::OutputMemory;
+use kalam_statement::OutputMemory;
 use kalam_store::LISTED_ROWS_MAX;
 
 use super::Fallback;

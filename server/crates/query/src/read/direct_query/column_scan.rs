@@ -2,7 +2,7 @@
 //! or computed, so no row has to be decoded.
 
 use kalam_model::{Field, SeqRange};
-use kalam_planner::output::result::{self, StatementResult};
+use kalam_statement::output::result::{self, StatementResult};
 
 use super::block_runner::FetchError;
 use super::budget::BYTES_MAX;

@@ -1,4 +1,4 @@
-//! Runs a direct read on the planner's threads, where it may take as long as a planned query. This is called a long run.
+//! Runs a direct read on the query threads, where it may take as long as a planned query. This is called a long run.
 //!
 //! Its result is a stream of batches, like the planner's, but is complete before the first batch is sent.
 
@@ -10,9 +10,9 @@ use kalam_engine::{ReadView, Table};
 use kalam_link_core::{BytesEncoding, UserId};
 use kalam_model::Field;
 use kalam_plain_query::{BoundQuery, PlainQuery, Rows};
-use kalam_planner::context::statement_context::StatementContext;
-use kalam_planner::output::arrow_conversion::{batch_of, row_bytes};
-use kalam_planner::{Error, OutputMemory, QueryStream};
+use kalam_statement::context::statement_context::StatementContext;
+use kalam_statement::output::arrow_conversion::{batch_of, row_bytes};
+use kalam_statement::{Error, OutputMemory, QueryStream};
 use kalam_store::{LISTED_ROWS_MAX, SliceReader};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -80,7 +80,7 @@ impl DirectPlan {
         };
         let (report, mut outcome) = oneshot::channel();
         let mut batches =
-            (env.state.planner).run_external(env.caller, &context, |memory, token| {
+            (env.state.runner).run_unplanned(env.caller, &context, |memory, token| {
                 Box::pin(stream::once(task.run_and_report(memory, token, report)).try_flatten())
             })?;
         let first = batches.next().await.transpose()?;

@@ -13,8 +13,8 @@ use arrow::ipc::convert::fb_to_schema;
 use arrow::ipc::reader::{read_dictionary, read_record_batch};
 use arrow::ipc::{self, Endianness, Message, root_as_message_with_opts};
 use flatbuffers::VerifierOptions;
-use kalam_planner::Error;
 use kalam_sql::COLUMNS_MAX;
+use kalam_statement::Error;
 
 use super::invalid;
 

@@ -8,8 +8,8 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, exec_err, not_impl_err};
 use kalam_link_core::DataType;
+use kalam_segment::arrow_types::{arrow_type, data_type_of};
 use kalam_sql::functions::{Datum, Type, append_json, append_json_string};
-use kalam_store::arrow_types::{arrow_type, data_type_of};
 
 use super::is_json_string;
 use crate::limits::VALUES_BYTES_MAX;

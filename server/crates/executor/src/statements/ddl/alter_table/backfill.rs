@@ -8,11 +8,11 @@ use futures::future::join_all;
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
-use kalam_planner::Error;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
+use kalam_statement::Error;
 use kalam_store::RowSearch;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 

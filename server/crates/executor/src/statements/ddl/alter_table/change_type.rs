@@ -5,11 +5,11 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_model::{ColumnDef, ColumnType, DataType, DeclaredType, IndexMethod, TableDef, Value};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::Conversion;
 use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce};
+use kalam_statement::Error;
 
 use super::{follow_column_changes, next_version};
 use crate::statements::ddl::{column_definition, rewrite, show_tables};

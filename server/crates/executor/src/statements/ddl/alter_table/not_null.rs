@@ -12,8 +12,8 @@ use std::sync::Arc;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, ReadView, Table};
 use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_statement::Error;
 use kalam_store::RowSearch;
 
 use super::{ATTEMPTS_MAX, next_version};

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
 use kalam_engine::Table;
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::{AlterTable, TableRef};
+use kalam_statement::Error;
 
 use super::{ATTEMPTS_MAX, Outcome, PlannedChange, backfill, next_version, not_null, plan_change};
 use crate::statements::ddl::{constraints, definition_change, tables};

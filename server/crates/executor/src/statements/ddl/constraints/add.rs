@@ -19,11 +19,11 @@ use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, Feature, ForeignKey, IndexDef, IndexState,
     TableNumber,
 };
-use kalam_planner::Error;
-use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
+use kalam_statement::Error;
+use kalam_statement::error::constraint::ConstraintError;
 
 use super::names::Names;
 use super::{

@@ -3,8 +3,8 @@
 
 use kalam_engine::Table;
 use kalam_model::{ColumnId, ConstraintRule, DataType, TableDef};
-use kalam_planner::Error;
 use kalam_sql::CheckCondition;
+use kalam_statement::Error;
 
 use super::unique_constraints;
 

@@ -5,14 +5,14 @@ use kalam_model::{
     ColumnId, ConstraintRule, Feature, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete,
     TableDef, TableKind,
 };
-use kalam_planner::Error;
-use kalam_planner::names::table_lookup;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::CheckCondition;
 use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
 use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
+use kalam_statement::names::table_lookup;
 
 use super::names::Names;
 use crate::statements::ddl::indexes;

@@ -7,10 +7,10 @@ use std::time::Instant;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Catalog, ReadView, Table};
 use kalam_model::{Constraint, ConstraintRule, Row, Scope, TableDef, TableNumber};
-use kalam_planner::Error;
-use kalam_planner::error::constraint::ConstraintError;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::CheckCondition;
+use kalam_statement::Error;
+use kalam_statement::error::constraint::ConstraintError;
 use kalam_store::foreign_key::ParentLookup;
 use kalam_store::{AllSlicesSearch, Slice, Snapshot};
 

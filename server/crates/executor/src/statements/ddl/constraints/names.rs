@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use kalam_engine::{Catalog, Table};
 use kalam_model::constraint::default_name;
 use kalam_model::{ColumnId, ConstraintRule, TableDef};
-use kalam_planner::Error;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
+use kalam_statement::Error;
 
 use super::unique_constraints;
 

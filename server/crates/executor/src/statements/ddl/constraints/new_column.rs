@@ -6,10 +6,10 @@ use std::sync::Arc;
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, Table};
 use kalam_model::{ColumnId, Constraint, TableDef, TableNumber, Timestamp};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{NewColumn, TableRef};
+use kalam_statement::Error;
 
 use super::{add, remove};
 use crate::statements::ddl::alter_table::ATTEMPTS_MAX;

@@ -4,10 +4,10 @@ use kalam_engine::Table;
 use kalam_model::OwnerCheck;
 use kalam_model::user_column::can_name_user;
 use kalam_model::{Feature, IndexDef, IndexOrigin, OnPurge, TableDef, TableKind};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{NewOptions, TableRef};
+use kalam_statement::Error;
 
 use super::names::Names;
 use super::{add, definition, remove};

@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use kalam_engine::{ReadView, Table};
 use kalam_model::{Constraint, ConstraintRule, ConstraintState, OnDelete, TableDef, TableKind};
-use kalam_planner::Error;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::{AlterTable, TableRef};
+use kalam_statement::Error;
 use kalam_store::rekey;
 
 use super::add::add_unique;

@@ -8,9 +8,9 @@ use kalam_model::IndexDef;
 use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp,
 };
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_statement::Error;
 
 use super::unique_constraints;
 use crate::statements::ddl::alter_table::ATTEMPTS_MAX;

@@ -2,9 +2,9 @@
 
 use kalam_engine::Table;
 use kalam_model::{Constraint, ConstraintRule, ConstraintState, IndexOrigin};
-use kalam_planner::Error;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::statement::TableRef;
+use kalam_statement::Error;
 
 use super::{not_found, unique_constraints};
 use crate::statements::ddl::alter_table::next_version;

@@ -7,13 +7,13 @@ use kalam_model::TableId;
 use kalam_model::{
     ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, TableDef,
 };
-use kalam_planner::Error;
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::policy_expansion::{Expander, with_qualified_tables};
 use kalam_sql::ast::{self, Ident, ObjectNamePart};
 use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, SubqueryMode, check_clauses};
 use kalam_sql::walk;
+use kalam_statement::Error;
 
 use super::negated_subqueries;
 use crate::statements::ddl::tables;

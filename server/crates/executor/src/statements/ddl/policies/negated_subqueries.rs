@@ -2,8 +2,8 @@
 
 use kalam_engine::Catalog;
 use kalam_model::{AccessLevel, MemberQuery, Policy, TableDef};
-use kalam_planner::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
+use kalam_statement::Error;
 
 /// Rejects a new policy with a negated subquery on a private table. A table with row-level security is accepted, because a
 /// dump may create its SELECT policy later.

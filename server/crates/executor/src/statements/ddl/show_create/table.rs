@@ -6,8 +6,8 @@ use kalam_model::{
     AccessLevel, Caller, ColumnDef, ConstraintKind, Identity, IndexColumn, IndexDef, IndexOrigin,
     Policy, Sequence, TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
-use kalam_planner::Error;
-use kalam_planner::system::constraints;
+use kalam_statement::Error;
+use kalam_statement::system::constraints;
 
 use kalam_routines::policy_expansion::with_qualified_tables;
 use kalam_routines::sql_text::{identifier, qualified};

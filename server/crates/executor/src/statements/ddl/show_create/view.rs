@@ -10,8 +10,6 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote;
 use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::{Namespace, TableBinding, TableId, ViewDef};
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
 use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
@@ -19,6 +17,8 @@ use kalam_sql::ast::{
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::{fold, walk};
+use kalam_statement::Error;
+use kalam_statement::names::visibility;
 
 use kalam_routines::sql_text::{identifier, qualified};
 

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
 use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::quote;
 use kalam_model::{Field, Namespace, TableBinding, TableDef, TableId, ViewDef};
-use kalam_planner::Error;
-use kalam_planner::names::visibility;
-use kalam_planner::output::result::StatementResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::Query;
+use kalam_statement::Error;
+use kalam_statement::names::table_references::visit_table_references;
+use kalam_statement::names::visibility;
+use kalam_statement::output::result::StatementResult;
 
 /// Binds a query to the current columns of each table that it names.
 pub(super) fn bindings(
@@ -110,5 +110,10 @@ pub(crate) async fn fields(env: &StatementEnv<'_>, view: &TableId) -> Result<Vec
     );
     let query = kalam_sql::parse_query(&query)?;
     let context = env.context();
-    env.state.planner.fields(env.caller, &query, &context).await
+    let planned = env
+        .state
+        .runner
+        .describe(env.caller, &query, &context)
+        .await?;
+    Ok(planned.fields)
 }

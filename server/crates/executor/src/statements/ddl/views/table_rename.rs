@@ -6,17 +6,17 @@ use std::convert::Infallible;
 use std::iter::once;
 use std::ops::ControlFlow;
 
-use kalam_dialect::visit_table_references;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{TableId, ViewDef};
-use kalam_planner::Error;
-use kalam_planner::names::visibility::relation_id;
 use kalam_sql::ast::{
     Expr, Ident, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias,
     VisitorMut,
 };
 use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::{fold, walk};
+use kalam_statement::Error;
+use kalam_statement::names::table_references::visit_table_references;
+use kalam_statement::names::visibility::relation_id;
 
 /// Returns the stored and the new definition of each view that changes when the table gets the name `to`.
 pub(crate) fn changed_views(

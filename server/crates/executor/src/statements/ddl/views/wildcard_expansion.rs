@@ -1,14 +1,14 @@
 //! Expands `*` in a view that has a column list or reads another view, using the columns that exist when the view is
 //! created. The view then keeps its columns after a table or the other view gains some.
 
-use kalam_dialect::name_subqueries;
-use kalam_planner::context::statement_context::StatementContext;
-use kalam_planner::{Error, QualifiedColumn};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
 use kalam_sql::fold;
+use kalam_sql::from_items::name_subqueries;
+use kalam_statement::context::statement_context::StatementContext;
+use kalam_statement::{Error, QualifiedColumn};
 
 /// Expands every wildcard that contributes to the query's result columns, if `is_needed` accepts a query for that wildcard
 /// alone.
@@ -36,9 +36,13 @@ pub(super) async fn expand_wildcards(
                 projection.push(item);
                 continue;
             }
-            let planner = &env.state.planner;
-            let columns = planner.columns(env.caller, &alone, context).await?;
-            let written = columns
+            let planned = env
+                .state
+                .runner
+                .describe(env.caller, &alone, context)
+                .await?;
+            let written = planned
+                .columns
                 .into_iter()
                 .map(|column| select_item(column, options));
             projection.extend(written);
