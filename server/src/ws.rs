@@ -1,13 +1,13 @@
 //! The WebSocket transport at `/v1/ws`, which drives the engine's live query connections.
 //!
 //! ```text
-//! upgrade ─ PendingSocket ─> http::serve ─ ClientStream ─> Socket ── Reader ──> Conn ──> Outbox
+//! upgrade ─ PendingSocket ─> http::serve ─ ClientStream ─> Socket ── Reader ──> Conn ──> SendQueue
 //!                                                            ├── Transactions: sessions and their queued statements
 //!                                                            └── BackgroundTasks: logins, loads, statements
 //! ```
 //!
 //! The engine's `Conn` interprets messages. This module only converts between bytes and messages. Each socket has one
-//! task, and all of its output goes through its outbox. An idle socket holds no buffers.
+//! task, and all of its output goes through its send queue. An idle socket holds no buffers.
 
 mod background_tasks;
 mod frames;

@@ -13,7 +13,7 @@ pub(super) const SLICES_MAX: usize = 64;
 
 /// The frames that have not been sent completely.
 #[derive(Default)]
-pub(super) struct Outbox {
+pub(super) struct SendQueue {
     frames: VecDeque<Outgoing>,
     /// The number of bytes of the first frame that have been sent.
     sent: usize,
@@ -40,7 +40,7 @@ impl Outgoing {
     }
 }
 
-impl Outbox {
+impl SendQueue {
     pub(super) fn push(&mut self, kind: FrameKind, payload: Vec<u8>) {
         let (header, header_bytes) = header(kind, payload.len());
         let frame = Outgoing {
@@ -54,7 +54,7 @@ impl Outbox {
     }
 
     /// Attaches memory guards to the last frame, so that they are released when it has been sent. Waiting for an empty
-    /// outbox would not work, because later frames may keep it from ever being empty.
+    /// send queue would not work, because later frames may keep it from ever being empty.
     pub(super) fn attach_guards(&mut self, unsent: Vec<ResponseReservation>) {
         if let Some(last) = self.frames.back_mut() {
             last.unsent.extend(unsent);

@@ -34,11 +34,11 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::background_tasks::{BackgroundTasks, TaskOutcome};
 use super::frames::{FrameKind, Reader, close, close_payload};
 use super::gzip;
-use super::send_queue::{Outbox, SLICES_MAX};
+use super::send_queue::{SLICES_MAX, SendQueue};
 use super::transactions::Transactions;
 use super::{PendingSocket, SocketContext};
 
-/// The outbox size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
+/// The send queue size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
 /// itself (I7).
 const CONGESTED_BYTES: usize = 64 * 1024;
 
@@ -64,7 +64,7 @@ const TIMER_MIN: Duration = Duration::from_millis(1);
 struct Socket {
     stream: ClientStream,
     reader: Reader,
-    outbox: Outbox,
+    send_queue: SendQueue,
     conn: Conn,
     tasks: BackgroundTasks,
     transactions: Transactions,
@@ -101,7 +101,7 @@ struct Socket {
 /// The way in which a socket ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SocketEnd {
-    /// A close frame is in the outbox, and the peer gets time to read the remaining frames.
+    /// A close frame is in the send queue, and the peer gets time to read the remaining frames.
     Closed,
     /// The connection was lost, or the server stopped waiting for it.
     Gone,
@@ -152,7 +152,7 @@ impl PendingSocket {
         let mut socket = Socket {
             stream,
             reader: Reader::default(),
-            outbox: Outbox::default(),
+            send_queue: SendQueue::default(),
             conn,
             tasks: BackgroundTasks::default(),
             transactions: Transactions::default(),
@@ -184,10 +184,10 @@ impl PendingSocket {
     }
 }
 
-/// Flushes the outbox and waits for the peer to close its end. Closing while data is still arriving would reset the
+/// Flushes the send queue and waits for the peer to close its end. Closing while data is still arriving would reset the
 /// connection, and the peer would lose what it has not read yet.
-async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> {
-    write_all(&mut stream, &mut outbox).await?;
+async fn finish(mut stream: ClientStream, mut send_queue: SendQueue) -> io::Result<()> {
+    write_all(&mut stream, &mut send_queue).await?;
     stream.shutdown().await?;
     let Some(stream) = stream.tcp() else {
         return tokio::io::copy(&mut stream, &mut tokio::io::sink())
@@ -208,9 +208,9 @@ async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> 
     Ok(())
 }
 
-async fn write_all(stream: &mut ClientStream, outbox: &mut Outbox) -> io::Result<()> {
-    while !outbox.is_empty() {
-        std::future::poll_fn(|cx| poll_write(stream, outbox, cx)).await?;
+async fn write_all(stream: &mut ClientStream, send_queue: &mut SendQueue) -> io::Result<()> {
+    while !send_queue.is_empty() {
+        std::future::poll_fn(|cx| poll_write(stream, send_queue, cx)).await?;
     }
     Ok(())
 }
@@ -218,16 +218,16 @@ async fn write_all(stream: &mut ClientStream, outbox: &mut Outbox) -> io::Result
 /// Performs one vectored write. On success, at least one byte was written.
 fn poll_write(
     stream: &mut ClientStream,
-    outbox: &mut Outbox,
+    send_queue: &mut SendQueue,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-    let count = outbox.slices(&mut slices);
+    let count = send_queue.slices(&mut slices);
     let written = ready!(stream.poll_send(cx, &slices[..count]))?;
     if written == 0 {
         return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
     }
-    outbox.advance(written);
+    send_queue.advance(written);
     Poll::Ready(Ok(written))
 }
 
@@ -249,8 +249,8 @@ impl Socket {
                 SocketEnd::Gone => return,
                 SocketEnd::Relayed(group) => self.relay(group).boxed(),
                 SocketEnd::Closed => {
-                    let (stream, outbox) = self.into_stream_and_outbox();
-                    tokio::time::timeout(timeout, finish(stream, outbox))
+                    let (stream, send_queue) = self.into_stream_and_queue();
+                    tokio::time::timeout(timeout, finish(stream, send_queue))
                         .map(drop)
                         .boxed()
                 }
@@ -264,8 +264,8 @@ impl Socket {
 
     /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks, and
     /// rolls back the open transactions.
-    fn into_stream_and_outbox(self) -> (ClientStream, Outbox) {
-        (self.stream, self.outbox)
+    fn into_stream_and_queue(self) -> (ClientStream, SendQueue) {
+        (self.stream, self.send_queue)
     }
 
     async fn run_until_closed(&mut self, lifecycle: &Lifecycle) -> SocketEnd {
@@ -346,7 +346,7 @@ impl Socket {
     }
 
     fn is_congested(&self) -> bool {
-        self.outbox.bytes() >= CONGESTED_BYTES
+        self.send_queue.bytes() >= CONGESTED_BYTES
     }
 
     /// Advances the shutdown: lets running statements finish, then closes the socket. Returns whether it made progress.
@@ -388,7 +388,7 @@ impl Socket {
                 self.conn.frame_received(Timestamp::now());
             }
             self.conn.timer(Timestamp::now());
-            // Ignore congestion, because a close frame must always reach the outbox.
+            // Ignore congestion, because a close frame must always reach the send queue.
             self.drain(usize::MAX);
             self.expire_large_message();
         }
@@ -408,11 +408,11 @@ impl Socket {
         fired
     }
 
-    /// Writes until the outbox is empty or the write would block. Returns true if that ended the congestion.
+    /// Writes until the send queue is empty or the write would block. Returns true if that ended the congestion.
     fn flush(&mut self, cx: &mut Context<'_>) -> bool {
         let was_congested = self.is_congested();
-        while !self.outbox.is_empty() {
-            match poll_write(&mut self.stream, &mut self.outbox, cx) {
+        while !self.send_queue.is_empty() {
+            match poll_write(&mut self.stream, &mut self.send_queue, cx) {
                 Poll::Ready(Ok(written)) => {
                     self.sockets.metrics.socket_bytes_out(written);
                     if std::mem::take(&mut self.blocked) {
@@ -432,7 +432,7 @@ impl Socket {
             }
         }
         // TLS may still hold the end of the last frame.
-        if self.outbox.is_empty()
+        if self.send_queue.is_empty()
             && let Poll::Ready(Err(_)) = Pin::new(&mut self.stream).poll_flush(cx)
         {
             self.end_reason = Some(SocketEnd::Gone);
@@ -449,7 +449,7 @@ impl Socket {
     }
 
     fn close(&mut self, code: u16, reason: &str) {
-        self.outbox
+        self.send_queue
             .push(FrameKind::Close, close_payload(code, reason));
         self.end_reason = Some(SocketEnd::Closed);
     }
@@ -476,10 +476,10 @@ impl Socket {
         }
     }
 
-    /// Performs the connection's pending outputs until the outbox holds `bytes_max` bytes.
+    /// Performs the connection's pending outputs until the send queue holds `bytes_max` bytes.
     fn drain(&mut self, bytes_max: usize) {
         while self.end_reason.is_none()
-            && self.outbox.bytes() < bytes_max
+            && self.send_queue.bytes() < bytes_max
             && let Some(output) = self.conn.poll_output()
         {
             self.perform(output);
@@ -496,7 +496,7 @@ impl Socket {
             Output::Query(query) => self.query(query),
             Output::RejectQuery { id, error } => self.reject(id, error),
             Output::Sync { id } => self.sync(id),
-            Output::Ping => self.outbox.push(FrameKind::Ping, Vec::new()),
+            Output::Ping => self.send_queue.push(FrameKind::Ping, Vec::new()),
             Output::Close { code, reason } => self.close(code, &reason),
         }
     }
@@ -509,9 +509,9 @@ impl Socket {
         };
         match (compressed, frame) {
             (Some(bytes), _) | (None, Frame::Binary(bytes)) => {
-                self.outbox.push(FrameKind::Binary, bytes);
+                self.send_queue.push(FrameKind::Binary, bytes);
             }
-            (None, Frame::Text(text)) => self.outbox.push(FrameKind::Text, text.into_bytes()),
+            (None, Frame::Text(text)) => self.send_queue.push(FrameKind::Text, text.into_bytes()),
         }
     }
 }

@@ -9,9 +9,9 @@ use proptest::prelude::*;
 use super::*;
 
 /// Returns the bytes that the next write would send.
-fn next(outbox: &Outbox) -> Vec<u8> {
+fn next(send_queue: &SendQueue) -> Vec<u8> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-    let count = outbox.slices(&mut slices);
+    let count = send_queue.slices(&mut slices);
     assert!(slices[..count].iter().all(|slice| !slice.is_empty()));
     slices[..count]
         .iter()
@@ -25,26 +25,26 @@ proptest! {
         payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..100),
         taken in prop::collection::vec(1_usize..3_000, 1..20),
     ) {
-        let mut outbox = Outbox::default();
+        let mut send_queue = SendQueue::default();
         let mut expected = Vec::new();
         for payload in payloads {
             let (header, length) = header(FrameKind::Binary, payload.len());
             expected.extend_from_slice(&header[..length]);
             expected.extend_from_slice(&payload);
-            outbox.push(FrameKind::Binary, payload);
+            send_queue.push(FrameKind::Binary, payload);
         }
         let mut sent = Vec::new();
         let mut taken = taken.into_iter().cycle();
-        while !outbox.is_empty() {
-            prop_assert_eq!(outbox.bytes(), expected.len() - sent.len());
-            let offered = next(&outbox);
+        while !send_queue.is_empty() {
+            prop_assert_eq!(send_queue.bytes(), expected.len() - sent.len());
+            let offered = next(&send_queue);
             prop_assert!(!offered.is_empty());
             let count = taken.next().unwrap().min(offered.len());
             sent.extend_from_slice(&offered[..count]);
-            outbox.advance(count);
+            send_queue.advance(count);
         }
         prop_assert_eq!(sent, expected);
-        prop_assert_eq!((outbox.bytes(), outbox.frames.capacity()), (0, 0));
+        prop_assert_eq!((send_queue.bytes(), send_queue.frames.capacity()), (0, 0));
     }
 }
 
@@ -68,14 +68,14 @@ async fn a_response_is_counted_only_until_its_own_frame_is_sent() {
         let mut outcome = executor.execute(&caller, &request, meta).await;
         outcome.results.pop()?.rows?.take_unsent()
     };
-    let mut outbox = Outbox::default();
-    outbox.push(FrameKind::Binary, vec![0; 100]);
-    outbox.attach_guards(vec![run_query().await.unwrap()]);
-    let response_bytes = outbox.bytes();
-    outbox.push(FrameKind::Binary, vec![0; 100]);
-    outbox.advance(response_bytes - 1);
+    let mut send_queue = SendQueue::default();
+    send_queue.push(FrameKind::Binary, vec![0; 100]);
+    send_queue.attach_guards(vec![run_query().await.unwrap()]);
+    let response_bytes = send_queue.bytes();
+    send_queue.push(FrameKind::Binary, vec![0; 100]);
+    send_queue.advance(response_bytes - 1);
     assert!(run_query().await.is_none());
-    outbox.advance(1);
+    send_queue.advance(1);
     assert!(run_query().await.is_some());
-    assert!(!outbox.is_empty());
+    assert!(!send_queue.is_empty());
 }

@@ -96,11 +96,11 @@ impl Socket {
     fn handle_incoming(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Message(frame) => self.admit_message(frame),
-            Incoming::Ping(payload) => self.outbox.push(FrameKind::Pong, payload),
+            Incoming::Ping(payload) => self.send_queue.push(FrameKind::Pong, payload),
             Incoming::Pong => {}
             Incoming::Close(code) => {
                 let payload = code.map_or_else(Vec::new, |code| close_payload(code, ""));
-                self.outbox.push(FrameKind::Close, payload);
+                self.send_queue.push(FrameKind::Close, payload);
                 self.end_reason = Some(SocketEnd::Closed);
             }
         }

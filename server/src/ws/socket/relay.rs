@@ -103,19 +103,19 @@ impl Socket {
             versioned_msgpack::encode(&handshake),
             Arc::clone(&self.sockets),
         );
-        let (mut stream, mut outbox) = self.into_stream_and_outbox();
+        let (mut stream, mut send_queue) = self.into_stream_and_queue();
         async move {
             let Some(cluster) = sockets.engine.cluster() else {
                 return;
             };
             match cluster.open_tunnel(group, header).await {
-                Err(error) => outbox.push(
+                Err(error) => send_queue.push(
                     FrameKind::Close,
                     close_payload(close::TRY_AGAIN, &error.to_string()),
                 ),
                 Ok((tunnel, member)) => {
                     let copying = async {
-                        write_all(&mut stream, &mut outbox).await?;
+                        write_all(&mut stream, &mut send_queue).await?;
                         copy_both_ways(&mut stream, tunnel, &sockets.lifecycle).await
                     };
                     tokio::select! {
@@ -124,7 +124,7 @@ impl Socket {
                     }
                 }
             }
-            let _ = timeout(SHUTDOWN_CLOSE_TIMEOUT, finish(stream, outbox)).await;
+            let _ = timeout(SHUTDOWN_CLOSE_TIMEOUT, finish(stream, send_queue)).await;
         }
     }
 }

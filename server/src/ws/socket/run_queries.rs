@@ -64,9 +64,9 @@ impl Socket {
 
     pub(super) fn send_result(&mut self, QueryResultFrame { frame, unsent }: QueryResultFrame) {
         self.conn.send(frame);
-        // The socket was not congested, so this drain moves the result into the outbox as its last frame.
+        // The socket was not congested, so this drain moves the result into the send queue as its last frame.
         self.drain(CONGESTED_BYTES);
-        self.outbox.attach_guards(unsent);
+        self.send_queue.attach_guards(unsent);
     }
 
     /// Sends the result of a transaction's query, and starts its next query.
