@@ -415,3 +415,24 @@ async fn a_session_store_upserts_with_untyped_epoch_seconds() {
     assert_eq!(found, json!([["a"]]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn float_has_64_bits_in_every_part_of_a_routine() {
+    let (node, mut root) = start(TABLE).await;
+    for definition in [
+        "(x float) RETURNS float LANGUAGE sql AS 'SELECT x::float WHERE ''::float'' LIKE ''%t'''",
+        "(x float, OUT y float) LANGUAGE sql AS $$ SELECT x $$",
+        "(INOUT x float) LANGUAGE sql AS $$ SELECT x $$",
+        "(x float) RETURNS float LANGUAGE sql AS $$ SELECT float '45.1234567' $$",
+        "(x float) RETURNS float AS $$ DECLARE a float := x; b float := a; c CONSTANT float := b; BEGIN RETURN c; END $$ LANGUAGE plpgsql",
+    ] {
+        root.ok(&format!("CREATE FUNCTION f{definition}")).await;
+        let row = connect(&node, "root")
+            .await
+            .query_one("SELECT f(45.1234567)", &[])
+            .await;
+        assert_eq!(row.unwrap().get::<_, f64>(0), 45.123_456_7, "{definition}");
+        root.ok("DROP FUNCTION f").await;
+    }
+    node.stop().await;
+}

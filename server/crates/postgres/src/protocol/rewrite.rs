@@ -4,8 +4,8 @@
 
 use std::borrow::Cow;
 
-use kalam_link_core::Decimal;
 use kalam_link_core::statements::parameter_number;
+use kalam_link_core::{Decimal, quote};
 use kalam_sql::code_pieces;
 use kalam_sql::parse::call::is_definition;
 
@@ -19,6 +19,8 @@ struct Cursor<'a> {
     at: usize,
     /// Whether the innermost open parenthesis belongs to CAST.
     is_in_cast: bool,
+    /// Whether the position is between DECLARE and BEGIN.
+    is_in_declarations: bool,
 }
 
 impl Cursor<'_> {
@@ -138,7 +140,7 @@ fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
         .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
 }
 
-/// Returns whether the word is the type of a cast or of a column definition, and not a name.
+/// Returns whether the word is a type, and not a name.
 fn is_type(cursor: Cursor<'_>) -> bool {
     let follows_column = is_any(cursor.code[0], &["CREATE", "ALTER"])
         && cursor.is(-2, &["(", ",", "ADD", "COLUMN", "EXISTS", "MODIFY"])
@@ -155,10 +157,19 @@ fn is_type(cursor: Cursor<'_>) -> bool {
                 "-",
             ],
         );
-    let is_in_signature = defines_routine(cursor.code)
-        && (cursor.is(-1, &["RETURNS", "SETOF", "(", ","]) || cursor.is(-2, &["IN"]));
+    const MODES: &[&str] = &["IN", "OUT", "INOUT", "VARIADIC"];
+    let is_in_signature = (cursor.is(-1, &["RETURNS", "SETOF", "(", ","])
+        || cursor.is(-1, MODES)
+        || cursor.is(-2, MODES))
+        && defines_routine(cursor.code);
+    let follows_variable = cursor.is_in_declarations
+        && (cursor.is(-2, &["DECLARE", ";"]) || cursor.is(-1, &["CONSTANT"]));
+    let next = cursor.code.get(cursor.at + 1);
+    let starts_literal = next.is_some_and(|next| next.starts_with('\''));
     follows_column
         || is_in_signature
+        || follows_variable
+        || starts_literal
         || cursor.is(-1, &[":", "TYPE"])
         || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
 }
@@ -168,7 +179,7 @@ fn defines_routine(code: &[&str]) -> bool {
     matches!((words.next(), words.next()), (Some(first), Some(second)) if is_any(first, &["CREATE"]) && is_any(second, &["FUNCTION", "PROCEDURE"]))
 }
 
-/// Applies [`float`] to the casts in the body of a routine or a DO block.
+/// Applies [`float`] to the body of a routine or a DO block.
 fn float_in_body(sql: &str) -> Cow<'_, str> {
     let first = sql
         .trim_start()
@@ -180,30 +191,32 @@ fn float_in_body(sql: &str) -> Cow<'_, str> {
         return Cow::Borrowed(sql);
     }
     let (starts, code) = code_pieces(sql);
-    let has_body =
-        defines_routine(&code) || code.first().is_some_and(|first| is_any(first, &["DO"]));
-    let quoted = code.iter().zip(starts).find_map(|(piece, start)| {
-        let tag_bytes = piece.strip_prefix('$')?.find('$')? + 2;
-        Some(
-            start + tag_bytes
-                ..start
-                    + piece
-                        .len()
-                        .checked_sub(tag_bytes)
-                        .filter(|end| *end >= tag_bytes)?,
-        )
-    });
-    match quoted.filter(|_| has_body) {
-        Some(body) => Cow::Owned(
-            [
-                &sql[..body.start],
-                &replace(&sql[body.clone()], &float),
-                &sql[body.end..],
-            ]
-            .concat(),
-        ),
-        None => Cow::Borrowed(sql),
+    let is_block = code.first().is_some_and(|first| is_any(first, &["DO"]));
+    if !is_block && !defines_routine(&code) {
+        return Cow::Borrowed(sql);
     }
+    let is_body = |at: &usize| {
+        let is_in_place =
+            is_any(code[at - 1], &["AS"]) || (is_block && !is_any(code[at - 1], &["LANGUAGE"]));
+        is_in_place && code[*at].starts_with(['$', '\''])
+    };
+    let Some(at) = (1..code.len()).find(is_body) else {
+        return Cow::Borrowed(sql);
+    };
+    let (before, after) = (&sql[..starts[at]], &sql[starts[at] + code[at].len()..]);
+    let quoted = match code[at]
+        .strip_prefix('\'')
+        .and_then(|rest| rest.strip_suffix('\''))
+    {
+        Some(body) => Some(quote::literal(&replace(&body.replace("''", "'"), &float))),
+        None => code[at][1..].find('$').and_then(|end| {
+            let (tag, rest) = code[at].split_at(end + 2);
+            Some([tag, &replace(rest.strip_suffix(tag)?, &float), tag].concat())
+        }),
+    };
+    quoted.map_or(Cow::Borrowed(sql), |quoted| {
+        Cow::Owned([before, &quoted, after].concat())
+    })
 }
 
 /// Replaces the type FLOAT, which has 64 bits unless its precision is small.
@@ -254,16 +267,20 @@ fn replace(sql: &str, rule: Rule<'_>) -> String {
         return before.to_owned() + &replace_in_definitions(body, rule);
     }
     let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
-    let mut parentheses = Vec::new();
+    let (mut parentheses, mut is_in_declarations) = (Vec::new(), false);
     for (at, start) in starts.iter().enumerate() {
         let cursor = Cursor {
             code: &code,
             at,
             is_in_cast: parentheses.last() == Some(&true),
+            is_in_declarations,
         };
         match code[at] {
             "(" => parentheses.push(cursor.is(-1, &["CAST", "TRY_CAST"])),
             ")" => drop(parentheses.pop()),
+            word if is_any(word, &["DECLARE", "BEGIN"]) => {
+                is_in_declarations = is_any(word, &["DECLARE"])
+            }
             _ => {}
         }
         if *start >= copied
