@@ -9,7 +9,9 @@ mod wire_types;
 
 pub use lists::{collect_lists, list_field, planned_column, planned_field};
 pub use values::collect_values;
-pub use wire_types::{declared_type, is_time_span, wire_type, wire_type_of};
+pub use wire_types::{
+    declared_type, hidden_type, is_time_span, wire_type, wire_type_of, with_hidden_type,
+};
 
 /// The consumer of a query's rows, which determines the type of computed decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,14 +1,15 @@
-//! Converts arrays from their stored form to Arrow lists.
+//! Converts arrays and intervals from their stored forms, which are strings, to their Arrow types.
 //!
 //! The element type is in the metadata of the list's field, because DataFusion's functions drop that of the item field.
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, ListArray};
+use arrow::array::{ArrayRef, AsArray as _, IntervalMonthDayNanoArray, ListArray};
 use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{DataType as ArrowType, Field};
+use arrow::datatypes::{DataType as ArrowType, Field, IntervalMonthDayNano, IntervalUnit};
 use kalam_functions::array;
 use kalam_functions::error::Error;
+use kalam_functions::library::Interval;
 use kalam_model::{ColumnType, DataType, DeclaredType, Value};
 use kalam_segment::arrow_types::{arrow_type, typed_field, with_declared};
 
@@ -35,6 +36,7 @@ pub fn list_field(element: ColumnType) -> Field {
 pub(crate) fn planned_type(own: &ColumnType) -> ArrowType {
     match &own.declared {
         Some(DeclaredType::Array(element)) => ArrowType::new_list(planned_type(element), true),
+        Some(DeclaredType::Interval) => ArrowType::Interval(IntervalUnit::MonthDayNano),
         _ => arrow_type(own.data_type),
     }
 }
@@ -48,7 +50,28 @@ pub fn planned_column(column: ArrayRef, field: &Field) -> Result<ArrayRef, Error
         let mut rows = stored.iter().map(|json| json.map(decode).transpose());
         return collect_lists(&mut rows, &element, |error| error);
     }
+    if let (ArrowType::Interval(_), Some(stored)) =
+        (field.data_type(), column.as_string_opt::<i32>())
+    {
+        let intervals = stored
+            .iter()
+            .map(|text| text.map(parse_interval).transpose());
+        return Ok(Arc::new(
+            intervals.collect::<Result<IntervalMonthDayNanoArray, _>>()?,
+        ));
+    }
     Ok(column)
+}
+
+fn parse_interval(text: &str) -> Result<IntervalMonthDayNano, Error> {
+    let interval =
+        Interval::parse(text).ok_or_else(|| Error::argument("a value is not an interval"))?;
+    let nanos = interval.micros.checked_mul(1_000).ok_or(Error::Overflow)?;
+    Ok(IntervalMonthDayNano::new(
+        interval.months,
+        interval.days,
+        nanos,
+    ))
 }
 
 /// Builds a column of lists. It holds the decoded elements of only one row at a time.

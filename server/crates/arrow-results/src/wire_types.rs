@@ -2,8 +2,8 @@
 
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use kalam_link_core::DataType;
-use kalam_model::{ColumnType, DeclaredType};
-use kalam_segment::arrow_types::{DECLARED_METADATA, TYPE_METADATA};
+use kalam_model::{ColumnType, DeclaredType, HiddenType};
+use kalam_segment::arrow_types::{DECLARED_METADATA, TYPE_METADATA, UNCONSTRAINED_METADATA};
 
 use crate::lists::planned_type;
 
@@ -116,4 +116,32 @@ pub fn wire_type_of(arrow: &ArrowType) -> DataType {
 #[must_use]
 pub const fn is_time_span(data_type: &ArrowType) -> bool {
     matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
+}
+
+/// The key of the field metadata that marks each hidden type in the input of a query.
+const HIDDEN_METADATA: [(HiddenType, &str); 3] = [
+    (HiddenType::Json, "kalam:json"),
+    (HiddenType::Instant, "kalam:instant"),
+    (HiddenType::Numeric, UNCONSTRAINED_METADATA),
+];
+
+/// Records a hidden type in the metadata of a field.
+#[must_use]
+pub fn with_hidden_type(mut field: ArrowField, hidden: Option<HiddenType>) -> ArrowField {
+    let marker = HIDDEN_METADATA.iter().find(|(own, _)| Some(*own) == hidden);
+    field
+        .metadata_mut()
+        .extend(marker.map(|(_, key)| ((*key).to_owned(), String::new())));
+    field
+}
+
+/// Returns the type that [`with_hidden_type`] has recorded.
+#[must_use]
+pub fn hidden_type(field: &ArrowField) -> Option<HiddenType> {
+    let mut markers = HIDDEN_METADATA.iter();
+    Some(
+        markers
+            .find(|(_, key)| field.metadata().contains_key(*key))?
+            .0,
+    )
 }

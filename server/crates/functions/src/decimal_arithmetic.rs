@@ -296,5 +296,15 @@ pub fn with_exponent(text: &str) -> Option<Decimal> {
         .filter(|_| text.contains(['e', 'E']))
 }
 
+/// Returns the number with the lowest scale that holds it exactly.
+#[must_use]
+pub fn without_trailing_zeros(number: Decimal) -> Decimal {
+    let (mut unscaled, mut scale) = (number.unscaled(), number.scale());
+    while scale > 0 && unscaled % 10 == 0 {
+        (unscaled, scale) = (unscaled / 10, scale - 1);
+    }
+    Decimal::new(unscaled, scale).expect("the number has no more digits than before")
+}
+
 #[cfg(test)]
 mod tests;

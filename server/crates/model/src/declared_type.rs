@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::enum_type::EnumType;
 use crate::table::{ColumnDef, ColumnId};
+use crate::table::TableDef;
 
 /// The SQL type of a value whose [`DataType`] only says how it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -64,6 +65,69 @@ pub struct Field {
     pub flags: Vec<FieldFlag>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<DeclaredType>,
+    /// Only a routine or another query of the same statement needs this type, so it is never sent or stored.
+    #[serde(skip)]
+    pub hidden: Option<HiddenType>,
+}
+
+/// The type that SQL gives the values of a result column, although clients receive them as another type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HiddenType {
+    /// TEXT that holds JSON, such as `coalesce(tags, '[]')`.
+    Json,
+    /// A TIMESTAMP that denotes an instant, such as `NOW()`.
+    Instant,
+    /// A NUMERIC without a precision, whose scale is not a part of its value.
+    Numeric,
+}
+
+impl HiddenType {
+    /// Returns the type that has the meaning of these values, whose type is `shown`.
+    #[must_use]
+    pub const fn data_type(self, shown: DataType) -> DataType {
+        match self {
+            Self::Json => DataType::Json,
+            Self::Instant => DataType::DateTime,
+            Self::Numeric => shown,
+        }
+    }
+}
+
+impl Field {
+    #[must_use]
+    pub fn new(name: impl Into<String>, data_type: DataType, index: usize) -> Self {
+        Self {
+            name: name.into(),
+            data_type,
+            index,
+            flags: Vec::new(),
+            declared: None,
+            hidden: None,
+        }
+    }
+
+    #[must_use]
+    pub fn not_null(self) -> Self {
+        let flags = vec![FieldFlag::NotNull];
+        Self { flags, ..self }
+    }
+
+    /// Returns the field for the column of `table` at the position `index`.
+    #[must_use]
+    pub fn of_column(table: &TableDef, index: usize) -> Self {
+        let column = &table.columns[index];
+        let flags = [
+            table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
+            (!column.nullable).then_some(FieldFlag::NotNull),
+        ];
+        let is_numeric = column.declared == Some(DeclaredType::Synonym(TypeSynonym::Numeric));
+        Self {
+            flags: flags.into_iter().flatten().collect(),
+            declared: column.declared.clone().filter(DeclaredType::is_in_results),
+            hidden: is_numeric.then_some(HiddenType::Numeric),
+            ..Self::new(&column.name, column.data_type, index)
+        }
+    }
 }
 
 impl DeclaredType {

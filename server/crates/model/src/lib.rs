@@ -70,7 +70,7 @@ pub use constraint::{
     OnDelete,
 };
 pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
-pub use declared_type::{ColumnType, DeclaredType, Field, TypeSynonym};
+pub use declared_type::{ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
 pub use enum_type::EnumType;
 pub use feature::Feature;

@@ -31,6 +31,7 @@ use sqlparser::ast::{self, LimitClause, SetExpr};
 use super::{Block, PlainQuery, Relation, Source};
 use expressions::Operand;
 use names::BlockNames;
+pub use result_columns::computed_field;
 use result_columns::{Naming, Output};
 
 /// The maximum number of blocks. A CTE or a view is compiled once for each reference, so their number could grow

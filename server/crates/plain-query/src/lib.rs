@@ -27,7 +27,7 @@ use kalam_sql::{Limit, ParameterType};
 use sqlparser::ast;
 
 pub use bound_query::{BoundQuery, NearestRows, RequiredRows, RowOrder, Rows, StopSignal};
-pub use compile::{JoinOrder, Obstacle, PlainRelation, PlainTable};
+pub use compile::{JoinOrder, Obstacle, PlainRelation, PlainTable, computed_field};
 
 use aggregate::Aggregate;
 use window::WindowCall;

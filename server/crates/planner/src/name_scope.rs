@@ -33,12 +33,12 @@ use kalam_dialect::{
     check_plan, check_syntax, enum_cast, flatten_lateral_unnests, inherit_subquery_order, memory,
     normalize_literals, number_duplicates, order_enums, overload_for_tsvector,
     remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
-    table_function, trim_char_constants,
+    table_function, trim_char_constants, with_distinct_casts,
 };
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
 use kalam_model::{
-    Caller, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
+    Caller, HiddenType, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
 };
 use kalam_sql::RELATIONS_MAX;
 use kalam_sql::statement::CteWrites;
@@ -70,6 +70,8 @@ pub(crate) struct NameScope<'a> {
     pub catalog: Arc<Catalog>,
     /// The tables that the statement reads through `all_users`, which must be audited before it runs.
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
+    /// The hidden types of the result columns of the plan that was finished last.
+    pub hidden_types: RefCell<Vec<Option<HiddenType>>>,
     functions: StatementFunctions,
     has_enums: bool,
 
@@ -108,6 +110,7 @@ impl<'a> NameScope<'a> {
             has_enums,
             catalog,
             all_users_tables: RefCell::default(),
+            hidden_types: RefCell::default(),
             functions,
 
             sources: RefCell::default(),
@@ -178,7 +181,11 @@ impl<'a> NameScope<'a> {
             })
             .and_then(trim_char_constants)
             .and_then(overload_for_tsvector)
-            .and_then(|plan| resolve_types(plan, consumer))
+            .and_then(|plan| {
+                let (plan, hidden) = resolve_types(plan, consumer)?;
+                self.hidden_types.replace(hidden);
+                Ok(plan)
+            })
             .and_then(inherit_subquery_order)
             .and_then(remove_repeated_sort_keys)
             .and_then(align_recursive_cte_metadata)
@@ -251,10 +258,22 @@ impl<'a> NameScope<'a> {
         check_nodes(self.nodes.get()).map_err(dialect_error)?;
         check_operands(&query, &|_| 0).map_err(dialect_error)?;
         kalam_dialect::hide_nested_conditions(&mut query);
-        let statement = ast::Statement::Query(Box::new(query));
-        let plan = SqlToRel::new(&names)
-            .sql_statement_to_plan(statement)
-            .map_err(|error| self.convert_error(error))?;
+        let plan = |query| {
+            SqlToRel::new(&names).sql_statement_to_plan(ast::Statement::Query(Box::new(query)))
+        };
+        // The distinct casts would change the generated column names of a query that works without them.
+        let distinct = with_distinct_casts(&query);
+        let plan = plan(query).or_else(|error| {
+            let may_repeat_name = matches!(
+                error.find_root(),
+                DataFusionError::SchemaError(..) | DataFusionError::Plan(_)
+            );
+            let distinct = distinct.filter(|_| may_repeat_name);
+            distinct
+                .and_then(|distinct| plan(distinct).ok())
+                .ok_or(error)
+        });
+        let plan = plan.map_err(|error| self.convert_error(error))?;
         check_plan(&plan)
             .and_then(|()| kalam_dialect::restore_repeated_aliases(plan))
             .and_then(number_duplicates)

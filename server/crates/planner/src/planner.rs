@@ -158,8 +158,13 @@ impl DataFusionPlanner {
         let (physical, context) =
             physical(task, &plan, &state).map_err(|error| optimizer_error(error, &state))?;
         let all_users_tables = names.all_users_tables.take();
+        let mut description = describe(&plan, &physical);
+        if let PlanTarget::Rows(_) = target {
+            for (field, hidden) in description.fields.iter_mut().zip(names.hidden_types.take()) {
+                field.hidden = hidden;
+            }
+        }
         drop(names);
-        let description = describe(&plan, &physical);
         let restart_mode =
             restart_mode(&physical, task.runner.has_spill_directory()).map_err(Error::library)?;
         let started = async move {

@@ -11,7 +11,7 @@ use kalam_statement::Error;
 use crate::conditions::{ambiguous, error};
 use crate::fragment::{Fragment, Hole, Inputs, Slot, Source};
 use crate::program::{FOUND, NEW, OLD, Program, ROW_COUNT, Target, VariableKind};
-use crate::values::{Column, Columns, Datum, not_a_record};
+use crate::values::{Column, Columns, Datum, not_a_record, record_to_json};
 use arrays::DecodedArray;
 
 /// The current values of a program's variables.
@@ -74,10 +74,7 @@ impl<'a> Frame<'a> {
         match source {
             Source::Variable(slot) => match (&self.slots[*slot], &self.program.variables[*slot]) {
                 (Datum::Record(columns, values), _) => {
-                    let names = columns
-                        .iter()
-                        .map(|column| (&*column.name, column.element()));
-                    push(kalam_sql::row_to_json(names, values, context)?, None);
+                    push(record_to_json(columns, values, context)?, None);
                 }
                 (_, variable) if variable.is_record() => push(Value::Null, Some(DataType::Json)),
                 (Datum::Scalar(value), variable) => {
@@ -87,12 +84,12 @@ impl<'a> Frame<'a> {
             },
             Source::Field(slot, name) => {
                 let (index, column) = self.field(*slot, name)?;
-                push(at(*slot, index), column.data_type());
+                push(column.read(at(*slot, index)), column.data_type());
                 inputs.note_declared(column);
             }
             Source::Fields(slot) => {
                 for (index, column) in self.columns(*slot)?.iter().enumerate() {
-                    inputs.push(hole, at(*slot, index), column.data_type());
+                    inputs.push(hole, column.read(at(*slot, index)), column.data_type());
                     inputs.note_declared(column);
                 }
             }
@@ -184,6 +181,9 @@ impl<'a> Frame<'a> {
         }
         row.resize(targets.len(), Value::Null);
         for (index, (target, mut value)) in targets.iter().zip(row).enumerate() {
+            if let Some(column) = columns.get(index) {
+                value = column.read(value);
+            }
             if let element @ Some(_) = columns.get(index).and_then(Column::element) {
                 value = self.column_of(target)?.adapt_array(value, element)?;
             }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use kalam_functions::array;
 use kalam_functions::cast::{OnFailure, cast, completed_time, is_castable, local_date};
+use kalam_functions::decimal_arithmetic::without_trailing_zeros;
 use kalam_functions::library::Interval;
 use kalam_functions::library::enums::find_label;
 use kalam_link_core::cell::append_cell;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
-use kalam_model::{ColumnType, DeclaredType, Field, TableDef};
+use kalam_model::{ColumnType, DeclaredType, Field, HiddenType, TableDef};
 use kalam_sql::array_operation::literal_of;
-use kalam_sql::{bytea, unconstrained_decimal};
+use kalam_sql::{EvalContext, bytea, unconstrained_decimal};
 use kalam_statement::Error;
 
 use crate::conditions::error;
@@ -27,6 +28,8 @@ pub struct Column {
     pub column_type: Option<ColumnType>,
     /// The type of an enum or an interval, which are stored as TEXT, or of an array or a vector, which are stored as JSON.
     pub declared: Option<DeclaredType>,
+    /// The type that the values have once they are [read](Self::read).
+    pub hidden: Option<HiddenType>,
 }
 
 /// The columns that the records of one source share.
@@ -55,6 +58,7 @@ impl Column {
             value_type,
             column_type: None,
             declared: None,
+            hidden: None,
         }
     }
 
@@ -63,7 +67,9 @@ impl Column {
     }
 
     pub fn of_table(table: &TableDef) -> Columns {
-        Columns::from_iter(table.visible_columns().iter().map(|column| Self {
+        let columns = table.visible_columns().iter().enumerate();
+        Columns::from_iter(columns.map(|(index, column)| Self {
+            hidden: Field::of_column(table, index).hidden,
             column_type: Some(column.column_type()),
             declared: variable_type(column.declared.as_ref()),
             ..Self::typed(&column.name, column.data_type)
@@ -73,8 +79,21 @@ impl Column {
     pub fn of_fields(fields: &[Field]) -> Columns {
         Columns::from_iter(fields.iter().map(|field| Self {
             declared: variable_type(field.declared.as_ref()),
+            hidden: field.hidden,
             ..Self::typed(&field.name, field.data_type)
         }))
+    }
+
+    /// Returns a value of the column as an expression sees it, which is with its hidden type.
+    pub fn read(&self, value: Value) -> Value {
+        match (self.hidden, value) {
+            (Some(HiddenType::Json), Value::Text(json)) => Value::Json(json),
+            (Some(HiddenType::Instant), Value::Timestamp(micros)) => Value::DateTime(micros),
+            (Some(HiddenType::Numeric), Value::Decimal(number)) => {
+                Value::Decimal(without_trailing_zeros(number))
+            }
+            (_, value) => value,
+        }
     }
 
     /// Returns the type that a NULL in this column has.
@@ -261,15 +280,29 @@ impl Rows {
                 _ => column.data_type().unwrap_or(DataType::Text),
             };
             Field {
-                name: column.name.clone(),
-                data_type,
-                index,
-                flags: Vec::new(),
                 declared: column.declared.clone(),
+                hidden: column.hidden,
+                ..Field::new(&column.name, data_type, index)
             }
         };
         self.columns.iter().enumerate().map(field).collect()
     }
+}
+
+/// Returns the JSON object that a record is inside an expression.
+pub fn record_to_json(
+    columns: &[Column],
+    values: &[Value],
+    context: &EvalContext<'_>,
+) -> Result<Value, Error> {
+    let names = columns.iter().map(|own| (&*own.name, own.element()));
+    let values = Vec::from_iter(
+        columns
+            .iter()
+            .zip(values)
+            .map(|(own, value)| own.read(value.clone())),
+    );
+    Ok(kalam_sql::row_to_json(names, &values, context)?)
 }
 
 pub fn row_bytes(row: &[Value]) -> usize {

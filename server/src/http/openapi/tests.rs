@@ -58,6 +58,7 @@ fn schemas_have_the_fields_of_the_wire_types() {
     check::<ServerError>(&error);
     let field = kalam_model::Field {
         declared: None,
+        hidden: None,
         name: "n".to_owned(),
         data_type: kalam_link_core::DataType::Int,
         index: 0,

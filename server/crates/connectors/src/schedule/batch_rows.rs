@@ -48,11 +48,8 @@ impl BatchRows {
         own.chain(MESSAGE_COLUMNS.map(|(name, data_type)| (name, data_type, None)))
             .enumerate()
             .map(|(index, (name, data_type, declared))| Field {
-                name: name.to_owned(),
-                data_type,
-                index,
-                flags: Vec::new(),
                 declared,
+                ..Field::new(name, data_type, index)
             })
             .collect()
     }

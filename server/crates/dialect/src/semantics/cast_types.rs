@@ -10,6 +10,9 @@ use kalam_segment::arrow_types;
 /// The field name that marks a cast to DECIMAL without a precision. Type resolution chooses its scale.
 pub(super) const UNCONSTRAINED_DECIMAL: &str = "unconstrained decimal";
 
+/// The field name that marks a cast to a TIMESTAMP that denotes an instant, as NOW() does.
+pub(super) const INSTANT: &str = "instant";
+
 /// The type planner that uses KalamDB's column types where one exists, and DataFusion's types otherwise.
 #[derive(Debug)]
 pub struct CastTypePlanner;

@@ -38,7 +38,7 @@ use crate::common::preserve_column_names::rewrite_expressions;
 type Enum = Option<Arc<EnumType>>;
 
 /// The functions that return their first argument from some row, or one of its elements.
-const SELECTORS: [&str; 12] = [
+pub(super) const SELECTORS: [&str; 12] = [
     "any_value",
     "array_element",
     "first_value",

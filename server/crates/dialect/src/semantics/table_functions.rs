@@ -5,16 +5,17 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType as ArrowType, TimeUnit};
+use arrow::datatypes::{DataType as ArrowType, Field, TimeUnit};
 use datafusion::catalog::view::ViewTable;
 use datafusion::catalog::{TableFunctionArgs, TableProvider};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::datasource::provider_as_source;
 use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{Expr, LogicalPlanBuilder, cast, col, lit};
+use datafusion::logical_expr::{Cast, Expr, LogicalPlanBuilder, col, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 
+use super::cast_types::INSTANT;
 use super::checked_arithmetic::checked_expr;
 use super::functions::date_time::{as_intervals, time_type};
 use super::functions::generate_series::SeriesValues;
@@ -42,7 +43,7 @@ pub fn table_function(
     let stream = |args: &[Expr]| {
         function.create_table_provider_with_args(TableFunctionArgs::new(args, state))
     };
-    let args = constants(args, state)?;
+    let (args, has_instant) = constants(args, state)?;
     let (start, stop, step) = match &args[..] {
         [
             Expr::Literal(start, _),
@@ -71,23 +72,37 @@ pub fn table_function(
         (first, last) => {
             let step = ScalarValue::try_from_array(&as_intervals(&step.to_array()?)?, 0)?;
             let series = stream(&[lit(first?), lit(last?), lit(step)])?;
-            let value = cast(col(VALUE), time_type(&start.data_type())).alias(VALUE);
+            // PostgreSQL converts a date to a timestamp with a time zone here.
+            let is_instant = has_instant
+                || [start, stop]
+                    .iter()
+                    .all(|own| own.data_type() == ArrowType::Date32);
+            let field = Field::new(
+                if is_instant { INSTANT } else { "" },
+                time_type(&start.data_type()),
+                true,
+            );
+            let value =
+                Expr::Cast(Cast::new_from_field(col(VALUE).into(), field.into())).alias(VALUE);
             LogicalPlanBuilder::scan(&name, provider_as_source(series), None)?.project([value])?
         }
     };
     Ok(Arc::new(ViewTable::new(rows.build()?, None)))
 }
 
-/// Evaluates constant argument expressions to literals.
-fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
+/// Evaluates constant argument expressions to literals. Also returns whether one of them denotes an instant.
+fn constants(args: Vec<Expr>, state: &SessionState) -> Result<(Vec<Expr>, bool)> {
     let context = SimplifyContext::builder()
         .with_config_options(Arc::clone(state.config_options()))
         .with_query_execution_start_time(state.execution_props().query_execution_start_time);
     let simplifier = ExprSimplifier::new(context.build());
-    let schema = DFSchema::empty();
+    let (schema, mut has_instant) = (DFSchema::empty(), false);
     let constant = |arg| {
-        let arg = simplifier.coerce(add_checkpoints(resolve_constant(arg)?)?.data, &schema)?;
+        let (arg, is_instant) = resolve_constant(arg)?;
+        has_instant |= is_instant;
+        let arg = simplifier.coerce(add_checkpoints(arg)?.data, &schema)?;
         simplifier.simplify(limit_repetition(checked_expr(arg, &schema)?)?.data)
     };
-    args.into_iter().map(constant).collect()
+    let args = args.into_iter().map(constant).collect::<Result<_>>()?;
+    Ok((args, has_instant))
 }

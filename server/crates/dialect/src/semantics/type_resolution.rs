@@ -24,8 +24,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
-use kalam_arrow_results::ResultConsumer;
-use kalam_segment::arrow_types::UNCONSTRAINED_METADATA;
+use kalam_arrow_results::{ResultConsumer, hidden_type};
+use kalam_model::HiddenType;
 
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
@@ -35,18 +35,39 @@ use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
 use operand::{Operand, Origin};
 
-/// Resolves the types of all expressions in `plan`.
-pub fn resolve_types(plan: LogicalPlan, consumer: ResultConsumer) -> Result<LogicalPlan> {
-    let resolved = TypeResolver::default().node(plan)?;
-    Ok(match consumer {
-        ResultConsumer::Client => union_and_values::literals_as_doubles(resolved)?.plan,
-        ResultConsumer::Statement => resolved.plan,
-    })
+/// The origin that each hidden type stands for.
+const HIDDEN_TYPES: [(HiddenType, Origin); 3] = [
+    (HiddenType::Json, Origin::Json),
+    (HiddenType::Instant, Origin::Instant),
+    (HiddenType::Numeric, Origin::Unconstrained),
+];
+
+/// Resolves the types of all expressions in `plan`. Also returns the hidden type of each result column.
+pub fn resolve_types(
+    plan: LogicalPlan,
+    consumer: ResultConsumer,
+) -> Result<(LogicalPlan, Vec<Option<HiddenType>>)> {
+    let mut resolved = TypeResolver::default().node(plan)?;
+    if consumer == ResultConsumer::Client {
+        resolved = union_and_values::literals_as_doubles(resolved)?;
+    }
+    let hidden = |(origin, field): (&Origin, &FieldRef)| {
+        let found = HIDDEN_TYPES.iter().find(|(_, own)| own == origin);
+        Some(found.filter(|_| !field.data_type().is_nested())?.0)
+    };
+    let hidden = resolved
+        .origins
+        .iter()
+        .zip(resolved.plan.schema().fields())
+        .map(hidden)
+        .collect();
+    Ok((resolved.plan, hidden))
 }
 
-/// Resolves the types of an expression that is not part of a plan.
-pub(super) fn resolve_constant(expr: Expr) -> Result<Expr> {
-    Ok(ExprScope::new(DFSchema::empty(), &[]).resolve(expr)?.0)
+/// Resolves the types of an expression that is not part of a plan. Also returns whether it is a TIMESTAMP that denotes an instant.
+pub(super) fn resolve_constant(expr: Expr) -> Result<(Expr, bool)> {
+    let (expr, typed) = ExprScope::new(DFSchema::empty(), &[]).resolve(expr)?;
+    Ok((expr, typed.origin == Origin::Instant))
 }
 
 /// A plan whose types are resolved.
@@ -188,11 +209,12 @@ fn origins_of(
 ) -> Vec<Origin> {
     let passed = match plan {
         LogicalPlan::Unnest(unnest) => {
-            return unnest
-                .dependency_indices
-                .iter()
-                .map(|at| inputs[0].origins[*at])
-                .collect();
+            let columns = unnest.dependency_indices.iter().zip(unnest.schema.fields());
+            let origin = |(at, field): (&usize, &FieldRef)| match inputs[0].origins[*at] {
+                Origin::JsonList if field.data_type().is_string() => Origin::Json,
+                other => other,
+            };
+            return columns.map(origin).collect();
         }
         LogicalPlan::Projection(_)
         | LogicalPlan::Aggregate(_)
@@ -205,16 +227,16 @@ fn origins_of(
     };
     let mut passed = passed.iter().flat_map(|input| &input.origins);
     let origin = |column: (_, &FieldRef)| {
-        let is_unconstrained = column.1.metadata().contains_key(UNCONSTRAINED_METADATA);
+        let marked = || {
+            HIDDEN_TYPES
+                .iter()
+                .find(|(own, _)| hidden_type(column.1) == Some(*own))
+        };
         passed
             .next()
             .or_else(|| computed.get(&Column::from(column)))
             .copied()
-            .unwrap_or(if is_unconstrained {
-                Origin::Unconstrained
-            } else {
-                Origin::Declared
-            })
+            .unwrap_or_else(|| marked().map_or(Origin::Declared, |(_, origin)| *origin))
     };
     plan.schema().iter().map(origin).collect()
 }

@@ -10,7 +10,9 @@ use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
 use crate::cast::{OnFailure, cast, invalid, to_text_with_point};
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
-use crate::decimal_arithmetic::{PrecisionScale, round, unconstrained_decimal, with_exponent};
+use crate::decimal_arithmetic::{
+    PrecisionScale, round, unconstrained_decimal, with_exponent, without_trailing_zeros,
+};
 use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -48,11 +50,9 @@ pub static INTERVAL_TO_TEXT: Function = Function::new("interval_to_text", &[Any]
 
 /// The conversion of a NUMERIC without a precision to a string. Its trailing zeros come from the scale in which it is stored.
 pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], TEXT, |call| {
-    let mut text = call.decimal(0)?.to_string();
-    if text.contains('.') {
-        text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
-    }
-    Ok(Datum::text(text))
+    Ok(Datum::text(
+        without_trailing_zeros(call.decimal(0)?).to_string(),
+    ))
 });
 
 /// The step before a cast of JSON to an integer, which rounds a number. The cast rejects any other value.

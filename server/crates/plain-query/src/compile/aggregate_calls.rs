@@ -98,11 +98,8 @@ impl Compiler<'_, '_> {
         }
         self.has_client_values = true;
         let field = Field {
-            name: String::new(),
-            data_type: DataType::Json,
-            index: 0,
-            flags: Vec::new(),
             declared: Some(declared),
+            ..Field::new("", DataType::Json, 0)
         };
         Some((
             call,

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use kalam_link_core::value::FieldFlag;
 use kalam_model::{Field, TableDef};
 use kalam_sql::expr_tree::{SqlType, conjuncts};
 use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
@@ -337,16 +336,9 @@ impl<'t> Compiler<'_, 't> {
 
 fn source_column(table: &TableDef, index: usize, name: &str) -> SourceColumn {
     let column = &table.columns[index];
-    let flags = [
-        table.is_key(column.id).then_some(FieldFlag::PrimaryKey),
-        (!column.nullable).then_some(FieldFlag::NotNull),
-    ];
     let field = Field {
         name: name.to_owned(),
-        data_type: column.data_type,
-        index,
-        flags: flags.into_iter().flatten().collect(),
-        declared: column.declared.clone().filter(|own| own.is_in_results()),
+        ..Field::of_column(table, index)
     };
     SourceColumn {
         sql_type: SqlType::of_column(column.data_type, column.declared.as_ref()),

@@ -219,13 +219,7 @@ impl Compiler<'_, '_> {
 }
 
 fn seq_column() -> BoundValue {
-    let field = Field {
-        name: SEQ.to_owned(),
-        data_type: DataType::BigInt,
-        index: 0,
-        flags: vec![FieldFlag::NotNull],
-        declared: None,
-    };
+    let field = Field::new(SEQ, DataType::BigInt, 0).not_null();
     BoundValue {
         column: Some(field),
         ..BoundValue::new(Node::Seq, SqlType::of_column(DataType::BigInt, None))

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use kalam_link_core::value::FieldFlag;
-use kalam_model::Field;
 use kalam_model::hidden_key::ROW_ID;
+use kalam_model::{Field, HiddenType};
 use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
-use kalam_sql::expr_tree::{Node, SEQ, SqlType, folded_parts};
+use kalam_sql::expr_tree::{Node, Origin, SEQ, SqlType, folded_parts};
 use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::{COLUMNS_MAX, fold};
 use sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
@@ -147,22 +147,15 @@ impl PendingBlock<'_> {
 
     fn add_output(&mut self, name: String, naming: Naming, value: Operand) -> Option<()> {
         let index = self.outputs.len();
+        let computed = computed_field(name, index, &value.sql_type);
         let field = match &value.column {
             Some(column) => Field {
-                name,
+                name: computed.name,
                 index,
+                hidden: computed.hidden,
                 ..column.clone()
             },
-            None => {
-                let (data_type, declared) = value.sql_type.in_result();
-                Field {
-                    name,
-                    data_type,
-                    index,
-                    flags: Vec::new(),
-                    declared,
-                }
-            }
+            None => computed,
         };
         self.block.outputs.push(value.id);
         self.outputs.push(Output {
@@ -171,6 +164,23 @@ impl PendingBlock<'_> {
             naming,
         });
         (index <= COLUMNS_MAX).then_some(())
+    }
+}
+
+/// Returns the result column for a computed value.
+#[must_use]
+pub fn computed_field(name: String, index: usize, sql_type: &SqlType) -> Field {
+    let (data_type, declared) = sql_type.in_result();
+    let hidden = match sql_type {
+        SqlType::JsonText => Some(HiddenType::Json),
+        SqlType::Stored(_, Origin::Instant) => Some(HiddenType::Instant),
+        SqlType::Stored(_, Origin::Unconstrained) => Some(HiddenType::Numeric),
+        _ => None,
+    };
+    Field {
+        declared,
+        hidden,
+        ..Field::new(name, data_type, index)
     }
 }
 

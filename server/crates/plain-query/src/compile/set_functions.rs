@@ -36,13 +36,7 @@ impl Compiler<'_, '_> {
                 elements,
                 data_type,
             });
-            names.push(SourceColumn::new(Field {
-                name,
-                data_type,
-                index,
-                flags: Vec::new(),
-                declared: None,
-            }));
+            names.push(SourceColumn::new(Field::new(name, data_type, index)));
         }
         let current = &mut self.current;
         // A correlated subquery in an argument would be computed only after the joins.

@@ -8,7 +8,6 @@ use arrow::datatypes::DataType as ArrowType;
 use futures::StreamExt as _;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
 use kalam_engine::{IdGenerator, ReadView};
-use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::{Change, DeclaredType, Field, Row};
 use kalam_sql::ast;
@@ -70,13 +69,8 @@ impl LivePlan {
         if identity.is_numbered {
             let names = Vec::from_iter(fields.iter().map(|field| field.name.clone()));
             identity.key.push(fields.len());
-            fields.push(Field {
-                name: unused_name(NUMBER_COLUMN, &names),
-                data_type: DataType::Int,
-                index: fields.len(),
-                flags: vec![FieldFlag::NotNull],
-                declared: None,
-            });
+            let name = unused_name(NUMBER_COLUMN, &names);
+            fields.push(Field::new(name, DataType::Int, fields.len()).not_null());
         } else {
             counters = Counters::compile(&env.catalog(), &env.namespace, &query, &fields);
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, SeqId, Value, append_cell};
-use kalam_model::{ColumnDef, Field, Row, TableDef};
+use kalam_model::{Field, Row, TableDef};
+use kalam_plain_query::computed_field;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, fold, walk};
 use kalam_statement::Error;
@@ -111,24 +111,15 @@ impl RowProjection {
 
     fn push_all(&mut self, def: &TableDef) {
         for (index, column) in def.visible_columns().iter().enumerate() {
-            self.push_column(column.name.clone(), def, index, column);
+            self.push_column(column.name.clone(), def, index);
         }
     }
 
-    fn push_column(&mut self, name: String, def: &TableDef, index: usize, column: &ColumnDef) {
-        let mut flags = Vec::new();
-        if def.is_key(column.id) {
-            flags.push(FieldFlag::PrimaryKey);
-        }
-        if !column.nullable {
-            flags.push(FieldFlag::NotNull);
-        }
+    fn push_column(&mut self, name: String, def: &TableDef, index: usize) {
         self.fields.push(Field {
             name,
-            data_type: column.data_type,
             index: self.items.len(),
-            flags,
-            declared: column.declared.clone().filter(|own| own.is_in_results()),
+            ..Field::of_column(def, index)
         });
         self.items.push(Item::Column(index));
     }
@@ -142,13 +133,8 @@ impl RowProjection {
     ) -> Result<(), Error> {
         let compiled = kalam_sql::compile(expr, scope)?;
         if let Some(index) = compiled.column() {
-            let column = &def.columns[index];
-            self.push_column(
-                name.unwrap_or_else(|| column.name.clone()),
-                def,
-                index,
-                column,
-            );
+            let name = name.unwrap_or_else(|| def.columns[index].name.clone());
+            self.push_column(name, def, index);
             return Ok(());
         }
         let index = self.items.len();
@@ -161,13 +147,8 @@ impl RowProjection {
         };
         if is_seq {
             let name = name.unwrap_or_else(|| SEQ.to_owned());
-            self.fields.push(Field {
-                name,
-                data_type: DataType::BigInt,
-                index,
-                flags: vec![FieldFlag::NotNull],
-                declared: None,
-            });
+            self.fields
+                .push(Field::new(name, DataType::BigInt, index).not_null());
             self.items.push(Item::Seq);
             return Ok(());
         }
@@ -175,14 +156,8 @@ impl RowProjection {
             self.computed_seq = Some(expr.to_string());
         }
         let name = name.unwrap_or_else(|| expr.to_string());
-        let (data_type, declared) = compiled.sql_type.in_result();
-        self.fields.push(Field {
-            name,
-            data_type,
-            index,
-            flags: Vec::new(),
-            declared,
-        });
+        self.fields
+            .push(computed_field(name, index, &compiled.sql_type));
         self.items.push(Item::Expr(compiled));
         Ok(())
     }

@@ -202,6 +202,7 @@ impl Compiler<'_> {
                 arguments.push(constant(Value::BigInt(0)));
             }
         }
+        let has_date = arguments.last().map(|own| own.ty) == Some(Ty::Known(DataType::Date));
         let call = self.shared(function, arguments, ast)?;
         if functions::is_fractional_in_postgres(function.name())
             && call.ty.known().is_some_and(is_integer)
@@ -211,6 +212,7 @@ impl Compiler<'_> {
         }
         match function.name() {
             "to_timestamp" => self.origin = Origin::Instant,
+            "date_trunc" if has_date && !self.is_stored() => self.origin = Origin::Instant,
             "timezone" => self.origin = Origin::Plain,
             _ => {}
         }

@@ -52,7 +52,12 @@ impl Compiler<'_> {
                 None => self.expr(inner),
             };
         }
-        if rewritten_call(ast).is_some() {
+        // An older node could not evaluate a stored cast to CHAR.
+        let is_char = matches!(
+            data_type,
+            ast::DataType::Char(_) | ast::DataType::Character(_)
+        );
+        if rewritten_call(ast).is_some() && !(is_char && self.is_stored()) {
             self.use_level_17(ast)?;
             return self.special_call(ast);
         }

@@ -33,16 +33,18 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
             ..
         } if is_string(pattern) => Some(("substring_match", borrowed([&**expr, &**pattern]))),
         Expr::Cast {
-            expr,
-            data_type:
-                ast::DataType::Varchar(Some(length))
-                | ast::DataType::CharVarying(Some(length))
-                | ast::DataType::CharacterVarying(Some(length)),
-            ..
+            expr, data_type, ..
         } => {
-            let length = match length {
-                ast::CharacterLength::IntegerLength { length, .. } => *length,
-                ast::CharacterLength::Max => i32::MAX.unsigned_abs().into(),
+            use ast::DataType as T;
+            let length = match data_type {
+                T::Char(None) | T::Character(None) => 1,
+                T::Varchar(length) | T::CharVarying(length) | T::CharacterVarying(length) => {
+                    match (*length)? {
+                        ast::CharacterLength::IntegerLength { length, .. } => length,
+                        ast::CharacterLength::Max => i32::MAX.unsigned_abs().into(),
+                    }
+                }
+                _ => return None,
             };
             let text = cast_to_text(Expr::clone(expr));
             Some((

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Schema, SchemaRef};
+use kalam_arrow_results::with_hidden_type;
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_model::{Field, Namespace, Timestamp, UserId};
 use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget};
 
 use crate::error::Error;
-use crate::output::arrow_conversion::batch_of;
+use crate::output::arrow_conversion::arrow_field;
 use crate::resources::fair_budget::RequestReservation;
 
 /// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
@@ -89,8 +90,10 @@ pub struct CteResult {
 
 impl CteResult {
     pub fn new(fields: &[Field], batches: Vec<RecordBatch>) -> Result<Self, Error> {
-        let (schema, _) = batch_of(fields, &[])?;
-        let batches = batches.into();
+        let marked = |field| with_hidden_type(arrow_field(field), field.hidden);
+        let schema = Arc::new(Schema::new(Vec::from_iter(fields.iter().map(marked))));
+        let batches = (batches.into_iter()).map(|batch| batch.with_schema(Arc::clone(&schema)));
+        let batches = batches.collect::<Result<_, _>>().map_err(Error::library)?;
         Ok(Self { schema, batches })
     }
 

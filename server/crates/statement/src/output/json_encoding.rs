@@ -163,11 +163,9 @@ pub fn fields_of(schema: &Schema) -> Vec<Field> {
             flags.push(FieldFlag::NotNull);
         }
         Field {
-            name: field.name().clone(),
-            data_type: wire_type(field),
-            index,
             flags,
             declared: declared_type(field),
+            ..Field::new(field.name(), wire_type(field), index)
         }
     };
     schema.fields().iter().enumerate().map(describe).collect()

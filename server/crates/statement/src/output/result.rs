@@ -281,12 +281,6 @@ pub fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
     columns
         .iter()
         .enumerate()
-        .map(|(index, (name, data_type))| Field {
-            name: (*name).to_owned(),
-            data_type: *data_type,
-            index,
-            flags: Vec::new(),
-            declared: None,
-        })
+        .map(|(index, (name, data_type))| Field::new(*name, *data_type, index))
         .collect()
 }

@@ -153,23 +153,28 @@ pub(crate) fn call_by_name(name: &str, arguments: Vec<Expr>) -> Expr {
     scalar_function(function).call(arguments)
 }
 
-/// Returns whether `expr` returns JSON. `coalesce(tags, '[]')` has the type TEXT, but counts as JSON here.
-pub(crate) fn holds_json(expr: &Expr, schema: &DFSchema) -> bool {
-    let choices: Vec<&Expr> = match expr {
+/// Returns the operands of an expression that returns one of them, such as CASE or `coalesce`.
+pub(crate) fn choices(expr: &Expr) -> Option<Vec<&Expr>> {
+    match expr {
         Expr::ScalarFunction(call) if CHOICE_FUNCTIONS.contains(&call.name()) => {
-            call.args.iter().collect()
+            Some(call.args.iter().collect())
         }
         Expr::Case(case) => {
             let results = case.when_then_expr.iter().map(|(_, then)| &**then);
-            results.chain(case.else_expr.as_deref()).collect()
+            Some(results.chain(case.else_expr.as_deref()).collect())
         }
+        _ => None,
+    }
+}
+
+/// Returns whether `expr` returns JSON. `coalesce(tags, '[]')` has the type TEXT, but counts as JSON here.
+pub(crate) fn holds_json(expr: &Expr, schema: &DFSchema) -> bool {
+    let Some(choices) = choices(expr) else {
         // Operators never return JSON, and computing the type of a long chain of operators is slow.
-        Expr::BinaryExpr(_) => return false,
-        _ => {
-            return expr
+        return !matches!(expr, Expr::BinaryExpr(_))
+            && expr
                 .to_field(schema)
                 .is_ok_and(|(_, field)| is_json_string(&field));
-        }
     };
     let mut has_json = false;
     let all_may_be_json = choices.into_iter().all(|choice| {

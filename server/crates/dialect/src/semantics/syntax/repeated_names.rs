@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::{self, LogicalPlan, LogicalPlanBuilder};
+use kalam_link_core::DataType;
 use kalam_sql::ast::{Expr, Ident, Query, Select, SelectItem, SetExpr, TableFactor, VisitorMut};
 use kalam_sql::column_names::postgres_name;
 use kalam_sql::{fold, walk};
@@ -16,6 +17,9 @@ use super::from_clause::factors;
 
 /// The text between a repeated alias and its position in the select list.
 const SEPARATOR: &str = "\0";
+
+/// The most expressions with one name that are told apart. DataFusion rejects any further ones.
+const REPETITIONS_MAX: usize = 16;
 
 /// Numbers the aliases of a query's result that another result column has too.
 pub(super) fn number_repeated_aliases<R: RelationLookup>(body: &mut SetExpr, relations: &R) {
@@ -118,14 +122,77 @@ pub(super) fn distinguish_unnest_arguments(query: &mut Query) {
 }
 
 fn distinguish<'e>(arrays: impl Iterator<Item = &'e mut Expr>) {
-    /// Further repetitions are left to DataFusion, which rejects them.
-    const REPETITIONS_MAX: usize = 16;
     let mut uses = HashMap::<String, usize>::new();
     for array in arrays {
         let earlier = uses.entry(array.to_string()).or_default();
-        for _ in 0..REPETITIONS_MAX.min(*earlier) {
-            *array = call("coalesce", vec![take(array)]);
-        }
+        wrap(array, *earlier);
         *earlier += 1;
+    }
+}
+
+/// Returns the query with the different casts of one operand wrapped in different numbers of `coalesce` calls, or `None` if it
+/// has no such cast. DataFusion omits casts from names, and so rejects `max(at::date)` beside `max(at)`.
+#[must_use]
+pub fn with_distinct_casts(query: &Query) -> Option<Query> {
+    /// The number of enclosing casts, and the distinct casts of each operand.
+    #[derive(Default)]
+    struct Casts(usize, HashMap<String, Vec<String>>);
+
+    impl VisitorMut for Casts {
+        type Break = ();
+
+        fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+            self.0 += usize::from(cast_operand(expr).is_some());
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+            if let Some(operand) = cast_operand(expr) {
+                self.0 -= 1;
+                if self.0 == 0 {
+                    let (seen, text) = (
+                        self.1.entry(operand.to_string()).or_default(),
+                        expr.to_string(),
+                    );
+                    let position = seen
+                        .iter()
+                        .position(|own| *own == text)
+                        .unwrap_or(seen.len());
+                    if position == seen.len() && position < REPETITIONS_MAX {
+                        seen.push(text);
+                    }
+                    wrap(expr, position + 1);
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+
+    walk::any_expression(query, |part| cast_operand(part).is_some()).then(|| {
+        let mut query = query.clone();
+        let _ = walk::visit_mut(&mut query, &mut Casts::default());
+        query
+    })
+}
+
+/// Returns the operand of a cast that can be wrapped. A literal must stay one, and `coalesce` would return UUID and JSON as TEXT.
+fn cast_operand(cast: &Expr) -> Option<&Expr> {
+    let Expr::Cast { data_type, .. } = cast else {
+        return None;
+    };
+    let mut operand = cast;
+    while let Expr::Cast { expr, .. } | Expr::Nested(expr) = operand {
+        operand = expr;
+    }
+    let is_hidden = matches!(
+        kalam_sql::cast_type(data_type),
+        Ok(DataType::Uuid | DataType::Json)
+    );
+    Some(operand).filter(|_| !is_hidden && !matches!(operand, Expr::Value(_)))
+}
+
+fn wrap(expr: &mut Expr, times: usize) {
+    for _ in 0..REPETITIONS_MAX.min(times) {
+        *expr = call("coalesce", vec![take(expr)]);
     }
 }

@@ -25,7 +25,7 @@ use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values};
 use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
-use crate::semantics::cast_types::UNCONSTRAINED_DECIMAL;
+use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
 use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
@@ -71,7 +71,7 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
-        let is_instant = matches!(&expr, Expr::ScalarFunction(call) if matches!(call.name(), "now" | "clock_timestamp" | "to_timestamp"));
+        let is_instant = returns_instant(&expr, &parts);
         json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
@@ -135,9 +135,9 @@ impl<'a> ExprScope<'a> {
             Expr::ScalarFunction(call) => {
                 if functions::find(call.name()).is_some_and(functions::Function::needs_time_zone) {
                     let instants = Operand::all(&mut call.args, &mut *parts).into_iter();
-                    for mut instant in
-                        instants.filter(|argument| argument.typed.origin == Origin::Instant)
-                    {
+                    for mut instant in instants.filter(|own| {
+                        own.typed.origin == Origin::Instant && !own.data_type().is_list()
+                    }) {
                         instant.cast(&arrow_type(DataType::DateTime));
                     }
                 }
@@ -241,10 +241,13 @@ impl<'a> ExprScope<'a> {
         {
             return TypeInfo::new(data_type, Origin::Extracted);
         }
-        if data_type.is_string() && json_values::is_json(expr, operand_origin, &self.schema) {
+        if data_type.is_string()
+            && (json_values::selects_json(expr, parts)
+                || json_values::is_json(expr, operand_origin, &self.schema))
+        {
             return TypeInfo::new(data_type, Origin::Json);
         }
-        if data_type.is_list() && json_values::is_json_list(expr, operand_origin) {
+        if data_type.is_list() && json_values::is_json_list(expr, operand_origin, parts) {
             return TypeInfo::new(data_type, Origin::JsonList);
         }
         TypeInfo::new(
@@ -284,6 +287,20 @@ impl<'a> ExprScope<'a> {
         unify(&mut [value, rows.operand(0)], CoercionContext::Comparison)?;
         subquery.subquery = Arc::new(rows.finish()?.plan);
         Ok(())
+    }
+}
+
+/// Returns whether an expression has a time zone in PostgreSQL, although its operands have none.
+fn returns_instant(expr: &Expr, parts: &[TypeInfo]) -> bool {
+    match expr {
+        Expr::ScalarFunction(call) => match (call.name(), parts) {
+            ("date_trunc", [_, time]) | ("series_values", [time, ..]) => {
+                time.data_type == ArrowType::Date32
+            }
+            (name, _) => matches!(name, "now" | "clock_timestamp" | "to_timestamp"),
+        },
+        Expr::Cast(cast) => cast.field.name() == INSTANT,
+        _ => false,
     }
 }
 

@@ -16,7 +16,8 @@ use kalam_sql::functions::enums::ENUM_POSITION;
 use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
 use super::operand::{Operand, Origin, TypeInfo};
-use crate::semantics::functions::shared::{holds_json, scalar_function};
+use crate::semantics::enum_order::SELECTORS;
+use crate::semantics::functions::shared::{choices, holds_json, scalar_function};
 use crate::semantics::interval_comparison::length_of;
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
@@ -54,10 +55,28 @@ pub(super) fn is_json(expr: &Expr, inherited: Option<Origin>, schema: &DFSchema)
     }
 }
 
+/// Returns whether an expression returns one of its operands that hold JSON, or an element of one, as in `(array_agg(tags))[1]`.
+pub(super) fn selects_json(expr: &Expr, parts: &[TypeInfo]) -> bool {
+    let is_json = |part: &TypeInfo| part.origin <= Origin::Json;
+    let selects = |name: &str| SELECTORS.contains(&name) && parts.first().is_some_and(is_json);
+    match (choices(expr), expr) {
+        (Some(choices), _) => {
+            let mut pairs = choices.iter().zip(parts);
+            parts.iter().any(is_json)
+                && pairs.all(|(choice, part)| is_json(part) || matches!(choice, Expr::Literal(..)))
+        }
+        (_, Expr::ScalarFunction(call)) => selects(call.name()),
+        (_, Expr::AggregateFunction(call)) => selects(call.func.name()),
+        (_, Expr::WindowFunction(call)) => selects(call.fun.name()),
+        _ => false,
+    }
+}
+
 /// Returns whether the strings of a list hold JSON. `inherited` is as in [`is_json`].
-pub(super) fn is_json_list(expr: &Expr, inherited: Option<Origin>) -> bool {
+pub(super) fn is_json_list(expr: &Expr, inherited: Option<Origin>, parts: &[TypeInfo]) -> bool {
+    let has_list = parts.iter().any(|part| part.origin == Origin::JsonList);
     let converts = matches!(expr, Expr::ScalarFunction(call) if call.name() != "make_array");
-    !converts && inherited.is_some_and(|origin| origin <= Origin::Json)
+    inherited.is_some_and(|origin| has_list || (!converts && origin <= Origin::Json))
 }
 
 /// Replaces compared strings with their order keys, if one of them holds JSON.

@@ -32,7 +32,7 @@ pub(super) enum Origin {
     Declared,
     /// A NUMERIC without a precision, or a decimal that is computed from one. Its scale is not a part of its value.
     Unconstrained,
-    /// A TIMESTAMP that denotes an instant, as NOW() does.
+    /// A TIMESTAMP that denotes an instant, as NOW() does, or a list of them.
     Instant,
 }
 
@@ -64,7 +64,9 @@ impl TypeInfo {
             (own, Origin::Declared) if own.is_floating() => Origin::Declared,
             (own, Origin::Json) if own.is_string() => Origin::Json,
             (ArrowType::List(_), Origin::JsonList) => Origin::JsonList,
-            (ArrowType::Timestamp(_, None), Origin::Instant) => Origin::Instant,
+            (ArrowType::Timestamp(_, None) | ArrowType::List(_), Origin::Instant) => {
+                Origin::Instant
+            }
             _ => Origin::Plain,
         };
         Self { data_type, origin }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kalam_engine::{Engine, Table};
 use kalam_link_core::quote;
 use kalam_model::object_name::{check_identifier, check_new_identifier};
-use kalam_model::{Action, DeclaredType, Field, TableDef, TableKind};
+use kalam_model::{Action, DeclaredType, Field, HiddenType, TableDef, TableKind, TypeSynonym};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr};
@@ -132,14 +132,18 @@ async fn derive_columns(
             let hint = "store a number of seconds with extract(epoch FROM …)";
             return Err(kalam_sql::Error::unsupported_with_hint(what, hint).into());
         }
+        let declared = field.declared.clone().filter(|own| match own {
+            DeclaredType::Array(_) => reads_type(env, query, own),
+            _ => *own != DeclaredType::Char,
+        });
+        let is_numeric = field.hidden == Some(HiddenType::Numeric)
+            && field.data_type == kalam_sql::unconstrained_decimal(None, None);
         create.columns.push(NewColumn {
             name: name.clone(),
-            data_type: field.data_type,
+            data_type: (field.hidden).map_or(field.data_type, |own| own.data_type(field.data_type)),
             max_chars: None,
-            declared: field.declared.clone().filter(|own| match own {
-                DeclaredType::Array(_) => reads_type(env, query, own),
-                _ => *own != DeclaredType::Char,
-            }),
+            declared: declared
+                .or(is_numeric.then_some(DeclaredType::Synonym(TypeSynonym::Numeric))),
             nullable: true,
             default: None,
             generation: None,

@@ -13,7 +13,9 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_routines::conditions::{ambiguous, error};
 use kalam_routines::fragment::Claim;
 use kalam_routines::fragment::{Fragment, FragmentKind, Inputs, RoutineCall, Source, parameter};
-use kalam_routines::values::{Column, Datum, Rows, convert_row, not_a_record, row_bytes};
+use kalam_routines::values::{
+    Column, Datum, Rows, convert_row, not_a_record, record_to_json, row_bytes,
+};
 use kalam_sql::{EvalContext, RowValues, ScanBudget};
 use kalam_statement::context::statement_context::CteResult;
 use kalam_statement::output::arrow_conversion::batch_of;
@@ -256,13 +258,7 @@ impl Interpreter<'_, '_> {
     pub(super) async fn call_for_value(&mut self, call: &RoutineCall) -> Result<Value, Error> {
         Ok(match self.call_for_datum(call).await?.0 {
             Datum::Scalar(value) => value,
-            Datum::Record(columns, values) => kalam_sql::row_to_json(
-                columns
-                    .iter()
-                    .map(|column| (&*column.name, column.element())),
-                &values,
-                &self.env.eval(),
-            )?,
+            Datum::Record(columns, values) => record_to_json(&columns, &values, &self.env.eval())?,
         })
     }
 
@@ -405,11 +401,10 @@ pub(super) fn single_value(mut rows: Rows) -> Result<Value, Error> {
     if rows.count > 1 {
         return Err(kalam_sql::Error::SeveralRows.into());
     }
-    Ok(rows
-        .rows
-        .pop()
-        .and_then(|mut row| row.pop())
-        .unwrap_or(Value::Null))
+    let value = rows.rows.pop().and_then(|mut row| row.pop());
+    Ok(value
+        .zip(rows.columns.first())
+        .map_or(Value::Null, |(value, column)| column.read(value)))
 }
 
 /// Converts rows to Arrow, in which all decimals of a column have the same scale.
